@@ -17,10 +17,10 @@ use head_kafka::wire::messages::{
 use head_kafka::wire::{ApiKey, Field, Format, Nullable, Text, Writer};
 use kernel::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use kernel::format::v1::segment::SegmentWriter;
-use media::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
-use media::local::wal::slot::SlotHeader;
+use storage::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
+use storage::local::wal::slot::SlotHeader;
 use model::batch::{self, NewRecord, Numbering};
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 use model::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId};
 use std::path::Path;
 

@@ -14,7 +14,7 @@ use head_amqp::wire::frame::PROTOCOL_HEADER;
 use head_amqp::wire::methods::{ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use kernel::command::Origin;
 use kernel::queue::{Declared, Delivery, RoutedTopic, Lease, Queue, QueueError, Routed, TakenRecord};
-use kernel::subscription::{ConsumerId, Handle};
+use kernel::queue_ledger::{ConsumerId, Handle};
 use kernel::{Catalog, Command, Reply};
 use libfuzzer_sys::fuzz_target;
 use model::batch::{self, Records};

@@ -7,7 +7,7 @@ use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::object::Object;
 use libfuzzer_sys::fuzz_target;
 use model::ShardId;
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 
 fuzz_target!(|data: &[u8]| {
     let name = BlobName { shard: ShardId(0), kind: BlobKind::Checkpoint, number: 1 };

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use kernel::format::v1::segment::{DATA_START, Trailer, decode_footer, salvage_index};
 use libfuzzer_sys::fuzz_target;
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 use model::{ShardId, crc};
 
 const NAME: BlobName = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number: 1 };

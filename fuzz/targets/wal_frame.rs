@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use kernel::format::v1::entry::Entries;
 use libfuzzer_sys::fuzz_target;
-use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
-use media::local::wal::offline::{SlotIdentity, inspect_slot};
+use storage::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
+use storage::local::wal::offline::{SlotIdentity, inspect_slot};
 use model::{Lsn, ShardEpoch, ShardId};
 
 fuzz_target!(|data: &[u8]| {

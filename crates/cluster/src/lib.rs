@@ -3,7 +3,7 @@
 //!
 //! Must not know: sockets, threads, clocks or any client protocol.
 //!
-//! Nothing here decides about data. The claims and fences of `media::bucket` keep each shard's log safe, whatever the
+//! Nothing here decides about data. The claims and fences of `storage::bucket` keep each shard's log safe, whatever the
 //! nodes believe about each other.
 
 pub mod forward;

@@ -4,7 +4,7 @@
 //! The head fills in [`ClientView`]; the node adds the socket and the identity.
 
 use core::net::SocketAddr;
-use kernel::subscription::ConsumerId;
+use kernel::queue_ledger::ConsumerId;
 use model::{HolderId, NamespaceId};
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Four real shards for the head's tests, on a virtual clock and on media that are durable at once.
+//! Four real shards for the head's tests, on a virtual clock and on storage that is durable at once.
 
 use crate::Declared;
 use crate::coordinator::Registry;
@@ -9,7 +9,7 @@ use kernel::error::CoordinatorError;
 use kernel::lease::LeaseError;
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Effect, Reply, Shard};
-use model::media::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
 use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 

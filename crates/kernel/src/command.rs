@@ -10,7 +10,7 @@ use crate::queue::{
     Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
     RoutedTopicSettings, Settle,
 };
-use crate::subscription::ConsumerId;
+use crate::queue_ledger::ConsumerId;
 use crate::survey::Survey;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;

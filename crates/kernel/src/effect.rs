@@ -7,9 +7,9 @@ use crate::log::read::BlockRead;
 use crate::outbox::Stage;
 use crate::queue::{Delivery, Notice};
 use crate::reply::Reply;
-use crate::spill::Work;
+use crate::segments::Work;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::media::{BlobOp, BlobTag, MediaError, WalOp};
+use model::storage::{BlobOp, BlobTag, StorageError, WalOp};
 use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub enum Effect {
     Send { shard: ShardId, message: ShardMessage },
     /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart
     /// recovers from the medium's real contents.
-    Fatal(MediaError),
+    Fatal(StorageError),
 }
 
 /// A message between shards. When either end starts, a shard resends its state and its outbox, which repairs the

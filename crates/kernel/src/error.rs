@@ -3,7 +3,7 @@
 
 use crate::auth::quotas::Party;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::media::MediaError;
+use model::storage::StorageError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 use std::fmt;
 
@@ -236,7 +236,7 @@ impl PublishError {
     }
 }
 
-/// The reason why a shard cannot open. Every variant but `Media` names a file that the operator can inspect.
+/// The reason why a shard cannot open. Every variant but `Storage` names a file that the operator can inspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenError {
     Corrupt(Corrupt),
@@ -245,7 +245,7 @@ pub enum OpenError {
         name: String,
         feature: String,
     },
-    Media(MediaError),
+    Storage(StorageError),
 }
 
 /// The reasons for refusing a topic's name or settings.

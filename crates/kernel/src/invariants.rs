@@ -2,8 +2,8 @@
 //! The kernel's invariants as predicates. Property tests and the simulator check them at every step.
 
 use crate::log::partition::Partition;
+use crate::queue_ledger::Ledger;
 use crate::shard::Shard;
-use crate::subscription::Ledger;
 use model::Offset;
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks a ledger (`subscription/lane.rs`): every record is in exactly one state, and all counts match.
+/// Checks a ledger (`queue_ledger/lane.rs`): every record is in exactly one state, and all counts match.
 pub fn ledger(ledger: &Ledger) -> Result<(), String> {
     ledger.check_invariants()
 }

@@ -5,6 +5,7 @@
 //! Must not know: protocols, sockets, files, clocks, threads or random sources. Time and random bits are arguments.
 
 pub mod auth;
+pub mod backpressure;
 pub mod catalog;
 pub mod command;
 mod config;
@@ -24,17 +25,16 @@ pub mod log;
 pub mod origin;
 pub mod outbox;
 pub mod queue;
-pub mod quota;
+pub mod queue_ledger;
 pub mod recalls;
 pub mod record_meta;
 pub mod reply;
 pub mod routing;
+pub mod segments;
 pub mod shard;
 mod small_map;
-pub mod spill;
 pub mod spread_poll;
 pub mod state;
-pub mod subscription;
 pub mod survey;
 pub mod timer;
 mod trail;

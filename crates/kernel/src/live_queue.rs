@@ -4,7 +4,7 @@
 //! Owns: the fields that durable and volatile queues share. Must not know: where the queue's records are.
 
 use crate::queue::Queue;
-use crate::subscription::{Ledger, Outcome};
+use crate::queue_ledger::{Ledger, Outcome};
 use crate::survey::Flow;
 use model::{Lsn, NamespaceId};
 use std::sync::Arc;

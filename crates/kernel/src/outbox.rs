@@ -26,7 +26,7 @@ use bytes::Bytes;
 use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The coordinator number of the outbox, as stored on media.
+/// The coordinator number of the outbox, as stored.
 pub const OUTBOX: u8 = 130;
 
 /// An upper bound on the frame bytes of a transfer's note without its batch, or of any other note of the outbox.
@@ -92,7 +92,7 @@ pub(crate) struct Backlog {
     pub is_stalled: bool,
 }
 
-/// A reply that waits until the peers have confirmed every `Subscribe` transfer up to `number`.
+/// A reply that waits until the other shards have confirmed every `Subscribe` transfer up to `number`.
 #[derive(Debug)]
 pub(crate) struct HeldReply {
     pub number: u64,

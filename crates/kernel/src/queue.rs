@@ -13,8 +13,8 @@
 
 use crate::error::Full;
 use crate::origin::Origin;
+use crate::queue_ledger::{self, ConsumerId, Handle, SettleReason};
 use crate::routing::{self, BindError, Kind};
-use crate::subscription::{self, ConsumerId, Handle, SettleReason};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
@@ -101,7 +101,7 @@ pub struct QueueSettings {
     /// Only consumers get records: [`crate::Command::Take`] fails with [`QueueError::Unsupported`].
     pub consumers_only: bool,
     /// TTL, length limits and delivery rules.
-    pub ledger: Arc<subscription::Settings>,
+    pub ledger: Arc<queue_ledger::Settings>,
     pub dead_letter: Option<DeadLetter>,
     /// The declaring head's own encoding of the settings. Opaque to the kernel; heads compare it.
     pub stored: Bytes,

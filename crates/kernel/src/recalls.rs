@@ -16,7 +16,7 @@ use bytes::Bytes;
 use model::{NamespaceId, Now, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The coordinator number of the recalls, as stored on media.
+/// The coordinator number of the recalls, as stored.
 pub const RECALLS: u8 = 129;
 
 const BYTES_MAX: usize = 32 * 1024 * 1024;

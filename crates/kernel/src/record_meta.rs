@@ -22,7 +22,7 @@
 use crate::format::v1::fields::{Fields, put_text};
 use crate::origin::Origin;
 use crate::queue::{DeadLetterRoute, Death, Deaths};
-use crate::subscription::SettleReason;
+use crate::queue_ledger::SettleReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::varint::write_u64;

@@ -6,8 +6,8 @@
 //! Must not know: how results are presented.
 
 use crate::queue::{BindTo, Queue, RoutedTopic};
+use crate::queue_ledger::{ConsumerId, Depth};
 use crate::routing::BindingPosition;
-use crate::subscription::{ConsumerId, Depth};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, PartitionId};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The types that all other crates share.
 //!
-//! Owns: identifiers, offsets, time as an argument, the record batch, the media traits, limits and error kinds.
+//! Owns: identifiers, offsets, time as an argument, the record batch, the storage traits, limits and error kinds.
 //! Must not know: protocol requests, files, sockets, clocks or threads.
 
 #[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
@@ -17,11 +17,11 @@ pub mod crc;
 pub mod error;
 pub mod ids;
 pub mod limits;
-pub mod media;
 pub mod nodes;
 pub mod partitioner;
 pub mod planted;
 pub mod random;
+pub mod storage;
 pub mod time;
 pub mod varint;
 

@@ -4,7 +4,7 @@
 //! Owns: everything that the kernel and the heads must not know: clocks, randomness, threads, sockets, file paths.
 //! Must not know: the meaning of requests (heads) or commands (kernel).
 //!
-//! Start with `serve/` for the node's lifecycle and `net/connection.rs` for one client. `shards/shard_cell.rs` shows
+//! Start with `serve/` for the node's lifecycle and `net/connection.rs` for one client. `shards/mailbox.rs` shows
 //! how threads share a shard, and `docs/internals/threads.md` gives the overview.
 
 mod access;

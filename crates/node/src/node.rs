@@ -14,7 +14,7 @@ use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
 use crate::shards::jobs::Jobs;
-use crate::shards::shard_cell::ShardCell;
+use crate::shards::mailbox::ShardMailbox;
 use crate::shards::wal_thread::WalQueue;
 use arc_swap::ArcSwap;
 use kernel::{Catalog, Shard};
@@ -33,14 +33,14 @@ pub struct Node {
     pub forwarding: OnceLock<Arc<Forwarding>>,
     /// The latest published catalog, against which heads resolve names.
     pub catalog: ArcSwap<Catalog>,
-    pub shards: Vec<ShardCell>,
+    pub shards: Vec<ShardMailbox>,
     pub wal: WalQueue,
     /// One thread for blob writes, deletions, computations and WAL slot preparation.
     pub background: Jobs,
     /// A small pool for blob reads.
     pub cold_reads: Jobs,
     /// One thread for scans inside batches, so decompression bombs delay only other scans.
-    pub looks: Jobs,
+    pub scans: Jobs,
     /// Set for tiered storage, before any shard runs.
     pub tiering: OnceLock<Tiering>,
     /// Runs all tasks except connections.
@@ -74,11 +74,15 @@ impl Node {
             holders: Holders::default(),
             forwarding: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default()),
-            shards: shards.into_iter().enumerate().map(|(n, shard)| ShardCell::new(ShardId(n as u32), shard)).collect(),
+            shards: shards
+                .into_iter()
+                .enumerate()
+                .map(|(n, shard)| ShardMailbox::new(ShardId(n as u32), shard))
+                .collect(),
             wal: WalQueue::default(),
             background: Jobs::default(),
             cold_reads: Jobs::default(),
-            looks: Jobs::default(),
+            scans: Jobs::default(),
             tiering: OnceLock::new(),
             runtime: parts.runtime,
             usage: Usage::default(),
@@ -100,7 +104,7 @@ impl Node {
     }
 
     /// Returns a shard's cell, if the shard exists.
-    pub fn shard(&self, shard: ShardId) -> Option<&ShardCell> {
+    pub fn shard(&self, shard: ShardId) -> Option<&ShardMailbox> {
         self.shards.get(shard.0 as usize)
     }
 }

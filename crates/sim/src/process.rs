@@ -13,18 +13,18 @@ use kernel::command::Command;
 use kernel::coordinator::Coordinator;
 use kernel::log::read::BlockRead;
 use kernel::queue::{Delivery, Notice};
+use kernel::segments::Work;
 use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardFigures, ShardMessage};
-use kernel::spill::Work;
 use kernel::{Catalog, Ctx, Effect, Reply};
-use media::identity::{self, IdentityError};
-use media::local::blobs::LocalBlobs;
-use media::local::wal::{LocalWal, WalOpenError, WalOptions};
-use media::tiered::{Event, Tier, stub::WithStubs};
-use model::media::{BlobDone, BlobOp, BlobTag, Blobs, MediaError, ShardImage, Wal, WalDone, WalOpened};
 use model::planted::{Bug, planted};
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, ShardImage, StorageError, Wal, WalDone, WalOpened};
 use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use storage::identity::{self, IdentityError};
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::{LocalWal, WalOpenError, WalOptions};
+use storage::tiered::{Event, Tier, stub::WithStubs};
 
 /// Settings that stay fixed across the restarts of a run.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ impl DrivenShard {
     ) -> Result<(DrivenShard, Recovery), StartError> {
         let config = settings.shard_config(ShardId(shard));
         let mut blobs = LocalBlobs::new(disk.handle());
-        blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Media(error)))?;
+        blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Storage(error)))?;
         let loaded = match config.is_tiered {
             true => Loaded::load(&config, &mut LocalBlobs::new(WithStubs::new(disk.handle()))),
             false => Loaded::load(&config, &mut blobs),
@@ -204,7 +204,7 @@ pub struct Process {
     messages: VecDeque<(u64, ShardId, ShardId, ShardMessage)>,
     catalog: Catalog,
     outputs: Vec<Output>,
-    fatal: Option<MediaError>,
+    fatal: Option<StorageError>,
     clock: Clock,
     rng: Rng,
     settings: Settings,
@@ -246,7 +246,7 @@ impl Process {
             Ok(tiering.drive(tier, rng.bits()))
         });
         let process = Process {
-            tier: tier.transpose().map_err(|error| StartError::Open(OpenError::Media(error)))?,
+            tier: tier.transpose().map_err(|error| StartError::Open(OpenError::Storage(error)))?,
             units,
             work: Vec::new(),
             messages: VecDeque::new(),
@@ -526,7 +526,7 @@ impl Process {
     }
 
     /// The WAL error, if any, that forces the process to exit.
-    pub fn fatal(&self) -> Option<&MediaError> {
+    pub fn fatal(&self) -> Option<&StorageError> {
         self.fatal.as_ref()
     }
 

@@ -15,12 +15,12 @@ use crate::rng::Rng;
 use crate::sometimes::Sightings;
 use crate::tiered::audit::Audit;
 use kernel::shard::{OpenError, ShardFigures};
-use media::disk::FileName;
-use media::identity::IdentityError;
-use media::local::wal::WalOpenError;
-use model::media::{BlobKind, MediaError};
+use model::storage::{BlobKind, StorageError};
 use model::{Corrupt, Lsn, ShardId};
 use std::collections::BTreeMap;
+use storage::disk::FileName;
+use storage::identity::IdentityError;
+use storage::local::wal::WalOpenError;
 
 /// How the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,7 +286,7 @@ impl World {
                     return Ok(());
                 }
                 Err(StartError::Open(OpenError::Corrupt(corrupt)))
-                | Err(StartError::Open(OpenError::Media(MediaError::Corrupt(corrupt))))
+                | Err(StartError::Open(OpenError::Storage(StorageError::Corrupt(corrupt))))
                 | Err(StartError::Identity(IdentityError::Corrupt(corrupt)))
                 | Err(StartError::Wal(WalOpenError::Corrupt(corrupt))) => return Err(self.refused(corrupt)),
                 Err(error) => {

@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The code in which a bug would lose records.
-const CODE: &[&str] = &["crates/kernel/src/log/**", "crates/kernel/src/spill/**"];
+const CODE: &[&str] = &["crates/kernel/src/log/**", "crates/kernel/src/segments/**"];
 /// These take half of the test time: exhaustive format tests, which cover other code, and one that waits for a steady
 /// state.
 const SKIPPED: &[&str] = &[

@@ -11,7 +11,7 @@
 use super::message::held_bytes;
 use super::{Event, Message, Output, Port, Request, Tenure};
 use kernel::auth::{Caller, Principal};
-use kernel::quota::batch_bytes;
+use kernel::backpressure::batch_bytes;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -11,13 +11,13 @@
 use super::config::{BEAT_US, Config, PUT_US, UNREADABLE_MAX};
 use super::machine::Members;
 use super::status::{NodeObject, Profile, Stage};
-use media::bucket::names::{self, Name};
-use media::bucket::retry::{FOREVER, Retrier};
-use media::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
 use model::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use storage::bucket::names::{self, Name};
+use storage::bucket::retry::{FOREVER, Retrier};
+use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
 
 /// A starting process has no own puts that would show a slow store, so the process waits this much longer than a peer.
 const MARGIN_US: u64 = PUT_US / 2;

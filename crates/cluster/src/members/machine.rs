@@ -14,12 +14,12 @@ use super::roster::{Roster, Verdict};
 use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::survey::Survey;
 use super::view::{self, View};
-use media::bucket::names::{self, Name};
-use media::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
 use model::nodes::{NodeTable, ShardEntry};
 use model::{NodeId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use storage::bucket::names::{self, Name};
+use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
 
 /// A new node connects to its peers, so lists find only the nodes without a link. A list costs as much as a put.
 const LIST_US: u64 = 15 * SECOND_US;

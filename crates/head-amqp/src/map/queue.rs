@@ -12,7 +12,7 @@ use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::command::TopicSettings;
 use kernel::queue::{DeadLetter, Lifetime, QueueSettings};
-use kernel::subscription::{self, Overflow};
+use kernel::queue_ledger::{self, Overflow};
 use model::HolderId;
 use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -297,7 +297,7 @@ pub(super) fn made(
         unused_ms_max: number("x-expires"),
         priority_max: number("x-max-priority").and_then(|max| u8::try_from(max).ok()).unwrap_or(0),
         consumers_only: is_quorum && single_active,
-        ledger: Arc::new(subscription::Settings {
+        ledger: Arc::new(queue_ledger::Settings {
             ttl_ms: number("x-message-ttl"),
             records_max: number("x-max-length"),
             bytes_max: number("x-max-length-bytes"),

@@ -31,7 +31,7 @@ use crate::wire::{Properties, RawField, ShortString, Table, TableWriter, Value, 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kernel::origin::Origin;
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
-use kernel::subscription::SettleReason;
+use kernel::queue_ledger::SettleReason;
 use model::batch::{self, Builder, Record};
 use model::{Now, Offset};
 use std::sync::Arc;

@@ -11,9 +11,9 @@ use kernel::queue::{
     DeclareRoutedTopic, Declared, Delivery, Lease, Lifetime, Notice, Queue, QueueError, Route, Routed, RoutedTopic,
     Settle, SettleAction, TakenRecord,
 };
+use kernel::queue_ledger::{ConsumerId, Handle, Overflow, SettleReason};
 use kernel::reply::{self as command_reply, Located, Published, ReadReply};
 use kernel::routing::{BindError, Binding, Destination, Message, Router, Value};
-use kernel::subscription::{ConsumerId, Handle, Overflow, SettleReason};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header, NewRecord, Numbering, Record, Records};
 use model::{HolderId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId};

@@ -9,7 +9,7 @@ use crate::wire::{Properties, ShortString, frame};
 use bytes::{Bytes, BytesMut};
 use kernel::command::Origin;
 use kernel::queue::{DeadLetterRoute, Death, Deaths, Delivery, Lease};
-use kernel::subscription::{Handle, SettleReason};
+use kernel::queue_ledger::{Handle, SettleReason};
 use model::batch::{self, Records};
 use model::{Now, PartitionId};
 use proptest::prelude::*;

@@ -33,7 +33,7 @@ use crate::wire::sample::quote;
 use crate::wire::{Method, MethodId, Properties, Table, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
 use kernel::queue::Lease;
-use kernel::subscription::Handle;
+use kernel::queue_ledger::Handle;
 use model::{Now, PartitionId};
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -14,7 +14,7 @@ use crate::wire::ShortString;
 use crate::wire::methods::{BasicConsume, QueueDeclare};
 use kernel::Command;
 use kernel::queue::{Consume, DeclareQueue, Pool};
-use kernel::subscription::ConsumerId;
+use kernel::queue_ledger::ConsumerId;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tests the head against real shards on in-memory media.
+//! Tests the head against real shards on in-memory storage.
 
 use super::client::{Client, Event, Kernel, batch_of, produce_request, text};
 use super::plain_kernel::who;
@@ -17,7 +17,7 @@ use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Shard};
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
-use model::media::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, MediaError, WalDone, WalOp, WalOpened};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError, WalDone, WalOp, WalOpened};
 use model::{HolderId, Lsn, Now, ProducerEpoch, ProducerId, ShardEpoch, ShardId, Ticket};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -40,7 +40,7 @@ struct MapBlobs {
 
 impl Blobs for MapBlobs {
     fn submit(&mut self, tag: BlobTag, op: BlobOp) {
-        let missing = |name: BlobName| MediaError::Missing { name: name.to_string() };
+        let missing = |name: BlobName| StorageError::Missing { name: name.to_string() };
         let done = match op {
             BlobOp::Put { name, parts } => {
                 self.files.insert(name, parts.concat().into());
@@ -138,7 +138,7 @@ impl Shards {
         shards
     }
 
-    /// Reopens the shards on the same media.
+    /// Reopens the shards on the same storage.
     pub fn restart(self, now: Now) -> Shards {
         let count = self.members.len() as u32;
         let reopen = |(shard, member): (usize, Member)| {
@@ -239,7 +239,7 @@ impl SharedShards {
         (1..=clients).map(|holder| Client::of(Settings::default(), seat(holder))).collect()
     }
 
-    /// Reopens all shards from their media. Every client must reconnect.
+    /// Reopens all shards from their storage. Every client must reconnect.
     pub fn restart(&self, now: Now) {
         let ended = self.shards.replace(Shards::of(Vec::new(), now));
         self.shards.replace(ended.restart(now));

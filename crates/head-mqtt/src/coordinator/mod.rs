@@ -29,7 +29,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::auth::{OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
 use kernel::queue::{Lifetime, QueueSettings};
-use kernel::{Command, Ctx, subscription};
+use kernel::{Command, Ctx, queue_ledger};
 use lifecycle::Online;
 use model::time::JumpGuard;
 use model::{HolderId, NamespaceId, Now, Ticket};
@@ -91,10 +91,10 @@ pub struct Sessions {
 
 impl Sessions {
     pub fn new(settings: &Settings) -> Sessions {
-        let ledger = Arc::new(subscription::Settings {
+        let ledger = Arc::new(queue_ledger::Settings {
             records_max: Some(settings.queue_messages_max),
             bytes_max: Some(settings.queue_bytes_max),
-            ..subscription::Settings::default()
+            ..queue_ledger::Settings::default()
         });
         let queue = |life| Arc::new(QueueSettings { life, ledger: ledger.clone(), ..QueueSettings::default() });
         Sessions {

@@ -20,7 +20,7 @@ use crate::wire::{Qos, as_text};
 use kernel::Command;
 use kernel::auth::{Action, Resource};
 use kernel::queue::{Atomic, Consume, Credit, Delivery, Lease, Settle, SettleAction};
-use kernel::subscription::ConsumerId;
+use kernel::queue_ledger::ConsumerId;
 use model::Now;
 use model::planted::{Bug, planted};
 use std::collections::VecDeque;

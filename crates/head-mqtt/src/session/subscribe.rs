@@ -14,7 +14,7 @@ use crate::wire::{Fault, Reason};
 use crate::{errors, topic};
 use kernel::auth::{Action, Resource};
 use kernel::queue::{DeclareQueue, QueueError};
-use kernel::subscription::ConsumerId;
+use kernel::queue_ledger::ConsumerId;
 use kernel::{Command, Reply};
 use model::Now;
 

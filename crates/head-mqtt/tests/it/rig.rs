@@ -11,7 +11,7 @@ use head_mqtt::{Connection, Mqtt, Settings};
 use kernel::auth::Principal;
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
-use model::media::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
 use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -32,7 +32,7 @@ use core::net::IpAddr;
 use model::NamespaceId;
 use std::sync::Arc;
 
-/// The coordinator number of the access registry, as stored on media. Heads use lower numbers.
+/// The coordinator number of the access registry, as stored. Heads use lower numbers.
 pub const ACCESS: u8 = 128;
 
 /// The identity behind a command.

@@ -2,7 +2,7 @@
 //! The cell catalog: the one place where a namespace's topics are created and deleted.
 //!
 //! Owns: validation of names and settings, placement of new partitions, and the decided topics.
-//! Must not know: records, offsets, or when a topic becomes visible (`shard/peers.rs`).
+//! Must not know: records, offsets, or when a topic becomes visible (`shard/placements.rs`).
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::catalog::{Catalog, Placement, Topic};

@@ -7,7 +7,7 @@
 //! Coordinators and routes keep volatile state next to their durable state.
 
 use crate::coordinator::Coordinator;
-use crate::format::v1::entry::{Record, put_bytes};
+use crate::format::v1::entry::{Entry, put_bytes};
 use crate::journal::Journal;
 use crate::live_queue::LiveQueue;
 use crate::log::partition::RunRef;
@@ -83,14 +83,14 @@ impl Journal {
         let (logged, volatile): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_logged);
         volatile.iter().for_each(|change| self.state.change_routes(change));
         if !logged.is_empty() {
-            self.log_group(logged.into_iter().map(Record::Route).collect());
+            self.log_group(logged.into_iter().map(Entry::Route).collect());
         }
         self.state.routes.last_lsn
     }
 
     /// Removes the bindings to a deleted queue or partitioned topic, and cascades auto-deletes. Logs `records`, which
     /// are empty for a volatile queue, in the same frame.
-    pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Record>) -> Lsn {
+    pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Entry>) -> Lsn {
         let along = self.state.routes.cascading_deletes(Destination::Queue(id));
         let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();
         if records.is_empty() {
@@ -98,7 +98,7 @@ impl Journal {
             return if along.is_empty() { Lsn(0) } else { self.change_routes(along) };
         }
         let bytes = records.iter().map(put_bytes).sum::<usize>()
-            + along.len() * put_bytes(&Record::Route(RouteChange::Delete(TopicId::NONE)));
+            + along.len() * put_bytes(&Entry::Route(RouteChange::Delete(TopicId::NONE)));
         self.begin_group(bytes);
         let lsn = self.log_group(records);
         if !along.is_empty() {

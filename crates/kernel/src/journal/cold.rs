@@ -17,8 +17,8 @@ use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Verifie
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
 use model::planted::any_planted;
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, StorageError};
 
 use crate::journal::Journal;
 use crate::journal::find_line::FindRead;
@@ -83,7 +83,7 @@ pub(crate) enum QueueIo {
     },
     ScratchGot {
         away: ScratchFile,
-        got: Result<Bytes, MediaError>,
+        got: Result<Bytes, StorageError>,
     },
 }
 
@@ -492,7 +492,7 @@ impl Journal {
 
     /// Passes a finished fetch to the part that asked for the fetch.
     fn hand_over(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) -> Option<QueueIo> {
-        let is_corrupt = checked.pieces.is_empty() && matches!(checked.stopped, Some(MediaError::Corrupt(_)));
+        let is_corrupt = checked.pieces.is_empty() && matches!(checked.stopped, Some(StorageError::Corrupt(_)));
         self.figures.corrupt_reads += u64::from(is_corrupt && fetch.holder == NOBODY);
         match fetch.ask {
             FetchPurpose::Queue { key } => return Some(QueueIo::Blocks { range: fetch.range, key, checked }),
@@ -641,9 +641,9 @@ impl Journal {
         self.reply_now(holder, ticket, Reply::Read(Ok(reply)));
     }
 
-    fn answer_stopped(&mut self, fetch: &Fetch, error: MediaError) {
+    fn answer_stopped(&mut self, fetch: &Fetch, error: StorageError) {
         match error {
-            MediaError::Corrupt(corrupt) => self.answer_corrupt(fetch, corrupt),
+            StorageError::Corrupt(corrupt) => self.answer_corrupt(fetch, corrupt),
             _ => self.answer_fetch_error(fetch, ReadError::Storage),
         }
     }

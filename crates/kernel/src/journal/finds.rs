@@ -15,7 +15,7 @@ use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::log::scan::{Scan, ScanFor};
 use crate::log::term_search::{Step, TermSearch};
 use crate::reply::Reply;
-use crate::spill::Work;
+use crate::segments::Work;
 use bytes::Bytes;
 use model::{Offset, Ticket};
 

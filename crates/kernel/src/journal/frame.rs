@@ -8,7 +8,7 @@
 //! WAL's write buffer.
 
 use crate::effect::Effect;
-use crate::format::v1::entry::{self, Record, ShareTarget};
+use crate::format::v1::entry::{self, Entry, ShareTarget};
 use crate::journal::Journal;
 use crate::journal::release::{ClosedFrame, Touched};
 use crate::log::tail::frame_bytes;
@@ -16,8 +16,8 @@ use crate::origin::Origin;
 use bytes::Bytes;
 use model::batch::Batch;
 use model::limits::{FRAME_BODY_BYTES_MAX, FRAME_BODY_BYTES_TARGET, PAGE_BYTES};
-use model::media::WalOp;
 use model::planted::{Bug, planted};
+use model::storage::WalOp;
 use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId};
 
 /// A frame of this size is closed even while the WAL is busy. A flush costs the same up to about this size, and a
@@ -159,7 +159,7 @@ impl Journal {
         lsn
     }
 
-    pub(crate) fn log(&mut self, record: Record) -> Lsn {
+    pub(crate) fn log(&mut self, record: Entry) -> Lsn {
         self.make_room(entry::put_bytes(&record));
         let lsn = self.tail.next();
         entry::put(&mut self.frame.body, &record);
@@ -168,14 +168,14 @@ impl Journal {
     }
 
     /// Logs a record that has already been applied to the state.
-    pub(crate) fn log_folded(&mut self, record: &Record) -> Lsn {
+    pub(crate) fn log_folded(&mut self, record: &Entry) -> Lsn {
         self.make_room(entry::put_bytes(record));
         entry::put(&mut self.frame.body, record);
         self.tail.next()
     }
 
     /// Logs several records in one frame.
-    pub(crate) fn log_group(&mut self, records: Vec<Record>) -> Lsn {
+    pub(crate) fn log_group(&mut self, records: Vec<Entry>) -> Lsn {
         let bytes = records.iter().map(entry::put_bytes).sum();
         self.make_room(bytes);
         let lsn = self.tail.next();

@@ -5,7 +5,7 @@
 //!
 //! A borrowed ledger applies its own changes. The borrower logs those changes before it makes any other change.
 
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger};
 use crate::journal::cold::LedgerEvent;
 use crate::journal::watches::POLLS;
@@ -40,7 +40,7 @@ impl Journal {
 
     /// Logs a delta that the ledger has already applied.
     pub(crate) fn log_ledger(&mut self, partition: PartitionId, group: &Arc<str>, delta: Delta) {
-        let lsn = self.log_folded(&Record::LedgerPut { partition, group: group.clone(), delta: Box::new(delta) });
+        let lsn = self.log_folded(&Entry::LedgerPut { partition, group: group.clone(), delta: Box::new(delta) });
         self.state.ledger_logged(lsn, partition, group);
     }
 

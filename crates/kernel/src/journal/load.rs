@@ -11,10 +11,10 @@
 use crate::config::ShardConfig;
 use crate::error::OpenError;
 use crate::format::v1::segment::SegmentIndex;
-use crate::spill::checkpoint::{CheckpointFiles, LoadedCheckpoints};
-use crate::spill::read_blob::{self, Listing, Reading};
-use crate::spill::segment_index::SegmentIndexes;
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
+use crate::segments::checkpoint::{CheckpointFiles, LoadedCheckpoints};
+use crate::segments::read_blob::{self, Listing, Reading};
+use crate::segments::segment_index::SegmentIndexes;
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //! The journal: a shard's log, the state folded from the log, and everything that waits for the log.
 //!
 //! Owns: state, memory tail, segments, the durable mark, the queue of effects. Must not know: the parts that borrow the
-//! journal (queues, producers, peers, coordinators, admission). The journal never calls them; it returns values.
+//! journal (queues, producers, placements, coordinators, admission). The journal never calls them; it returns values.
 //!
 //! Every field is private to this folder. A borrower can do three things:
 //! - log a record, which also *folds* (applies) the record into the state (`frame.rs`);
@@ -49,10 +49,10 @@ use crate::config::ShardConfig;
 use crate::effect::Effect;
 use crate::figures::ShardFigures;
 use crate::log::tail::Tail;
-use crate::spill::segments::Segments;
+use crate::segments::table::Segments;
 use crate::state::State;
 use crate::timer::Wheel;
-use model::media::WalDone;
+use model::storage::WalDone;
 use model::{Now, PartitionId, ShardEpoch};
 use std::collections::VecDeque;
 

@@ -22,7 +22,7 @@ use crate::coordinator::Coordinator;
 use crate::effect::Effect;
 use crate::error::OpenError;
 use crate::figures::ShardFigures;
-use crate::format::v1::entry::{Entries, Record};
+use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{Compacted, Object};
 use crate::format::v1::segment::SegmentIndex;
 use crate::journal::Journal;
@@ -35,12 +35,12 @@ use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
 use crate::outbox::Outbox;
 use crate::recalls::Recalls;
-use crate::spill::checkpoint::LoadedCheckpoints;
-use crate::spill::segments::Segments;
+use crate::segments::checkpoint::LoadedCheckpoints;
+use crate::segments::table::Segments;
 use crate::state::State;
 use crate::timer::Wheel;
-use model::media::{BlobKind, BlobName, WalOpened};
 use model::planted::{Bug, planted};
+use model::storage::{BlobKind, BlobName, WalOpened};
 use model::{Corrupt, Now, PartitionId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -176,8 +176,8 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
                 state.check(&record).map_err(|error| error.named(&name))?;
             }
             batches += match &record {
-                Record::Append(_) => 1,
-                Record::Share(share) => share.queue_count() as u64,
+                Entry::Append(_) => 1,
+                Entry::Share(share) => share.queue_count() as u64,
                 _ => 0,
             };
             state.apply(lsn, &record);

@@ -6,7 +6,7 @@
 use crate::auth::Action;
 use crate::command::{Ctx, Describe, Locate, LocateBy, Read, Trim};
 use crate::error::{DescribeError, LocateError, ReadError, TrimError};
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::journal::searches::Search;
 use crate::log::{append, locate, producers, read, trim};
@@ -78,7 +78,7 @@ impl Journal {
                 self.reply_after(after, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start })));
             }
             Ok(before) => {
-                let lsn = self.log(Record::Trim { partition: trim.partition, before });
+                let lsn = self.log(Entry::Trim { partition: trim.partition, before });
                 self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
             }
         }

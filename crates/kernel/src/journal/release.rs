@@ -11,8 +11,8 @@ use crate::log::partition::Partition;
 use crate::queue::Routed;
 use crate::reply::{Published, Reply, log_failed};
 use bytes::Bytes;
-use model::media::MediaError;
 use model::planted::any_planted;
+use model::storage::StorageError;
 use model::{HolderId, Lsn, Offset, PartitionId, Ticket};
 use std::collections::VecDeque;
 
@@ -232,7 +232,7 @@ impl Journal {
 
     /// Handles a WAL failure: frames after the durable mark are in doubt, and the shard stops deciding. Reads below
     /// `high` continue until the driver exits.
-    pub(super) fn fail(&mut self, error: MediaError) {
+    pub(super) fn fail(&mut self, error: StorageError) {
         if std::mem::replace(&mut self.failed, true) {
             return;
         }

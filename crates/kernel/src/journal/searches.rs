@@ -12,8 +12,8 @@ use crate::journal::Journal;
 use crate::log::locate::{TimeMatch, TimeSearch};
 use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{Located, Reply};
-use crate::spill::Work;
-use model::media::MediaError;
+use crate::segments::Work;
+use model::storage::StorageError;
 use model::{HolderId, Offset, PartitionId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,7 +33,7 @@ pub(super) struct Search {
 struct Scanning {
     search: Search,
     end: Offset,
-    stopped: Option<MediaError>,
+    stopped: Option<StorageError>,
 }
 
 /// The searches that run or wait.
@@ -85,7 +85,7 @@ impl Journal {
     }
 
     /// Scans a search's candidate batches in the background.
-    pub(super) fn look_for_time(&mut self, search: Search, task: ScanFor, end: Offset, stopped: Option<MediaError>) {
+    pub(super) fn look_for_time(&mut self, search: Search, task: ScanFor, end: Offset, stopped: Option<StorageError>) {
         let number = self.searches.next;
         self.searches.next += 1;
         self.searches.under_way.insert(number, Scanning { search, end, stopped });
@@ -103,9 +103,9 @@ impl Journal {
     }
 
     /// Fails a search whose next block is damaged or unreadable.
-    pub(super) fn search_stopped(&mut self, search: Search, error: MediaError) {
+    pub(super) fn search_stopped(&mut self, search: Search, error: StorageError) {
         let error = match error {
-            MediaError::Corrupt(corrupt) => {
+            StorageError::Corrupt(corrupt) => {
                 self.figures.corrupt_reads += 1;
                 LocateError::Corrupt(corrupt)
             }

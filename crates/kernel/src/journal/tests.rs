@@ -2,12 +2,12 @@
 //! Each test makes one mistake that the journal's assertions must stop.
 
 use crate::command::{Command, DeclareTopic, Isolation, Origin, Read, TopicSettings};
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, RecordBytes, RecordPlace};
 use crate::log::read;
 use crate::queue::{Delivery, Lease};
+use crate::queue_ledger::Handle;
 use crate::reply::Published;
-use crate::subscription::Handle;
 use crate::tests::system::System;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
@@ -95,7 +95,7 @@ fn a_frame_that_bypasses_the_log_panics() {
     with_undurable_batch(|journal, _| {
         journal.close_frame();
         journal.tail.push(Bytes::from_static(b"never logged"), 0);
-        journal.log(Record::ProducerIds { next: 1 });
+        journal.log(Entry::ProducerIds { next: 1 });
         journal.close_frame();
     });
 }

@@ -11,7 +11,7 @@
 //! wait while a link is full. Once a full link stalls, only the publishes that need the link are refused.
 
 use crate::effect::{Effect, ShardMessage};
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::outbox::{Backlog, HeldReply, Key, Link, OUTBOX, Outbox, Stage, Transfer};
 use crate::reply::{Reply, log_failed};
@@ -38,11 +38,11 @@ impl Journal {
     }
 
     fn log_outbox(&mut self, key: Key, value: Option<Bytes>) -> Lsn {
-        self.log(Record::Note { which: OUTBOX, note: key.note(value) })
+        self.log(Entry::Note { which: OUTBOX, note: key.note(value) })
     }
 
     /// The other shards.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = ShardId> + use<> {
+    pub(crate) fn other_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         let own = self.config.shard;
         (0..self.config.shard_count).map(ShardId).filter(move |shard| *shard != own)
     }
@@ -163,14 +163,14 @@ impl Journal {
         if self.outbox().feeds(topic) != is_on {
             self.begin_group(0);
             self.log_feeds(topic, is_on);
-            for peer in self.peers() {
+            for peer in self.other_shards() {
                 self.send_transfer(peer, &Transfer::Subscribe { topic, is_on });
             }
             self.end_group();
         }
     }
 
-    /// Sends a reply once frame `after` is durable and the peers have confirmed all subscriptions so far.
+    /// Sends a reply once frame `after` is durable and the other shards have confirmed all subscriptions so far.
     pub(crate) fn reply_when_subscribed(&mut self, after: Lsn, reply: (HolderId, Ticket, Reply)) {
         let outbox = self.outbox_mut();
         let number = if planted(Bug::BoundBeforeOwnersKnow) { 0 } else { outbox.number_last };

@@ -2,17 +2,17 @@
 //! Timer-driven maintenance: retention, compaction checks, producer expiry, admission wakes and WAL idle notices.
 //!
 //! Owns: the schedule.
-//! Must not know: the rules, which are in `log/` and `quota/`.
+//! Must not know: the rules, which are in `log/` and `backpressure/`.
 //!
 //! Bounds: one slice checks `PARTITIONS_A_SLICE` partitions and removes at most `PIECES_A_SLICE` blocks and batches.
 //! The next slice follows 1 ms later. Expired data is thus removed within `retention_check_ms` plus one pass; 100,000
 //! partitions take 50 slices.
 
 use crate::effect::Effect;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::log::trim::{self, Removal};
-use model::media::WalOp;
+use model::storage::WalOp;
 use model::time::JumpGuard;
 use model::{Now, PartitionId};
 
@@ -94,7 +94,7 @@ impl Journal {
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, &mut pieces);
             if let Some(Removal { before, bytes }) = removal {
-                self.log(Record::Trim { partition: *id, before });
+                self.log(Entry::Trim { partition: *id, before });
                 self.figures.retention_bytes += bytes;
             }
             if pieces == 0 {
@@ -156,7 +156,7 @@ impl Journal {
             known.indexed_ms = last_ms;
             self.state.producers_idle.insert((last_ms, id, producer));
         } else {
-            self.log(Record::ProducerForget { partition: id, producer });
+            self.log(Entry::ProducerForget { partition: id, producer });
         }
     }
 

@@ -11,7 +11,7 @@
 
 use crate::format::v1::segment::{Block, Shift};
 use bytes::Bytes;
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, MediaError};
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, StorageError};
 use model::{Corrupt, Offset, PartitionId, ShardId};
 
 /// A read spans a gap if the preceding block is at least this many times as long.
@@ -105,7 +105,7 @@ pub struct VerifiedBlocks {
     /// The verified prefix of the requested blocks.
     pub pieces: Vec<Piece>,
     /// The error that ended the read early.
-    pub stopped: Option<MediaError>,
+    pub stopped: Option<StorageError>,
 }
 
 /// Contiguous verified blocks.
@@ -131,7 +131,7 @@ impl VerifiedBlocks {
             for block in piece {
                 let next = end + block.bytes as usize;
                 if let Err(corrupt) = block.check(segment, &bytes[end..next]) {
-                    self.stopped = Some(MediaError::Corrupt(corrupt));
+                    self.stopped = Some(StorageError::Corrupt(corrupt));
                     break;
                 }
                 end = next;
@@ -191,7 +191,7 @@ impl BlockRead {
         let blocks = &self.range.blocks[self.count..self.count + count];
         let Some(first) = blocks.first() else { return };
         let (name, wanted) = (first.file(self.segment), span(blocks) as usize);
-        let corrupt = |why| MediaError::Corrupt(Corrupt { name: name.to_string(), at: first.pos(), why });
+        let corrupt = |why| StorageError::Corrupt(Corrupt { name: name.to_string(), at: first.pos(), why });
         let error = match done {
             BlobDone::Got(Ok(bytes)) if bytes.len() == wanted => {
                 self.checked.take(self.segment, (blocks, self.range.shift), &bytes);
@@ -199,11 +199,11 @@ impl BlockRead {
                 return;
             }
             BlobDone::Got(Ok(bytes)) => corrupt(format!("read {} bytes, expected {wanted}", bytes.len())),
-            BlobDone::Got(Err(MediaError::Missing { .. })) => corrupt("the file is missing".to_owned()),
+            BlobDone::Got(Err(StorageError::Missing { .. })) => corrupt("the file is missing".to_owned()),
             BlobDone::Got(Err(error)) => error,
             other => {
                 debug_assert!(false, "a read was answered with {other:?}");
-                MediaError::Closed
+                StorageError::Closed
             }
         };
         if count > 1 {
@@ -217,7 +217,7 @@ impl BlockRead {
     ///
     /// The first few calls also restart the read, because a download can damage bytes. Check `next_op` again.
     pub fn retry_damaged(&mut self) -> Option<(BlobName, std::ops::Range<u64>)> {
-        let Some(MediaError::Corrupt(corrupt)) = &self.checked.stopped else { return None };
+        let Some(StorageError::Corrupt(corrupt)) = &self.checked.stopped else { return None };
         let mut blocks = self.range.blocks.iter().map(|block| block.pos()..block.end());
         let damaged = blocks.find(|block| block.contains(&corrupt.at)).filter(|_| self.retry_count <= RETRIES_MAX)?;
         self.retry_count += 1;
@@ -307,7 +307,7 @@ mod tests {
                 asked.push((name.to_string(), at, len));
                 let range = at..at + u64::from(len);
                 if lost.is_some_and(|(file, byte)| file == name.to_string() && range.contains(&byte)) {
-                    return BlobDone::Got(Err(MediaError::Closed));
+                    return BlobDone::Got(Err(StorageError::Closed));
                 }
                 BlobDone::Got(Ok(self.files[&name][at as usize..range.end as usize].to_vec().into()))
             });
@@ -372,7 +372,7 @@ mod tests {
             let name = place.file(BlobName { shard: ShardId(0), kind: BlobKind::Segment, number: 7 });
             stored.files.get_mut(&name).unwrap()[place.pos() as usize + 50] ^= 1;
             let (_, checked) = stored.read(None);
-            let Some(MediaError::Corrupt(corrupt)) = &checked.stopped else { panic!("{checked:?}") };
+            let Some(StorageError::Corrupt(corrupt)) = &checked.stopped else { panic!("{checked:?}") };
             assert_eq!((&corrupt.name, corrupt.at), (&name.to_string(), place.pos()));
             // The second block holds the second and third batch.
             let good = if damaged < 2 { damaged } else { damaged + 1 };
@@ -387,6 +387,6 @@ mod tests {
         assert_eq!((asked.len(), checked.bytes(), &checked.stopped), (7, 700, &None), "a gap");
         let (_, checked) = stored.read(Some(("wal/00/0004", 1_150)));
         assert_eq!(served(&checked, 0, 700), (stored.batches[..4].concat(), 4));
-        assert_eq!(checked.stopped, Some(MediaError::Closed));
+        assert_eq!(checked.stopped, Some(StorageError::Closed));
     }
 }

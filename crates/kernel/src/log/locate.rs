@@ -17,7 +17,7 @@ use crate::log::partition::Partition;
 use crate::log::read::{self, BlockRange};
 use crate::log::tail::{Tail, TailEntry};
 use crate::reply::Located;
-use crate::spill::segments::Segments;
+use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::batch::{Header, scan};
 use model::{Corrupt, LeaderEpoch, Offset};

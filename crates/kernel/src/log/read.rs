@@ -17,11 +17,11 @@ use crate::log::append::{allowed, check_epoch};
 use crate::log::partition::{Partition, RunRef};
 use crate::log::tail::Tail;
 use crate::reply::ReadReply;
-use crate::spill::segments::Segments;
+use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::batch::{HEADER_BYTES, Header};
-use model::media::BlobName;
 use model::planted::{Bug, planted};
+use model::storage::BlobName;
 use model::{Corrupt, Offset, PartitionId, ShardEpoch};
 
 pub use crate::log::block_read::{BlockRange, BlockRead, Piece, VerifiedBlocks};

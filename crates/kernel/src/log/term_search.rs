@@ -11,7 +11,7 @@ use crate::log::partition::{Partition, RunRef};
 use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
 use crate::log::tail::Tail;
 use crate::origin::Origin;
-use crate::spill::segments::Segments;
+use crate::segments::table::Segments;
 use bytes::Bytes;
 use model::Offset;
 use model::batch::{self, Header, Records};

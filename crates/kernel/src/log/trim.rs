@@ -11,7 +11,7 @@
 use crate::error::TrimError;
 use crate::log::partition::Partition;
 use crate::log::tail::{Tail, TailEntry};
-use crate::spill::segments::Segments;
+use crate::segments::table::Segments;
 use model::Offset;
 use model::batch::Header;
 use model::planted::{Bug, planted};

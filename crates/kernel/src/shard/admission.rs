@@ -2,16 +2,16 @@
 //! The gate in front of dispatch: every command passes, is parked until the tail has room, or is refused.
 //!
 //! Owns: which commands need room, and the line of parked commands. Must not know: how a command is carried out.
-//! `quota/` has the arithmetic of pacing.
+//! `backpressure/` has the arithmetic of pacing.
 //!
 //! Records wait for room, and so do changes of queues and routes. A holder's later queue commands wait behind its
 //! parked change, because they may refer to that change. Commands wait for a spill, never for an operator:
 //! on a full disk they are refused.
 
+use crate::backpressure::{Admission, Admit, Parked, Refusal, batch_bytes};
 use crate::command::{Command, Ctx};
 use crate::journal::{Alarm, Journal};
 use crate::queue::{Lifetime, VOLATILE_FROM};
-use crate::quota::{Admission, Admit, Parked, Refusal, batch_bytes};
 use crate::reply::Reply;
 use crate::shard::producers;
 use crate::shard::queues::Queues;

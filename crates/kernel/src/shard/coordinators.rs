@@ -4,23 +4,23 @@
 //! Owns: when a coordinator may decide, and which frame its replies wait for. Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
+use crate::backpressure::batch_bytes;
 use crate::command::Ctx;
 use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
 use crate::error::CoordinatorError;
-use crate::format::v1::entry::{self, Record};
+use crate::format::v1::entry::{self, Entry};
 use crate::journal::Journal;
-use crate::quota::batch_bytes;
 use crate::reply::Reply;
-use crate::shard::peers::Peers;
+use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, Ticket};
 
-/// The coordinators with a borrowed journal, and with the peers, who publish the catalog when access rules change.
+/// The coordinators with a borrowed journal, and with the placements, which publish the catalog when access rules change.
 pub(super) struct CoordinatorOps<'a> {
     pub journal: &'a mut Journal,
-    pub peers: &'a mut Peers,
+    pub placements: &'a mut Placements,
     pub queues: &'a mut Queues,
 }
 
@@ -47,7 +47,7 @@ impl CoordinatorOps<'_> {
             None => CoordinatorError::NotFound,
             Some(machine) if !has_room && !machine.only_reads(input) => match is_full {
                 true => CoordinatorError::StorageFull,
-                false => CoordinatorError::Overloaded { retry_after_ms: crate::quota::DELAY_MS_MAX as u32 },
+                false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
             },
             Some(machine) => {
                 machine.set_room(room_bytes);
@@ -84,7 +84,7 @@ impl CoordinatorOps<'_> {
     /// Logs a decision's notes and returns its acts. A rejected decision gets error replies and no acts.
     fn log_notes(&mut self, which: u8, decision: Decision, chain: &mut Chain) -> Vec<Act> {
         let Decision { notes, acts, replies } = decision;
-        let records: Vec<Record> = notes.into_iter().map(|note| Record::Note { which, note }).collect();
+        let records: Vec<Entry> = notes.into_iter().map(|note| Entry::Note { which, note }).collect();
         let bytes: usize = records.iter().map(entry::put_bytes).sum();
         let changes = !records.is_empty() || !acts.is_empty();
         if bytes > DECISION_BYTES_MAX.min(self.journal.frame_room_bytes()) || (self.journal.has_failed() && changes) {
@@ -106,7 +106,7 @@ impl CoordinatorOps<'_> {
         let Act { ctx, ticket, command } = act;
         chain.awaits_owners |= self.queues.with(self.journal).spread_source(&ctx, &command).is_some();
         let (reply, lsn) = match Reply::not_owner(&command) {
-            Some(reply) if !self.peers.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
+            Some(reply) if !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
             _ => self.queues.with(self.journal).act(now, &ctx, command),
         };
         chain.acted_lsn = chain.acted_lsn.max(lsn);
@@ -117,7 +117,7 @@ impl CoordinatorOps<'_> {
         let after = self.journal.coordinator_depends_on(which, chain.acted_lsn);
         let hosted = self.journal.state().coordinators.get(&which);
         if chain.has_notes && hosted.is_some_and(|hosted| hosted.machine.access().is_some()) {
-            return self.peers.with(self.journal).catalog_changed(chain.replies);
+            return self.placements.with(self.journal).catalog_changed(chain.replies);
         }
         for (holder, ticket, reply) in chain.replies {
             match chain.awaits_owners {

@@ -12,7 +12,7 @@
 use crate::command::{Origin, Publish};
 use crate::journal::Journal;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
-use crate::shard::peers::Peers;
+use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
 use bytes::Bytes;
 use model::Now;
@@ -44,20 +44,20 @@ impl Inbox {
     }
 
     /// True if a transfer can be taken now.
-    pub(super) fn is_ready(&self, journal: &Journal, peers: &Peers) -> bool {
+    pub(super) fn is_ready(&self, journal: &Journal, placements: &Placements) -> bool {
         self.waiting
             .values()
             .filter_map(VecDeque::front)
-            .any(|(_, transfer)| can_take(journal, peers, transfer.as_ref()))
+            .any(|(_, transfer)| can_take(journal, placements, transfer.as_ref()))
     }
 
     /// Carries out the transfers that have room, and confirms them.
-    pub(super) fn take(&mut self, now: Now, journal: &mut Journal, queues: &mut Queues, peers: &Peers) {
+    pub(super) fn take(&mut self, now: Now, journal: &mut Journal, queues: &mut Queues, placements: &Placements) {
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;
             while bytes < DRAIN_BYTES_MAX
                 && let Some((number, transfer)) =
-                    waiting.pop_front_if(|(_, next)| can_take(journal, peers, next.as_ref()))
+                    waiting.pop_front_if(|(_, next)| can_take(journal, placements, next.as_ref()))
             {
                 bytes += NOTE_BYTES + transfer.as_ref().map_or(0, |transfer| transfer.batch_bytes().len());
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
@@ -74,15 +74,15 @@ impl Inbox {
     }
 }
 
-fn can_take(journal: &Journal, peers: &Peers, transfer: Option<&Transfer>) -> bool {
+fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transfer>) -> bool {
     let has_room = journal.has_room() && !journal.takes_no_publishes();
     match transfer {
         None | Some(Transfer::Subscribe { .. }) => journal.has_room_for_notes(),
-        Some(Transfer::Append { partition, .. }) => has_room && !peers.may_be_placed_later(journal, *partition),
+        Some(Transfer::Append { partition, .. }) => has_room && !placements.may_be_placed_later(journal, *partition),
         Some(Transfer::Feed { .. }) => has_room && journal.has_stage_room(Stage::Append),
         Some(Transfer::Publish { partition, .. }) => {
             let can_feed = journal.has_stage_room(Stage::Append) && journal.has_stage_room(Stage::Feed);
-            has_room && can_feed && !peers.may_be_placed_later(journal, *partition)
+            has_room && can_feed && !placements.may_be_placed_later(journal, *partition)
         }
     }
 }

@@ -11,14 +11,14 @@ use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds};
 use crate::command::{Ctx, Publish};
 use crate::effect::Effect;
 use crate::error::{ProducerError, PublishError};
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::log::append;
 use crate::log::producers::Gaps;
 use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{ProducerReady, Published, Reply};
+use crate::segments::Work;
 use crate::shard::queues::Queues;
-use crate::spill::Work;
 use crate::state::State;
 use model::batch::Keys;
 use model::planted::{Bug, planted};
@@ -177,12 +177,12 @@ impl ProducerOps<'_> {
                 if !self.journal.has_room() {
                     let error = match self.journal.is_storage_full() {
                         true => ProducerError::StorageFull,
-                        false => ProducerError::Overloaded { retry_after_ms: crate::quota::DELAY_MS_MAX as u32 },
+                        false => ProducerError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
                     };
                     return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
                 }
                 let id = self.journal.state().producer_next;
-                self.journal.log(Record::ProducerIds { next: id + PRODUCER_IDS_LEASED });
+                self.journal.log(Entry::ProducerIds { next: id + PRODUCER_IDS_LEASED });
                 self.producers.ids = ProducerIds::after(id);
                 self.producers.ids.leased(self.journal.state().producer_next);
                 self.producers.ids.take().unwrap_or(id)

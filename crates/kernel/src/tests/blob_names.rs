@@ -3,7 +3,7 @@
 
 use super::faults::{checkpoint, declared, publish};
 use super::system::System;
-use model::media::BlobKind;
+use model::storage::BlobKind;
 
 /// Returns the epoch and the count in the number of each stored blob.
 fn stored(system: &System, kind: BlobKind) -> Vec<(u64, u32)> {

@@ -11,7 +11,7 @@ use crate::reply::Reply;
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering, Records, build};
 use model::compression::Compression;
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{Offset, PartitionId, ShardId, TopicId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -12,7 +12,7 @@ use crate::queue::{DeclareQueue, Route};
 use crate::reply::Reply;
 use bytes::Bytes;
 use model::ShardId;
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use proptest::prelude::*;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::error::OpenError;
 use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{Lsn, Offset, PartitionId, ShardId, TopicId};
 
 pub fn declared() -> System {

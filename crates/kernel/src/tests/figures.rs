@@ -11,13 +11,13 @@ use super::system::ctx;
 use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use crate::config::ShardConfig;
 use crate::format::v1::object::Object;
+use crate::segments::Work;
 use crate::shard::{Loaded, Shard};
-use crate::spill::Work;
 use crate::state::State;
 use crate::{Catalog, Effect, Reply};
 use bytes::Bytes;
 use model::batch::{Batch, NewRecord, Numbering, build};
-use model::media::{BlobDone, BlobOp, WalDone, WalOp, WalOpened};
+use model::storage::{BlobDone, BlobOp, WalDone, WalOp, WalOpened};
 use model::{Lsn, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, Ticket, TopicId};
 use std::time::{Duration, Instant};
 

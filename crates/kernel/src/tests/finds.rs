@@ -11,7 +11,7 @@ use crate::{Command, Ctx, Reply};
 use bytes::Bytes;
 use model::batch::{self, NewRecord, build};
 use model::compression::Compression;
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{NamespaceId, Offset};
 use std::ops::Range;
 

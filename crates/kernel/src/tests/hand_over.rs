@@ -6,7 +6,7 @@ use super::faults::{declared, declared_with_tail, publish};
 use super::system::System;
 use crate::Reply;
 use crate::error::PublishError;
-use model::media::WalDone;
+use model::storage::WalDone;
 
 /// One frame is in flight, and the next frame is open.
 fn busy() -> System {

@@ -14,7 +14,7 @@ use crate::{Command, Ctx, Reply};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record};
 use model::compression::Compression;
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{NamespaceId, Offset, ShardId, TopicId};
 
 const ORIGIN: Origin = Origin::of_head(9);

@@ -4,7 +4,7 @@
 use super::system::{Out, System, ctx};
 use crate::catalog::Catalog;
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
-use crate::format::v1::entry::{Append, Record};
+use crate::format::v1::entry::{Append, Entry};
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::reply::Reply;
 use crate::state::State;
@@ -123,7 +123,7 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
         is_indexed: false,
     };
     let rows = vec![HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 }];
-    state.apply(Lsn(1), &Record::PartitionPut { hosted: hosted.into(), rows });
+    state.apply(Lsn(1), &Entry::PartitionPut { hosted: hosted.into(), rows });
     let batch = build(&[NewRecord::default()], Numbering::NONE);
     for number in 0..1_100 {
         let (base_offset, leader_epoch) = (Offset(number), LeaderEpoch(number as i32));
@@ -138,11 +138,11 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
             value_bytes: 0,
             expires: false,
         };
-        state.apply(Lsn(2 + number), &Record::Append(append));
+        state.apply(Lsn(2 + number), &Entry::Append(append));
     }
     let epochs = &state.partitions.get(PartitionId(0)).expect("the partition").epochs;
     assert_eq!((epochs.len(), epochs[0]), (1_000, (LeaderEpoch(100), Offset(100))));
-    state.apply(Lsn(2_000), &Record::Trim { partition: PartitionId(0), before: Offset(1_095) });
+    state.apply(Lsn(2_000), &Entry::Trim { partition: PartitionId(0), before: Offset(1_095) });
     let epochs = &state.partitions.get(PartitionId(0)).expect("the partition").epochs;
     assert_eq!((epochs.len(), epochs[0]), (5, (LeaderEpoch(1_095), Offset(1_095))));
 }

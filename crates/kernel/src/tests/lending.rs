@@ -4,7 +4,7 @@
 use super::system::System;
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
 use model::batch::{NewRecord, Numbering, build};
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{Offset, PartitionId, ShardId, TopicId};
 
 const TOPIC: TopicId = TopicId([1; 16]);

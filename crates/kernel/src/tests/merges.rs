@@ -8,7 +8,7 @@ use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::media::{BlobKind, BlobName, blob_number};
+use model::storage::{BlobKind, BlobName, blob_number};
 use model::{Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::BTreeSet;
 

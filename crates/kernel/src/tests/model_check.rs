@@ -11,7 +11,7 @@ use crate::error::{AlterError, CoordinatorError, PublishError, ReadError};
 use crate::reply::Reply;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use crate::auth::registry::{self, ACCESS, Change};
 use crate::auth::{Action, EVERYONE, Kind, Names, Principal, Rule, Verdict};
 use crate::command::{Command, Ctx};
 use crate::queue::{DeadLetter, Lifetime, QueueSettings};
-use crate::subscription::Settings;
+use crate::queue_ledger::Settings;
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;
 

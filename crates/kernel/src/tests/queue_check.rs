@@ -2,18 +2,18 @@
 //! Checks random queue commands, completion orders, crashes and spills against sets of numbers. Also measures a million
 //! queues.
 //!
-//! After every step, the live shard is compared with a shard recovered from its media.
+//! After every step, the live shard is compared with a shard recovered from its storage.
 
 use super::measured::resident_bytes;
 use super::system::{Out, System};
 use crate::catalog::Catalog;
 use crate::command::{Command, Origin};
 use crate::config::ShardConfig;
-use crate::format::v1::entry::Record as Logged;
+use crate::format::v1::entry::Entry;
 use crate::queue::{Consume, DeclareQueue, Delivery, Lease, Queue, QueueSettings, Route, Settle, SettleAction};
+use crate::queue_ledger::{ConsumerId, Settings};
 use crate::reply::Reply;
 use crate::state::State;
-use crate::subscription::{ConsumerId, Settings};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
 use model::{Lsn, NamespaceId, Now, PartitionId, ShardId};
 use proptest::prelude::*;
@@ -283,7 +283,7 @@ fn figures_of_a_million_queues() {
     for number in 0..COUNT {
         let name = format!("reply.queue.of.somebody.{number:08}").into();
         let queue = Arc::new(Queue { id: PartitionId(number), name, settings: settings.clone(), owner: None });
-        state.apply(Lsn(number + 1), &Logged::QueuePut { namespace: NamespaceId::DEFAULT, queue });
+        state.apply(Lsn(number + 1), &Entry::QueuePut { namespace: NamespaceId::DEFAULT, queue });
         state.touched.clear();
     }
     println!("{} B each of {COUNT} durable queues", (resident_bytes() - before) / COUNT);

@@ -8,8 +8,8 @@ use crate::queue::{
     Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, Lifetime, Notice, Pool, Queue,
     QueueSettings, Route, Settle, SettleAction,
 };
+use crate::queue_ledger::{ConsumerId, Overflow, Settings};
 use crate::reply::Reply;
-use crate::subscription::{ConsumerId, Overflow, Settings};
 use crate::survey::{ConsumerFigures, QueueFigures, Survey};
 use bytes::Bytes;
 use model::batch::Record;

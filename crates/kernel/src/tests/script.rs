@@ -13,7 +13,7 @@ use crate::queue::{Lease, QueueSettings};
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records, build, inflate};
-use model::media::{BlobKind, BlobName, blob_number};
+use model::storage::{BlobKind, BlobName, blob_number};
 use model::{HolderId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId, TopicId, crc};
 use std::collections::BTreeMap;
 use std::fmt::Write;

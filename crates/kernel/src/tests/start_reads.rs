@@ -5,7 +5,7 @@ use super::system::TestBlobs;
 use crate::format::v1::checkpoint::{self, CheckpointState};
 use crate::format::v1::segment::SegmentWriter;
 use crate::shard::{Loaded, OpenError, ShardConfig};
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Lsn, Offset, PartitionId, ShardEpoch, ShardId};
 use std::collections::BTreeSet;
 

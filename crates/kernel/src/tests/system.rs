@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Shards on in-memory media, with every completion under the test's control.
+//! Shards on in-memory storage, with every completion under the test's control.
 //!
 //! Owns: durability, crash behaviour and injected faults.
 //! Must not know: what is being tested.
@@ -13,12 +13,12 @@ use crate::effect::ShardMessage;
 use crate::error::OpenError;
 use crate::log::read::{BlockRead, Walk};
 use crate::queue::{Delivery, Notice};
+use crate::segments::Work;
 use crate::shard::{Loaded, Shard};
-use crate::spill::Work;
 use crate::{Catalog, Effect, Reply, invariants};
 use bytes::Bytes;
-use model::media::{
-    BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, LentSlot, MediaError, WalDone, WalOp, WalOpened,
+use model::storage::{
+    BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, LentSlot, StorageError, WalDone, WalOp, WalOpened,
 };
 use model::{HolderId, Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -122,10 +122,10 @@ impl TestBlobs {
         }
         match op {
             BlobOp::Put { name, .. } if self.no_space => {
-                BlobDone::Put(Err(MediaError::NoSpace { name: name.to_string() }))
+                BlobDone::Put(Err(StorageError::NoSpace { name: name.to_string() }))
             }
             BlobOp::PutPiece { name, is_last: true, .. } if self.no_space_for_pieces => {
-                BlobDone::PutPiece(Err(MediaError::NoSpace { name: name.to_string() }))
+                BlobDone::PutPiece(Err(StorageError::NoSpace { name: name.to_string() }))
             }
             BlobOp::PutPiece { name, at, parts, is_last } => {
                 let mut bytes = self.begun.remove(&name).unwrap_or_default();
@@ -143,22 +143,22 @@ impl TestBlobs {
             BlobOp::Put { name, parts } => {
                 let bytes = parts.concat();
                 if self.files.contains_key(&name) {
-                    return BlobDone::Put(Err(MediaError::Exists { name: name.to_string() }));
+                    return BlobDone::Put(Err(StorageError::Exists { name: name.to_string() }));
                 }
                 if !self.take_room(bytes.len() as u64) {
-                    return BlobDone::Put(Err(MediaError::NoSpace { name: name.to_string() }));
+                    return BlobDone::Put(Err(StorageError::NoSpace { name: name.to_string() }));
                 }
                 self.files.insert(name, bytes);
                 if self.loses_answers == Some(name.kind) {
-                    return BlobDone::Put(Err(MediaError::Io { name: name.to_string(), why: "timed out".into() }));
+                    return BlobDone::Put(Err(StorageError::Io { name: name.to_string(), why: "timed out".into() }));
                 }
                 BlobDone::Put(Ok(()))
             }
             BlobOp::Get { name, at, len } => BlobDone::Got(match self.files.get(&name) {
-                None => Err(MediaError::Missing { name: name.to_string() }),
+                None => Err(StorageError::Missing { name: name.to_string() }),
                 Some(file) => match file.get(at as usize..).and_then(|file| file.get(..len as usize)) {
                     Some(bytes) => Ok(Bytes::copy_from_slice(bytes)),
-                    None => Err(MediaError::Io { name: name.to_string(), why: "the blob ends first".into() }),
+                    None => Err(StorageError::Io { name: name.to_string(), why: "the blob ends first".into() }),
                 },
             }),
             BlobOp::List { shard, kind } => {
@@ -179,7 +179,7 @@ impl TestBlobs {
                 self.reserve += taken;
                 self.reserve_in_use &= taken < missing;
                 BlobDone::Reserved(match taken < missing {
-                    true => Err(MediaError::NoSpace { name: "reserve".into() }),
+                    true => Err(StorageError::NoSpace { name: "reserve".into() }),
                     false => Ok(()),
                 })
             }
@@ -220,7 +220,7 @@ impl Blobs for TestBlobs {
     }
 }
 
-/// A shard and its media.
+/// A shard and its storage.
 pub struct Member {
     pub shard: Shard,
     pub wal: TestWal,
@@ -240,7 +240,7 @@ pub enum Out {
     Fatal,
 }
 
-/// A set of shards with their media and clock.
+/// A set of shards with their storage and clock.
 pub struct System {
     pub members: Vec<Member>,
     pub now: Now,
@@ -429,7 +429,7 @@ impl System {
     }
 
     pub fn fail_wal(&mut self, index: usize) {
-        let error = MediaError::Io { name: "wal".into(), why: "a failed sync".into() };
+        let error = StorageError::Io { name: "wal".into(), why: "a failed sync".into() };
         self.tell_wal(index, WalDone::Failed(error));
     }
 
@@ -575,7 +575,7 @@ impl System {
         Ok(())
     }
 
-    /// The state hash of a second shard recovered from this shard's media, including its staged frames.
+    /// The state hash of a second shard recovered from this shard's storage, including its staged frames.
     pub fn replayed_hash(&self, index: usize) -> u64 {
         let member = &self.members[index];
         let mut wal = member.wal.clone();

@@ -11,7 +11,7 @@ use super::connection_limits::{ConnectionPermit, LimitReached};
 use super::sasl::{self, ClientFirst, Scram, Verifier};
 use super::{edits, logins};
 use crate::net::listener::Endpoint;
-use crate::net::outbox::Checked;
+use crate::net::mailbox::Checked;
 use crate::node::Node;
 use crate::process::random;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};

@@ -13,7 +13,7 @@ use crate::access::jwt::Issuer;
 use crate::access::keys::{self, Keyring, MASTER_KEY_FILE};
 use crate::access::login_queue::{LoginQueue, Overloaded};
 use crate::access::passwords;
-use crate::net::outbox::Delivery;
+use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use crate::process::random;
 use crate::settings::{ListenerLogin, Settings};
@@ -223,6 +223,6 @@ pub(super) async fn change_access_as(
         return Err(AdminError::wrong_reply());
     };
     let changed = registry::read_answer(&answer?).map_err(AdminError::invalid)?;
-    node.holders.each(|outbox| outbox.tell(Delivery::Access));
+    node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
     Ok(changed)
 }

@@ -12,12 +12,12 @@ use crate::node::Node;
 use cluster::members::Closed;
 use contract::settings::Values;
 use kernel::shard::ShardConfig;
-use media::disk::real::RealDisk;
 use model::{NodeId, ShardEpoch, ShardId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use storage::disk::real::RealDisk;
 use tokio::sync::{mpsc, watch};
 
 /// The terms of a claim.

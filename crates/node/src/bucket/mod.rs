@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Drives the machines of `media::bucket` against a real object store.
+//! Drives the machines of `storage::bucket` against a real object store.
 
 pub mod affiliation;
 pub mod host;

@@ -9,12 +9,12 @@ use crate::process::{machine, random};
 use crate::settings::Settings;
 use contract::settings::{GIB, MIB};
 use kernel::log::read::{BlockRead, VerifiedBlocks};
-use media::bucket::cache::{CacheFigures, ReadCache};
-use model::media::{BlobDone, BlobName, BlobOp, BlobTag, MediaError};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, StorageError};
 use ops::Metrics;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use storage::bucket::cache::{CacheFigures, ReadCache};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -44,7 +44,7 @@ impl BucketReads {
     pub async fn get(&self, name: BlobName, at: u64, len: u32) -> BlobDone {
         let (answer, done) = oneshot::channel();
         self.order(Order::Get { name, at, len, answer });
-        done.await.unwrap_or(BlobDone::Got(Err(MediaError::Closed)))
+        done.await.unwrap_or(BlobDone::Got(Err(StorageError::Closed)))
     }
 
     /// Reads and verifies the remaining blocks. Damaged pieces leave the cache, and are downloaded again.

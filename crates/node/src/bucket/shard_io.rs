@@ -12,14 +12,14 @@
 
 use super::host::Host;
 use crate::shards::jobs::{self, BlobTimer, Job, Jobs};
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use kernel::Effect;
-use kernel::spill::Work;
-use media::bucket::owner::Owner;
-use media::local::blobs::LocalBlobs;
-use model::media::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs, WalDone, WalOp};
+use kernel::segments::Work;
+use model::storage::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs, WalDone, WalOp};
 use model::{Lsn, ShardId};
 use std::collections::{BTreeMap, VecDeque};
+use storage::bucket::owner::Owner;
+use storage::local::blobs::LocalBlobs;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -59,7 +59,7 @@ impl ShardIo<'_> {
                 self.jobs.spawn(async move { Some(Mail::Blocks(tag, reads.blocks(read).await)) });
             }
             Effect::Work(work) => {
-                let queue = if matches!(work, Work::Scan(_)) { &node.looks } else { &node.background };
+                let queue = if matches!(work, Work::Scan(_)) { &node.scans } else { &node.background };
                 let node = node.clone();
                 self.call(queue, move |_| Mail::Work(jobs::compute(&node, work)));
             }

@@ -6,7 +6,7 @@
 //!                                       |-> checkpoint -> quiesce -> vacate -> release
 //!                                       '-> vacate (lost or damaged)
 //! ```
-//! Owns: the wiring between the cell, the router and `media::bucket::owner`, which makes every ownership decision.
+//! Owns: the wiring between the cell, the router and `storage::bucket::owner`, which makes every ownership decision.
 //! Must not know: object names, or the reason for an order.
 //! Invariant: every completion passes through this task, so no completion outlives its epoch.
 
@@ -16,18 +16,18 @@ use super::store::{Driver, now_us};
 use crate::heads;
 use crate::node::Node;
 use crate::process::random;
-use crate::shards::shard_cell::{Mail, ShardCell};
+use crate::shards::mailbox::{Mail, ShardMailbox};
 use crate::shards::storage::OpenErrorText;
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
 use kernel::shard::{Loaded, Loader, OpenError, ShardConfig};
 use kernel::{Effect, Shard};
-use media::bucket::owner::{End, Event, Owner, OwnerConfig, Tuning};
-use model::media::WalOpened;
+use model::storage::WalOpened;
 use model::{NodeId, ShardId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::bucket::owner::{End, Event, Owner, OwnerConfig, Tuning};
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
@@ -86,7 +86,7 @@ enum Stage {
 struct ShardTask<'a> {
     host: &'a Host,
     node: &'a Arc<Node>,
-    cell: &'a ShardCell,
+    cell: &'a ShardMailbox,
     config: &'a ShardConfig,
     order: watch::Receiver<Order>,
     owner: Owner,

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 /// Length of the listen queue.
 const BACKLOG: i32 = 1024;
-/// The memory of an idle connection beside its driver: the task, the socket's registration, the outbox, table entries.
+/// The memory of an idle connection beside its driver: the task, the socket's registration, the mailbox, table entries.
 const CONNECTION_BYTES: usize = 2048;
 const TLS_BYTES: usize = 8192;
 
@@ -140,8 +140,8 @@ fn admit<S: Session>(
         node.metrics.connections_refused.add(1);
         return None;
     };
-    let (holder, outbox) = node.holders.join();
-    match shared.admission.enter(peer.ip(), &outbox) {
+    let (holder, mailbox) = node.holders.join();
+    match shared.admission.enter(peer.ip(), &mailbox) {
         Verdict::Admitted => {}
         Verdict::AdmittedByEviction => node.metrics.connections_evicted.add(1),
         Verdict::Refused => {
@@ -151,7 +151,7 @@ fn admit<S: Session>(
         }
     }
     node.metrics.connections_accepted.add(1);
-    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone(), _memory: memory };
+    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), mailbox: mailbox.clone(), _memory: memory };
     // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
     let now = node.clock.now();
@@ -161,7 +161,7 @@ fn admit<S: Session>(
         open(local.ip(), &Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now });
     let arrival =
         Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, memory: shared.info.memory.clone() };
-    Some(Accepted { stream, driver: Driver::new(node.clone(), session, outbox, arrival), counted })
+    Some(Accepted { stream, driver: Driver::new(node.clone(), session, mailbox, arrival), counted })
 }
 
 /// Pays for a new connection. When the memory is full, the connection takes the place of a silent connection.
@@ -221,7 +221,7 @@ fn carry<S: Stream>(counted: AdmissionGuard, arrive: Arrive<S>) {
 pub struct AdmissionGuard {
     shared: Arc<Shared>,
     peer: IpAddr,
-    outbox: Arc<crate::net::outbox::Outbox>,
+    mailbox: Arc<crate::net::mailbox::ConnectionMailbox>,
     _memory: Charge,
 }
 
@@ -250,6 +250,6 @@ impl AdmissionGuard {
 
 impl Drop for AdmissionGuard {
     fn drop(&mut self) {
-        self.shared.admission.leave(self.peer, &self.outbox);
+        self.shared.admission.leave(self.peer, &self.mailbox);
     }
 }

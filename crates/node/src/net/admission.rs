@@ -7,7 +7,7 @@
 //! At a limit, the oldest *silent* (not yet established) connection is evicted. The new connection is refused only
 //! if no such connection exists. Silent connections therefore cannot lock out real clients.
 
-use crate::net::outbox::Outbox;
+use crate::net::mailbox::ConnectionMailbox;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -46,24 +46,24 @@ struct AddressState {
 /// Connections that were not established at the last sweep, oldest first.
 #[derive(Debug, Default)]
 struct SilentConnections {
-    queue: VecDeque<(IpAddr, Arc<Outbox>)>,
+    queue: VecDeque<(IpAddr, Arc<ConnectionMailbox>)>,
     /// Queue length that triggers the next sweep. Doubling keeps the amortized cost per connection constant.
     look_at: usize,
 }
 
 impl SilentConnections {
-    fn push(&mut self, address: IpAddr, outbox: &Arc<Outbox>) {
-        self.queue.push_back((address, outbox.clone()));
+    fn push(&mut self, address: IpAddr, mailbox: &Arc<ConnectionMailbox>) {
+        self.queue.push_back((address, mailbox.clone()));
         if self.queue.len() > self.look_at {
-            self.queue.retain(|(_, outbox)| !outbox.is_established() && !outbox.is_released());
+            self.queue.retain(|(_, mailbox)| !mailbox.is_established() && !mailbox.is_released());
             self.look_at = 2 * self.queue.len() + 64;
         }
     }
 
-    fn pop(&mut self) -> Option<(IpAddr, Arc<Outbox>)> {
-        while let Some((address, outbox)) = self.queue.pop_front() {
-            if !outbox.is_established() && outbox.release() {
-                return Some((address, outbox));
+    fn pop(&mut self) -> Option<(IpAddr, Arc<ConnectionMailbox>)> {
+        while let Some((address, mailbox)) = self.queue.pop_front() {
+            if !mailbox.is_established() && mailbox.release() {
+                return Some((address, mailbox));
             }
         }
         None
@@ -89,7 +89,7 @@ impl Admission {
     }
 
     /// Admits or refuses a connection. Call `leave` once for each admitted connection.
-    pub fn enter(&self, address: IpAddr, outbox: &Arc<Outbox>) -> Verdict {
+    pub fn enter(&self, address: IpAddr, mailbox: &Arc<ConnectionMailbox>) -> Verdict {
         let mut evicted = Vec::new();
         let verdict = {
             let mut inner = self.inner.lock();
@@ -112,14 +112,14 @@ impl Admission {
                 Verdict::Refused
             } else {
                 inner.count += 1;
-                inner.silent.push(address, outbox);
+                inner.silent.push(address, mailbox);
                 let of_address = inner.by_address.entry(address).or_default();
                 of_address.count += 1;
-                of_address.silent.push(address, outbox);
+                of_address.silent.push(address, mailbox);
                 if evicted.is_empty() { Verdict::Admitted } else { Verdict::AdmittedByEviction }
             }
         };
-        evicted.iter().for_each(|(_, outbox)| outbox.ask_close());
+        evicted.iter().for_each(|(_, mailbox)| mailbox.ask_close());
         verdict
     }
 
@@ -133,13 +133,13 @@ impl Admission {
             }
             evicted
         };
-        evicted.inspect(|(_, outbox)| outbox.ask_close()).is_some()
+        evicted.inspect(|(_, mailbox)| mailbox.ask_close()).is_some()
     }
 
     /// Records the end of an admitted connection.
-    pub fn leave(&self, address: IpAddr, outbox: &Outbox) {
+    pub fn leave(&self, address: IpAddr, mailbox: &ConnectionMailbox) {
         let mut inner = self.inner.lock();
-        if outbox.release() {
+        if mailbox.release() {
             inner.forget(address);
         }
     }
@@ -153,9 +153,9 @@ mod tests {
         IpAddr::from([127, 0, 0, last])
     }
 
-    fn enter(admission: &Admission, last: u8) -> (Verdict, Arc<Outbox>) {
-        let outbox = Arc::new(Outbox::default());
-        (admission.enter(address(last), &outbox), outbox)
+    fn enter(admission: &Admission, last: u8) -> (Verdict, Arc<ConnectionMailbox>) {
+        let mailbox = Arc::new(ConnectionMailbox::default());
+        (admission.enter(address(last), &mailbox), mailbox)
     }
 
     #[test]
@@ -197,9 +197,9 @@ mod tests {
     fn admission_state_stays_bounded() {
         let admission = Admission::new(10, 10);
         for _ in 0..10_000 {
-            let (verdict, outbox) = enter(&admission, 1);
+            let (verdict, mailbox) = enter(&admission, 1);
             assert_eq!(verdict, Verdict::Admitted);
-            admission.leave(address(1), &outbox);
+            admission.leave(address(1), &mailbox);
         }
         let inner = admission.inner.lock();
         assert_eq!(inner.count, 0);

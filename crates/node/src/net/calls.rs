@@ -13,7 +13,7 @@ use crate::net::accept::{self, Accepted, Shared};
 use crate::net::connection::End;
 use crate::net::driver::Driver;
 use crate::net::listener::Bound;
-use crate::net::outbox::Delivery;
+use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use bytes::BytesMut;
 use contract::settings::Values;
@@ -72,16 +72,16 @@ pub fn serve<H: MachineHead<Machine: JsonMachine>>(
 
 async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver: Driver<M>) -> io::Result<End> {
     let (mut reader, mut writer) = stream.split();
-    let (mut input, mut output, mut deliveries) = (BytesMut::new(), BytesMut::new(), Vec::new());
-    let outbox = driver.outbox.clone();
+    let (mut input, mut output, mut mail) = (BytesMut::new(), BytesMut::new(), Vec::new());
+    let mailbox = driver.mailbox.clone();
     loop {
-        let pending = outbox.take(&mut deliveries);
+        let pending = mailbox.take(&mut mail);
         if pending.close_asked || pending.finish_asked {
             return Ok(End::Closed);
         }
-        for delivery in deliveries.drain(..) {
+        for delivery in mail.drain(..) {
             let (now, catalog) = (node.clock.now(), node.catalog.load());
-            if let Delivery::Lost(shard) = delivery {
+            if let ConnectionMail::Lost(shard) = delivery {
                 send_commands(&mut driver, now);
                 driver.take_loss(shard).into_iter().for_each(|reply| driver.deliver(now, &catalog, reply));
             }
@@ -100,7 +100,7 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
         let due_us = driver.session.poll_timeout().into_iter().chain(driver.resume_us(now)).min();
         let timer = tokio::time::sleep_until(node.clock.instant(due_us.unwrap_or(0)).into());
         tokio::select! {
-            () = poll_fn(|context| outbox.poll(context, false)) => {}
+            () = poll_fn(|context| mailbox.poll(context, false)) => {}
             () = timer, if due_us.is_some() => driver.session.handle_timeout(node.clock.now(), &node.catalog.load()),
             sent = writer.write_buf(&mut output), if !output.is_empty() => driver.metrics.sent.add(sent? as u64),
             received = reader.read_buf(&mut input), if wants_read => match received? {

@@ -17,12 +17,12 @@
 
 use crate::net::driver::Driver;
 use crate::net::fetch_memory::FetchShare;
-use crate::net::outbox::Delivery;
+use crate::net::mailbox::ConnectionMail;
 use crate::net::request_memory::{STEP_BYTES, Share};
 use crate::net::tls::Tls;
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
-use crate::shards::shard_cell::ShardCell;
+use crate::shards::mailbox::ShardMailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
@@ -139,7 +139,7 @@ pub struct Connection<S: Stream> {
     finishing: bool,
     /// The close reason, and the deadline for flushing the last responses.
     closing: Option<(End, u64)>,
-    deliveries: Vec<Delivery>,
+    mail: Vec<ConnectionMail>,
 }
 
 /// This connection's use of the budget in `fetch_memory.rs`.
@@ -243,7 +243,7 @@ impl<S: Stream> Connection<S> {
             stop_seen: false,
             finishing: false,
             closing: None,
-            deliveries: Vec::new(),
+            mail: Vec::new(),
         }
     }
 
@@ -277,7 +277,7 @@ impl<S: Stream> Connection<S> {
             if self.collect_output(now) {
                 self.send_commands(now);
             }
-            self.look_whether_over(now);
+            self.close_if_ended(now);
             let all_taken = match self.write(now) {
                 Ok(all_taken) => all_taken,
                 Err(error) => {
@@ -326,8 +326,8 @@ impl<S: Stream> Connection<S> {
     }
 
     fn take_deliveries(&mut self, now: Now) {
-        let mut deliveries = std::mem::take(&mut self.deliveries);
-        let pending = self.driver.outbox.take(&mut deliveries);
+        let mut mail = std::mem::take(&mut self.mail);
+        let pending = self.driver.mailbox.take(&mut mail);
         if pending.close_asked {
             // Close without flushing. The request stays set until the task ends.
             self.closing = Some((self.closing.take().map_or(End::Evicted, |(end, _)| end), now.mono_us));
@@ -335,10 +335,10 @@ impl<S: Stream> Connection<S> {
         if pending.finish_asked && !std::mem::replace(&mut self.stop_seen, true) {
             self.finishing |= !self.driver.session.handle_stop(now);
         }
-        if pending.deliveries {
+        if pending.mail {
             let catalog = self.node.catalog.load();
-            for delivery in deliveries.drain(..) {
-                if let Delivery::Lost(shard) = delivery {
+            for delivery in mail.drain(..) {
+                if let ConnectionMail::Lost(shard) = delivery {
                     self.send_commands(now);
                     self.driver.take_loss(shard).into_iter().for_each(|reply| self.deliver(now, &catalog, reply));
                 }
@@ -346,26 +346,26 @@ impl<S: Stream> Connection<S> {
             }
         }
         if !S::IS_MOSTLY_IDLE {
-            self.deliveries = deliveries;
+            self.mail = mail;
         }
     }
 
-    fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: Delivery) {
+    fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: ConnectionMail) {
         match &delivery {
-            Delivery::Reply(ticket, reply) => {
+            ConnectionMail::Reply(ticket, reply) => {
                 self.unanswered = self.unanswered.saturating_sub(1);
                 if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
                     self.note_records(now, has_records);
                 }
             }
-            Delivery::Records(_) => self.fetch.came = true,
-            Delivery::Wake(_)
-            | Delivery::Notice(_)
-            | Delivery::Lost(_)
-            | Delivery::Checked(_)
-            | Delivery::Access
-            | Delivery::Look(_)
-            | Delivery::Close(_) => {}
+            ConnectionMail::Records(_) => self.fetch.came = true,
+            ConnectionMail::Wake(_)
+            | ConnectionMail::Notice(_)
+            | ConnectionMail::Lost(_)
+            | ConnectionMail::Checked(_)
+            | ConnectionMail::Access
+            | ConnectionMail::Describe(_)
+            | ConnectionMail::Close(_) => {}
         }
         self.driver.deliver(now, catalog, delivery);
     }
@@ -555,7 +555,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    fn look_whether_over(&mut self, now: Now) {
+    fn close_if_ended(&mut self, now: Now) {
         if self.closing.is_none()
             && let Some(over) = self.driver.session.poll_close()
         {
@@ -649,7 +649,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn mailbox_full(&self) -> bool {
-        self.node.shards.iter().any(ShardCell::is_full)
+        self.node.shards.iter().any(ShardMailbox::is_full)
             || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
     }
 
@@ -740,7 +740,7 @@ impl<S: Stream> Connection<S> {
         let input = if tls.is_some() { sealed } else { input };
         *read_held = false;
         poll_fn(|context| {
-            if driver.outbox.poll(context, *stop_seen).is_ready() {
+            if driver.mailbox.poll(context, *stop_seen).is_ready() {
                 return Poll::Ready(Event::Delivered);
             }
             if !fetch.waiting.is_empty() && fetch.share.wait(context, fetch.waiting_bytes) {

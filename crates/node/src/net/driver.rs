@@ -7,10 +7,10 @@
 
 use crate::access::gate::{Gate, Step};
 use crate::net::listener::Endpoint;
-use crate::net::outbox::{Delivery, Outbox};
+use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
 use crate::quotas::meter::Meter;
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use contract::login::{Proof, Question, Verdict};
 use contract::memory::Budget;
 use contract::view::ConnectionView;
@@ -37,7 +37,7 @@ pub struct Arrival {
 
 pub struct Driver<S: Session> {
     pub session: S,
-    pub outbox: Arc<Outbox>,
+    pub mailbox: Arc<ConnectionMailbox>,
     pub metrics: Arc<ProtocolMetrics>,
     pub is_tls: bool,
     node: Arc<Node>,
@@ -60,14 +60,14 @@ pub struct Driver<S: Session> {
 }
 
 impl<S: Session> Driver<S> {
-    /// Takes over the session's holder, whose outbox is `outbox`.
-    pub fn new(node: Arc<Node>, session: S, outbox: Arc<Outbox>, arrival: Arrival) -> Driver<S> {
+    /// Takes over the session's holder, whose mailbox is `mailbox`.
+    pub fn new(node: Arc<Node>, session: S, mailbox: Arc<ConnectionMailbox>, arrival: Arrival) -> Driver<S> {
         let metrics = node.metrics.protocol(arrival.endpoint.protocol.name);
         metrics.opened.add(1);
         let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone());
         Driver {
             session,
-            outbox,
+            mailbox,
             metrics,
             is_tls: arrival.endpoint.tls.is_some(),
             node,
@@ -92,35 +92,35 @@ impl<S: Session> Driver<S> {
         self.select_quotas(now, catalog);
     }
 
-    /// Handles one entry of the outbox.
-    pub fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: Delivery) {
+    /// Handles one entry of the mailbox.
+    pub fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: ConnectionMail) {
         self.renew_access(now, catalog);
-        self.meter_delivery(now, &delivery);
+        self.meter_mail(now, &delivery);
         let event = match delivery {
-            Delivery::Reply(ticket, reply) => Event::Reply(ticket, reply),
-            Delivery::Wake(watch) => Event::Wake(watch),
-            Delivery::Records(records) => Event::Records(records),
-            Delivery::Notice(notice) => Event::Notice(notice),
-            Delivery::Lost(shard) => Event::ShardLost(shard),
-            Delivery::Checked(checked) => {
+            ConnectionMail::Reply(ticket, reply) => Event::Reply(ticket, reply),
+            ConnectionMail::Wake(watch) => Event::Wake(watch),
+            ConnectionMail::Records(records) => Event::Records(records),
+            ConnectionMail::Notice(notice) => Event::Notice(notice),
+            ConnectionMail::Lost(shard) => Event::ShardLost(shard),
+            ConnectionMail::Checked(checked) => {
                 self.check = None;
                 Event::Verdict(self.gate.checked(&catalog.access, checked))
             }
-            Delivery::Close(reason) => Event::Disconnect(reason),
-            Delivery::Access => return,
+            ConnectionMail::Close(reason) => Event::Disconnect(reason),
+            ConnectionMail::Access => return,
             // The operator's request may have timed out.
-            Delivery::Look(sender) => return drop(sender.send(self.view())),
+            ConnectionMail::Describe(sender) => return drop(sender.send(self.view())),
         };
         self.session.handle_event(now, catalog, event);
     }
 
-    /// Returns the error replies that the transport must deliver ahead of a [`Delivery::Lost`].
+    /// Returns the error replies that the transport must deliver ahead of a [`ConnectionMail::Lost`].
     ///
     /// The transport first submits and flushes the session's commands, which must not overtake the failed commands.
-    pub fn take_loss(&self, shard: ShardId) -> Vec<Delivery> {
+    pub fn take_loss(&self, shard: ShardId) -> Vec<ConnectionMail> {
         let Some(forwarding) = self.node.forwarding.get() else { return Vec::new() };
         let replies = forwarding.take_loss(&self.node, self.session.ctx().holder, shard);
-        replies.into_iter().map(|(ticket, reply)| Delivery::Reply(ticket, reply)).collect()
+        replies.into_iter().map(|(ticket, reply)| ConnectionMail::Reply(ticket, reply)).collect()
     }
 
     /// Records the common name of the client's verified certificate.
@@ -154,12 +154,12 @@ impl<S: Session> Driver<S> {
                     // An ordinary login always gets its memory, so a flood of long passwords cannot block logins.
                     let Ok(mut charge) = self.arrival.memory.try_charge(secret_bytes.saturating_sub(LOGIN_BYTES))
                     else {
-                        return self.outbox.ask_close();
+                        return self.mailbox.ask_close();
                     };
                     charge.resize(secret_bytes + LOGIN_BYTES);
-                    let outbox = self.outbox.clone();
+                    let mailbox = self.mailbox.clone();
                     self.check = Some(self.node.runtime.spawn(async move {
-                        outbox.tell(Delivery::Checked(work.await));
+                        mailbox.tell(ConnectionMail::Checked(work.await));
                         drop(charge);
                     }));
                 }
@@ -202,14 +202,14 @@ impl<S: Session> Driver<S> {
                 protocol = self.arrival.endpoint.protocol.name,
                 "a head submitted a command before a login"
             );
-            return self.outbox.ask_close();
+            return self.mailbox.ask_close();
         }
         if self.node.forwarding.get().is_some() {
             return self.unrouted.push(Submission { shard, ctx, ticket, command });
         }
         let Some(cell) = self.node.shard(shard) else {
             if let Some(reply) = Reply::not_owner(&command) {
-                self.outbox.tell(Delivery::Reply(ticket, reply));
+                self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
             }
             return;
         };
@@ -246,14 +246,14 @@ impl<S: Session> Driver<S> {
         }
         self.meter_step(began, request_count);
         if self.session.is_established() {
-            self.outbox.set_established();
+            self.mailbox.set_established();
         }
     }
 
     fn select_quotas(&mut self, now: Now, catalog: &Catalog) {
         let client = (self.session.client_id(), self.arrival.peer.ip());
         if self.meter.select(now.mono_us, &self.node.usage, &catalog.access, client).is_err() {
-            self.outbox.tell(Delivery::Close("the client has reached its quota of connections".into()));
+            self.mailbox.tell(ConnectionMail::Close("the client has reached its quota of connections".into()));
         }
         if let Some(limits) = self.meter.limits() {
             self.session.handle_limits(limits);
@@ -261,10 +261,10 @@ impl<S: Session> Driver<S> {
     }
 
     /// Charges records before the session sees them, so that their answer can carry the throttle time.
-    fn meter_delivery(&mut self, now: Now, delivery: &Delivery) {
+    fn meter_mail(&mut self, now: Now, delivery: &ConnectionMail) {
         match delivery {
-            Delivery::Reply(ticket, reply) => self.meter.note_reply(now.mono_us, *ticket, reply),
-            Delivery::Records(records) if self.meter.is_limited() => {
+            ConnectionMail::Reply(ticket, reply) => self.meter.note_reply(now.mono_us, *ticket, reply),
+            ConnectionMail::Records(records) if self.meter.is_limited() => {
                 self.meter.note_records(now.mono_us, records.iter().map(|delivery| delivery.record.len()).sum());
             }
             _ => {}

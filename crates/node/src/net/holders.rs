@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Maps holder ids to outboxes, so shards can address replies to connections.
+//! Maps holder ids to mailboxes, so shards can address replies to connections.
 
-use crate::net::outbox::Outbox;
+use crate::net::mailbox::ConnectionMailbox;
 use model::HolderId;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The outbox of every live holder.
+/// The mailbox of every live holder.
 #[derive(Debug, Default)]
 pub struct Holders {
-    outboxes: RwLock<HashMap<HolderId, Arc<Outbox>>>,
+    mailboxes: RwLock<HashMap<HolderId, Arc<ConnectionMailbox>>>,
     last: AtomicU64,
 }
 
 impl Holders {
     /// Registers a holder. A process never reuses an id.
-    pub fn join(&self) -> (HolderId, Arc<Outbox>) {
+    pub fn join(&self) -> (HolderId, Arc<ConnectionMailbox>) {
         let holder = HolderId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
-        let outbox = Arc::new(Outbox::default());
-        self.outboxes.write().insert(holder, outbox.clone());
-        (holder, outbox)
+        let mailbox = Arc::new(ConnectionMailbox::default());
+        self.mailboxes.write().insert(holder, mailbox.clone());
+        (holder, mailbox)
     }
 
     /// Moves the ids of further holders above `first`, away from the ids of other nodes.
@@ -31,23 +31,23 @@ impl Holders {
 
     /// Unregisters a holder. Later deliveries to the holder are dropped.
     pub fn leave(&self, holder: HolderId) {
-        self.outboxes.write().remove(&holder);
+        self.mailboxes.write().remove(&holder);
     }
 
-    /// Returns the outbox of a live holder.
-    pub fn outbox(&self, holder: HolderId) -> Option<Arc<Outbox>> {
-        self.outboxes.read().get(&holder).cloned()
+    /// Returns the mailbox of a live holder.
+    pub fn mailbox(&self, holder: HolderId) -> Option<Arc<ConnectionMailbox>> {
+        self.mailboxes.read().get(&holder).cloned()
     }
 
     /// Number of live holders.
     pub fn count(&self) -> usize {
-        self.outboxes.read().len()
+        self.mailboxes.read().len()
     }
 
-    /// Calls `with` for each outbox.
-    pub fn each(&self, with: impl Fn(&Outbox)) {
+    /// Calls `with` for each mailbox.
+    pub fn each(&self, with: impl Fn(&ConnectionMailbox)) {
         // Release the lock first: `with` wakes tasks, which may call `leave`.
-        let outboxes: Vec<Arc<Outbox>> = self.outboxes.read().values().cloned().collect();
-        outboxes.iter().for_each(|outbox| with(outbox));
+        let mailboxes: Vec<Arc<ConnectionMailbox>> = self.mailboxes.read().values().cloned().collect();
+        mailboxes.iter().for_each(|mailbox| with(mailbox));
     }
 }

@@ -63,7 +63,7 @@ pub struct Sleeper {
 /// Wakeups that other threads have queued for one loop.
 #[derive(Debug, Default)]
 struct RemoteWakeups {
-    /// At most one entry per connection, because `outbox.rs` hands out each waker once.
+    /// At most one entry per connection, because `mailbox.rs` hands out each waker once.
     waiting: Mutex<VecDeque<Waker>>,
     /// The loop is parked or about to park; only then is a signal worth a system call. A running loop checks the queue
     /// before each connection and before parking.
@@ -280,7 +280,7 @@ mod tests {
     use crate::net::listener::Bound;
     use crate::net::request_memory::RequestMemory;
     use crate::settings::Listener;
-    use crate::shards::shard_cell::tests::{Rig, rig_with};
+    use crate::shards::mailbox::tests::{Rig, rig_with};
     use contract::{Head, NodeInfo};
     use head_kafka::Kafka;
     use std::io::{Read, Write};

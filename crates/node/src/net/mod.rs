@@ -15,7 +15,7 @@ pub mod holders;
 pub mod listener;
 pub mod log_limit;
 pub mod loops;
-pub mod outbox;
+pub mod mailbox;
 pub mod request_memory;
 pub mod tls;
 pub mod views;

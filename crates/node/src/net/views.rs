@@ -3,7 +3,7 @@
 //!
 //! Each connection describes itself when asked, so the hot path maintains no shared table.
 
-use crate::net::outbox::Delivery;
+use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use contract::view::ConnectionView;
 use model::HolderId;
@@ -24,17 +24,17 @@ pub async fn collect(node: &Node, time_limit: Duration) -> Vec<ConnectionView> {
 
 /// Closes a connection if it is still open. The client learns the reason if its protocol can carry one.
 pub fn close(node: &Node, holder: HolderId, reason: &str) {
-    if let Some(outbox) = node.holders.outbox(holder) {
-        outbox.tell(Delivery::Close(reason.into()));
+    if let Some(mailbox) = node.holders.mailbox(holder) {
+        mailbox.tell(ConnectionMail::Close(reason.into()));
     }
 }
 
 /// The channel closes after the last answer. Only clients are asked: an HTTP handler would wait for itself.
 fn ask_all(node: &Node) -> mpsc::UnboundedReceiver<ConnectionView> {
     let (sender, receiver) = mpsc::unbounded_channel();
-    node.holders.each(|outbox| {
-        if outbox.is_established() {
-            outbox.tell(Delivery::Look(sender.clone()));
+    node.holders.each(|mailbox| {
+        if mailbox.is_established() {
+            mailbox.tell(ConnectionMail::Describe(sender.clone()));
         }
     });
     receiver
@@ -44,7 +44,7 @@ fn ask_all(node: &Node) -> mpsc::UnboundedReceiver<ConnectionView> {
 mod tests {
     use super::*;
     use crate::shards::asker::ShardClient;
-    use crate::shards::shard_cell::tests::{Rig, rig};
+    use crate::shards::mailbox::tests::{Rig, rig};
     use tokio::sync::mpsc::error::TryRecvError;
 
     #[test]

@@ -6,9 +6,9 @@
 use super::CannotRun;
 use crate::bucket::store::StoreBlobs;
 use bytes::Bytes;
-use media::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
-use model::media::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, MediaError};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};
 use std::collections::{BTreeMap, VecDeque};
+use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 
 /// A check reads block after block, and one request serves many blocks.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -61,7 +61,7 @@ impl BucketDisk {
                 self.lengths.extend(blobs.iter().copied());
                 Ok(DiskDone::Listed(blobs.into_iter().map(|(name, length)| (FileName::Blob(name), length)).collect()))
             }
-            BlobDone::Got(Err(MediaError::Missing { .. })) => Err(DiskError::Missing),
+            BlobDone::Got(Err(StorageError::Missing { .. })) => Err(DiskError::Missing),
             BlobDone::Got(Err(error)) | BlobDone::Listed(Err(error)) => {
                 Err(DiskError::Io(self.failure.insert(error.to_string()).clone()))
             }

@@ -6,18 +6,18 @@
 
 use super::{CannotRun, Finding};
 use bytes::Bytes;
+use kernel::segments::segment_index;
 use kernel::shard::OpenError;
-use kernel::spill::segment_index;
-use media::disk::real::{DirLock, DirLockError, RealDisk};
-use media::disk::{DirName, Disk, DiskError, FileName, list, read_all};
-use media::identity::{self, Identity, IdentityError};
-use media::local::blobs::file_of;
-use media::local::wal::slot::{self, SlotPage};
 use model::ShardId;
 use model::limits::PAGE_BYTES;
-use model::media::{BlobKind, BlobName, Blobs};
+use model::storage::{BlobKind, BlobName, Blobs};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use storage::disk::real::{DirLock, DirLockError, RealDisk};
+use storage::disk::{DirName, Disk, DiskError, FileName, list, read_all};
+use storage::identity::{self, Identity, IdentityError};
+use storage::local::blobs::file_of;
+use storage::local::wal::slot::{self, SlotPage};
 
 /// Number of shards to probe if the identity is unreadable.
 const SHARDS_MAX: u32 = 64;
@@ -47,7 +47,7 @@ impl Directory {
         }
         let lock = DirLock::take(path).map_err(|error| match error {
             DirLockError::Held { .. } => CannotRun(format!("{error}: stop the broker first")),
-            DirLockError::Media(_) => CannotRun(error.to_string()),
+            DirLockError::Storage(_) => CannotRun(error.to_string()),
         })?;
         let mut disk = RealDisk::open_read_only(path).map_err(|error| CannotRun(error.to_string()))?;
         let mut directory = Directory {
@@ -152,6 +152,6 @@ pub fn place_of(error: &OpenError) -> (Option<u64>, String) {
         OpenError::Newer { feature, .. } => {
             (None, format!("written by a newer version: this version does not support {feature}"))
         }
-        OpenError::Media(error) => (None, error.to_string()),
+        OpenError::Storage(error) => (None, error.to_string()),
     }
 }

@@ -17,25 +17,25 @@ use super::{CannotRun, Finding, bytes, count};
 use kernel::Catalog;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
-use kernel::format::v1::entry::{Entries, Record};
+use kernel::format::v1::entry::{Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, compacted_of};
 use kernel::format::v1::segment::{Run, SHARED, SegmentIndex};
 use kernel::log::partition::Partition;
+use kernel::segments::checkpoint::{LoadedCheckpoints, load};
+use kernel::segments::segment_index;
 use kernel::shard::OpenError;
-use kernel::spill::checkpoint::{LoadedCheckpoints, load};
-use kernel::spill::segment_index;
 use kernel::state::State;
-use media::bucket::names;
-use media::disk::{Disk, FileName, read_all};
-use media::local::blobs::LocalBlobs;
-use media::local::wal::WalOpenError;
-use media::local::wal::survey::{Survey, SurveyRequest, survey};
-use media::tiered::{self, stub::WithStubs};
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use storage::bucket::names;
+use storage::disk::{Disk, FileName, read_all};
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::WalOpenError;
+use storage::local::wal::survey::{Survey, SurveyRequest, survey};
+use storage::tiered::{self, stub::WithStubs};
 
 /// Most findings that a report lists.
 const FINDINGS_MAX: usize = 10_000;
@@ -138,7 +138,7 @@ pub(super) fn load_checkpoints(
             let file = match &error {
                 OpenError::Corrupt(corrupt) => corrupt.name.clone(),
                 OpenError::Newer { name, .. } => name.clone(),
-                OpenError::Media(_) => format!("ckpt/{:02}", shard.0),
+                OpenError::Storage(_) => format!("ckpt/{:02}", shard.0),
             };
             if !bad_checkpoints.contains(&file) {
                 report.add(Finding::damage(file, at, why, "the broker will not start"));
@@ -221,7 +221,7 @@ fn log_finding(error: &WalOpenError, loaded: Option<&LoadedCheckpoints>, shard: 
             Finding::damage(name, None, what, "upgrade Polylog to open this directory")
         }
         (WalOpenError::Foreign { name, why }, None) => Finding::damage(name, None, why, "the broker will not start"),
-        (WalOpenError::Media(error), None) => {
+        (WalOpenError::Storage(error), None) => {
             Finding::damage(format!("wal/{:02}", shard.0), None, error.to_string(), "the WAL cannot be read")
         }
     }
@@ -277,12 +277,12 @@ pub(super) fn fold<'a>(
                     break;
                 }
             };
-            if matches!(record, Record::Note { .. }) {
+            if matches!(record, Entry::Note { .. }) {
                 continue;
             }
             report.looked_at.batches += match &record {
-                Record::Append(_) => 1,
-                Record::Share(share) => share.queue_count() as u64,
+                Entry::Append(_) => 1,
+                Entry::Share(share) => share.queue_count() as u64,
                 _ => 0,
             };
             if let Err(error) = state.check(&record) {

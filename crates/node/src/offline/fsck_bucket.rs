@@ -10,12 +10,12 @@ use super::fsck::{FsckReport, check_segments, fold, load_checkpoints};
 use super::{CannotRun, Finding};
 use crate::bucket::store::{Purpose, Store, now_us};
 use crate::process::random;
-use kernel::spill::checkpoint::LoadedCheckpoints;
-use media::bucket::names;
-use media::bucket::owner::{End, OwnerConfig, Tuning};
-use media::bucket::rehearsal::Rehearsal;
-use model::media::{BlobKind, WalOpened};
+use kernel::segments::checkpoint::LoadedCheckpoints;
+use model::storage::{BlobKind, WalOpened};
 use model::{ShardEpoch, ShardId};
+use storage::bucket::names;
+use storage::bucket::owner::{End, OwnerConfig, Tuning};
+use storage::bucket::rehearsal::Rehearsal;
 
 const PATIENCE_US: u64 = 30_000_000;
 const UNOPENED: &str = "the shard will not open";

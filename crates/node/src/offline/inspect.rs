@@ -15,20 +15,20 @@ use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
 use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
-use media::bucket::names;
-use media::disk::real::RealDisk;
-use media::identity::{self, IdentityError};
-use media::local::wal::frame::FrameKind;
-use media::local::wal::offline::{FrameReport, FrameState, inspect_slot};
-use media::local::wal::slot::SlotPage;
-use media::tiered::{formats::Claim, stub};
 use model::ids::base64_url;
 use model::limits::PAGE_BYTES;
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
+use storage::bucket::names;
+use storage::disk::real::RealDisk;
+use storage::identity::{self, IdentityError};
+use storage::local::wal::frame::FrameKind;
+use storage::local::wal::offline::{FrameReport, FrameState, inspect_slot};
+use storage::local::wal::slot::SlotPage;
+use storage::tiered::{formats::Claim, stub};
 
 /// Most lines per list in text output. JSON output is complete.
 const LINES_MAX: usize = 100;

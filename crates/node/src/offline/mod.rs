@@ -2,7 +2,7 @@
 //! Offline tools that check, inspect, salvage and restore a data directory while no broker uses it.
 //!
 //! Owns: `fsck`, `inspect`, `salvage` and `restore`, each with one entry function and a report in text and JSON.
-//! Must not know: settings, sockets, file layouts (which belong to `kernel` and `media`).
+//! Must not know: settings, sockets, file layouts (which belong to `kernel` and `storage`).
 //! Invariants: `fsck` and `inspect` change nothing. `salvage` and `restore` write only into a new directory.
 
 mod batches;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog restore BUCKET --data-dir DIR` makes a data directory from the backup of tiered storage.
 //!
-//! Owns: the checks before and after `media::tiered::restore`, and the report.
+//! Owns: the checks before and after `storage::tiered::restore`, and the report.
 //! Must not know: the objects in the bucket.
 //!
 //! Exit codes: 0 restored, 1 restored with damage, 2 could not run.
@@ -12,11 +12,11 @@ use crate::access::keys;
 use crate::bucket::store::Store;
 use crate::process::random;
 use crate::text::moment::write_rfc3339;
-use kernel::spill::segment_index;
-use media::disk::real::{DirLock, RealDisk};
-use media::tiered::restore::{Restore, RestoreOptions, Restored};
+use kernel::segments::segment_index;
 use std::fmt::Display;
 use std::path::Path;
+use storage::disk::real::{DirLock, RealDisk};
+use storage::tiered::restore::{Restore, RestoreOptions, Restored};
 
 pub struct RestoreReport {
     bucket: String,

@@ -34,30 +34,30 @@ use kernel::command::{Origin, TopicSettings};
 use kernel::coordinator::{Coordinator, Decision, Note};
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint::{self, ObjectKey};
-use kernel::format::v1::entry::{Append, Entries, Record};
+use kernel::format::v1::entry::{Append, Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, hosted_of};
 use kernel::format::v1::segment::{SHARED, salvage_index};
 use kernel::log::hosted::{Hosted, HostedRow};
+use kernel::segments::checkpoint::load;
+use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
 use kernel::shard::{Loaded, SHARED_BYTES_MIN, ShardConfig};
-use kernel::spill::checkpoint::load;
-use kernel::spill::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
 use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
-use media::bucket::names;
-use media::disk::real::{DirLock, RealDisk};
-use media::disk::{DirName, Disk, FileName, list, read_all};
-use media::identity;
-use media::local::blobs::LocalBlobs;
-use media::local::wal::offline::read_for_salvage;
-use media::local::wal::slot::{self, SlotPage};
-use media::local::wal::survey::{SurveyRequest, survey};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::limits::{BATCH_BYTES_MAX, PAGE_BYTES};
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened};
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened};
 use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId, crc};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use storage::bucket::names;
+use storage::disk::real::{DirLock, RealDisk};
+use storage::disk::{DirName, Disk, FileName, list, read_all};
+use storage::identity;
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::offline::read_for_salvage;
+use storage::local::wal::slot::{self, SlotPage};
+use storage::local::wal::survey::{SurveyRequest, survey};
 
 /// Skip this many ids, because some assigned ids may have left no trace.
 const IDS_LEFT_OUT: u64 = 1_000_000;
@@ -353,7 +353,7 @@ impl ShardSalvage {
             );
             report.findings.push(Finding::damage(format!("ckpt/{:02}", self.shard.0), None, what, consequence));
             let rows = vec![HostedRow { partition, index: 0, epoch_base: 0 }];
-            self.state.apply(self.state.applied, &Record::PartitionPut { hosted: Arc::new(hosted), rows });
+            self.state.apply(self.state.applied, &Entry::PartitionPut { hosted: Arc::new(hosted), rows });
         }
         Ok(())
     }
@@ -406,8 +406,8 @@ impl ShardSalvage {
                     }
                 };
                 let appends: Vec<Append> = match &record {
-                    Record::Append(append) => vec![*append],
-                    Record::Share(share) => share.appends().collect(),
+                    Entry::Append(append) => vec![*append],
+                    Entry::Share(share) => share.appends().collect(),
                     _ => Vec::new(),
                 };
                 for append in &appends {
@@ -442,19 +442,19 @@ impl ShardSalvage {
         Ok(())
     }
 
-    fn apply(&mut self, lsn: Lsn, record: &Record) {
+    fn apply(&mut self, lsn: Lsn, record: &Entry) {
         match record {
             // Skip appends that the state already has: a frame can be older than a partly recovered checkpoint.
-            Record::Share(share) => {
-                share.appends().for_each(|append| self.apply(lsn, &Record::Append(append)));
+            Entry::Share(share) => {
+                share.appends().for_each(|append| self.apply(lsn, &Entry::Append(append)));
             }
-            Record::Append(append)
+            Entry::Append(append)
                 if self
                     .state
                     .partitions
                     .get(append.partition)
                     .is_some_and(|partition| append.header.base_offset < partition.next) => {}
-            Record::Note { which, note } => {
+            Entry::Note { which, note } => {
                 self.keep_note(*which, note);
             }
             record => self.state.apply(lsn, record),
@@ -832,7 +832,7 @@ fn mend_catalog(
             let consequence = "recreated with the surviving records; producer deduplication state is lost";
             report.findings.push(Finding::damage(format!("ckpt/{:02}", one.shard.0), None, what, consequence));
             let lsn = one.state.applied;
-            one.state.apply(lsn, &Record::PartitionPut { hosted: hosted.clone(), rows });
+            one.state.apply(lsn, &Entry::PartitionPut { hosted: hosted.clone(), rows });
         }
     }
     // A partition without a topic was deleted, unless the shard that issued the partition's id has lost state.
@@ -958,7 +958,7 @@ fn mend_topics(
                 });
                 let rows: Vec<HostedRow> = rows.collect();
                 if !rows.is_empty() {
-                    one.state.apply(one.state.applied, &Record::PartitionPut { hosted: hosted.clone(), rows });
+                    one.state.apply(one.state.applied, &Entry::PartitionPut { hosted: hosted.clone(), rows });
                 }
             }
         }
@@ -981,7 +981,7 @@ fn mend_topics(
             },
         };
         if let Some(home) = shards.iter_mut().find(|one| one.shard == cell) {
-            home.state.apply(home.state.applied, &Record::TopicPut(Arc::new(topic)));
+            home.state.apply(home.state.applied, &Entry::TopicPut(Arc::new(topic)));
         }
     }
 }

@@ -14,17 +14,17 @@ use kernel::queue::{DeclareQueue, Route};
 use kernel::reply::ReadReply;
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Command, Ctx, Effect, Reply, Shard};
-use media::disk::real::{DirLock, RealDisk};
-use media::identity;
-use media::local::blobs::LocalBlobs;
-use media::local::wal::{LocalWal, WalOptions};
 use model::batch::{Header, NewRecord, Numbering, Record, Records, build, inflate};
-use model::media::{BlobKind, Blobs, Wal};
+use model::storage::{BlobKind, Blobs, Wal};
 use model::{HolderId, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use storage::disk::real::{DirLock, RealDisk};
+use storage::identity;
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::{LocalWal, WalOptions};
 
 const NOW: Now = Now { mono_us: 1, wall_ms: 1_700_000_000_000 };
 

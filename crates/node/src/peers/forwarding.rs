@@ -3,18 +3,18 @@
 //!
 //! Owns: the router's lock. Must not know: where a command goes, or what happens when an owner is lost.
 //!
-//! Outputs enter mailboxes, outboxes and send queues under the lock, which keeps their order. Encoding, decoding,
+//! Outputs enter mailboxes and send queues under the lock, which keeps their order. Encoding, decoding,
 //! wakeups and drains happen outside the lock. A cell calls in under its token, so no token is taken under the lock.
 
 use super::link::{Link, LinkHandler};
 use crate::heads;
 use crate::net::loops::Sleeper;
-use crate::net::outbox::Delivery;
+use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use crate::process::random;
 use crate::serve::budget;
 use crate::settings::Loaded;
-use crate::shards::shard_cell::{Mail, ShardCell};
+use crate::shards::mailbox::{Mail, ShardMailbox};
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
@@ -126,7 +126,7 @@ impl Forwarding {
         });
     }
 
-    /// Returns the error replies that belong to a [`Delivery::Lost`]. See [`Router::take_loss`].
+    /// Returns the error replies that belong to a [`ConnectionMail::Lost`]. See [`Router::take_loss`].
     pub fn take_loss(&self, node: &Node, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
         self.state.lock().router.take_loss(node.clock.now(), holder, shard)
     }
@@ -263,7 +263,7 @@ impl State {
 
     /// A full mailbox holds the peers back as it holds back the node's own connections.
     fn check_links(&mut self, node: &Node, now: Now) {
-        let is_mailbox_full = node.shards.iter().any(ShardCell::is_full);
+        let is_mailbox_full = node.shards.iter().any(ShardMailbox::is_full);
         for (peer, wire) in &self.wires {
             let is_full = is_mailbox_full || wire.link.queued_bytes() > LINK_BYTES_MAX;
             if wire.is_full.swap(is_full, Ordering::Relaxed) != is_full {
@@ -293,7 +293,9 @@ impl State {
                 }
             }
             Output::Session(holder, event) => {
-                deferred.sleepers.extend(node.holders.outbox(holder).and_then(|outbox| outbox.push(delivery(event))));
+                deferred
+                    .sleepers
+                    .extend(node.holders.mailbox(holder).and_then(|mailbox| mailbox.push(delivery(event))));
             }
             Output::Send(peer, message) => {
                 let Some(wire) = self.wires.get(&peer) else { return };
@@ -320,7 +322,7 @@ impl Deferred {
             messages.into_iter().for_each(|message| wire.link.send(message.encode()));
         }
         if self.has_new_access {
-            node.holders.each(|outbox| outbox.tell(Delivery::Access));
+            node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
         }
         for cell in self.shards.into_iter().filter_map(|shard| node.shard(shard)) {
             match drain {
@@ -339,12 +341,12 @@ fn mail(input: Input) -> Mail {
     }
 }
 
-fn delivery(event: Event) -> Delivery {
+fn delivery(event: Event) -> ConnectionMail {
     match event {
-        Event::Reply(ticket, reply) => Delivery::Reply(ticket, reply),
-        Event::Wake(watch) => Delivery::Wake(watch),
-        Event::Records(records) => Delivery::Records(records),
-        Event::Notice(notice) => Delivery::Notice(notice),
-        Event::Lost(shard) => Delivery::Lost(shard),
+        Event::Reply(ticket, reply) => ConnectionMail::Reply(ticket, reply),
+        Event::Wake(watch) => ConnectionMail::Wake(watch),
+        Event::Records(records) => ConnectionMail::Records(records),
+        Event::Notice(notice) => ConnectionMail::Notice(notice),
+        Event::Lost(shard) => ConnectionMail::Lost(shard),
     }
 }

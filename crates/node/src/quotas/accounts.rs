@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The usage of each quota, which all clients under that quota share.
 //!
-//! An account outlives its connections until its bucket is full again, so reconnecting clears no debt. The amount is
+//! An account outlives its connections until its rate is full again, so reconnecting clears no debt. The amount is
 //! part of an account's key, so a changed quota starts without debt.
 //! Bound: a sweep keeps at most `ORPHANS_MAX` accounts without a connection, and forgives the rest.
 
-use super::bucket::Bucket;
+use super::rate::Rate;
 use kernel::auth::quotas::{Allowance, Measure};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ const ORPHANS_MAX: usize = 4096;
 pub struct Account {
     pub measure: Measure,
     pub amount: f64,
-    pub bucket: Bucket,
+    pub rate: Rate,
     /// The open connections or channels, if the measure is no rate.
     pub open_count: AtomicU64,
 }
@@ -28,7 +28,7 @@ pub struct Account {
 impl Account {
     /// Charges units of a rate, and returns the time at which the debt ends.
     pub fn charge(&self, now_us: u64, units: f64) -> u64 {
-        self.bucket.charge(now_us, units / self.amount, BURST_US)
+        self.rate.charge(now_us, units / self.amount, BURST_US)
     }
 }
 
@@ -49,7 +49,7 @@ impl Accounts {
             table.sweep(now_us);
         }
         let (measure, amount) = (allowance.measure, allowance.amount.get());
-        let new = || Arc::new(Account { measure, amount, bucket: Bucket::default(), open_count: AtomicU64::new(0) });
+        let new = || Arc::new(Account { measure, amount, rate: Rate::default(), open_count: AtomicU64::new(0) });
         table.accounts.entry(allowance).or_insert_with(new).clone()
     }
 }
@@ -58,8 +58,7 @@ impl Table {
     fn sweep(&mut self, now_us: u64) {
         let mut places = 0..ORPHANS_MAX;
         self.accounts.retain(|_, account| {
-            Arc::strong_count(account) > 1
-                || (account.bucket.paid_at_us() + BURST_US > now_us && places.next().is_some())
+            Arc::strong_count(account) > 1 || (account.rate.paid_at_us() + BURST_US > now_us && places.next().is_some())
         });
         self.sweep_at = 2 * self.accounts.len() + 64;
     }

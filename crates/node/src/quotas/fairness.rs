@@ -12,7 +12,7 @@
 //! - A user who harms nobody has no limit, so a single user gets the whole node.
 //! - A limit never falls below the rate of the suffering user, or below `FLOOR` of the surge.
 
-use super::bucket::Bucket;
+use super::rate::Rate;
 use model::Ticket;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -66,7 +66,7 @@ struct Share {
     timed_count: AtomicU64,
     /// 0 means no limit.
     bytes_per_s_max: AtomicU64,
-    bucket: Bucket,
+    rate: Rate,
     is_forgotten: AtomicBool,
 }
 
@@ -90,7 +90,7 @@ impl Publisher {
         share.work_bytes.fetch_add(work_bytes, Relaxed);
         match share.bytes_per_s_max.load(Relaxed) {
             0 => 0,
-            rate => share.bucket.charge(now_us, work_bytes as f64 / rate as f64, BURST_US).min(now_us + PAUSE_US_MAX),
+            rate => share.rate.charge(now_us, work_bytes as f64 / rate as f64, BURST_US).min(now_us + PAUSE_US_MAX),
         }
     }
 
@@ -121,7 +121,7 @@ impl Fairness {
         for (share, trend) in users.values() {
             share.bytes_per_s_max.store(trend.limit.map_or(0, |limit| limit.rate as u64), Relaxed);
             if trend.limit.is_none() {
-                share.bucket.forgive();
+                share.rate.forgive();
             }
         }
         users.values().filter(|(_, trend)| trend.limit.is_some()).count() as u64

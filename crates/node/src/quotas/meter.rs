@@ -134,7 +134,7 @@ impl Meter {
             return Some(submission);
         }
         let Some(limited) = &mut self.limited else { return Some(submission) };
-        let paid_at_us = limited.of(Measure::BytesOut).map(|account| account.bucket.paid_at_us()).max().unwrap_or(0);
+        let paid_at_us = limited.of(Measure::BytesOut).map(|account| account.rate.paid_at_us()).max().unwrap_or(0);
         let fetches = submission.command.fetch_bytes_max().is_some();
         match &submission.command {
             command if (fetches || matches!(command, Command::Credit(Credit::Room { .. }))) && paid_at_us > now_us => {
@@ -277,7 +277,7 @@ impl Drop for Limited {
 fn published_bytes(command: &Command) -> Option<usize> {
     match command {
         Command::PublishIf { publish, .. } => Some(publish.batch.bytes().len()),
-        command => kernel::quota::batch_bytes(command),
+        command => kernel::backpressure::batch_bytes(command),
     }
 }
 
@@ -299,7 +299,7 @@ fn declared_count(command: &Command) -> u32 {
 mod tests {
     use super::*;
     use kernel::auth::quotas::{Amount, Party, Subject};
-    use kernel::subscription::ConsumerId;
+    use kernel::queue_ledger::ConsumerId;
     use model::{HolderId, ShardId};
 
     const SECOND_US: u64 = 1_000_000;

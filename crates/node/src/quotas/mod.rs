@@ -2,8 +2,8 @@
 //! Enforces quotas and fair shares for the clients of every protocol.
 //!
 //! ```text
-//! driver -> meter (one connection) -> accounts (one quota, shared by its clients) -> bucket
-//!                                  -> fairness (one user, limited only under overload) -> bucket
+//! driver -> meter (one connection) -> accounts (one quota, shared by its clients) -> rate
+//!                                  -> fairness (one user, limited only under overload) -> rate
 //! ```
 //! The node serves a request first and charges its cost afterwards. A client in debt then waits until the debt is paid.
 //! A rate therefore never refuses or loses anything.
@@ -11,9 +11,9 @@
 //! Must not know: any protocol, sockets, or how operators set quotas.
 
 mod accounts;
-mod bucket;
 pub mod fairness;
 pub mod meter;
+mod rate;
 
 /// The state that the meters of all connections share.
 #[derive(Default)]

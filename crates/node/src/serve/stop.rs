@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::process::failure;
 use crate::process::notify::Notify;
 use crate::settings::Loaded;
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use kernel::Shard;
 use model::nodes::NodeTable;
 use std::sync::Arc;
@@ -132,11 +132,11 @@ fn has_staying_peer(table: &NodeTable) -> bool {
 }
 
 async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
-    node.holders.each(|outbox| outbox.ask_finish());
+    node.holders.each(|mailbox| mailbox.ask_finish());
     let drained = until(Instant::now() + drain, || node.holders.count() == 0).await;
     if !drained {
         tracing::info!(connections = node.holders.count(), "closing connections with unfinished requests");
-        node.holders.each(|outbox| outbox.ask_close());
+        node.holders.each(|mailbox| mailbox.ask_close());
     }
     for cell in &node.shards {
         cell.send(node, Mail::Checkpoint);

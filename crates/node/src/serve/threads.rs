@@ -14,7 +14,7 @@ pub struct Threads {
     wal: JoinHandle<()>,
     background: JoinHandle<()>,
     cold_reads: Vec<JoinHandle<()>>,
-    looks: JoinHandle<()>,
+    scans: JoinHandle<()>,
 }
 
 impl Threads {
@@ -49,16 +49,16 @@ impl Threads {
                 }),
             )?);
         }
-        let (for_looks, mut blobs) = (node.clone(), storage.blobs_for_reading());
-        let looks = spawn(
-            "polylog-look",
+        let (for_scans, mut blobs) = (node.clone(), storage.blobs_for_reading());
+        let scans = spawn(
+            "polylog-scan",
             Box::new(move || {
                 // Lower the priority, so expensive scans yield to other clients' work.
                 let _ = rustix::process::setpriority_process(None, 5);
-                guarded(&for_looks, "look", |node| jobs::run(node, &node.looks, &mut *blobs, None));
+                guarded(&for_scans, "scan", |node| jobs::run(node, &node.scans, &mut *blobs, None));
             }),
         )?;
-        Ok(Threads { wal, background, cold_reads: readers, looks })
+        Ok(Threads { wal, background, cold_reads: readers, scans })
     }
 
     /// Lets the threads finish, the WAL last because spills may still append. Abandons them at the deadline; the next
@@ -66,13 +66,13 @@ impl Threads {
     pub fn stop(self, node: &Node, deadline: Instant) {
         node.background.stop();
         node.cold_reads.stop();
-        node.looks.stop();
+        node.scans.stop();
         let finished = |thread: &JoinHandle<()>| {
             while !thread.is_finished() && Instant::now() < deadline {
                 std::thread::sleep(STOP_POLL);
             }
         };
-        self.cold_reads.iter().chain([&self.background, &self.looks]).for_each(finished);
+        self.cold_reads.iter().chain([&self.background, &self.scans]).for_each(finished);
         node.wal.stop();
         finished(&self.wal);
     }

@@ -9,9 +9,9 @@
 //! dropping the client needs no cleanup at the shards. Only a cluster's router must forget the holder.
 
 use crate::bucket::tiering::Tiering;
-use crate::net::outbox::{Delivery, Outbox};
+use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use contract::Submission;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
@@ -39,9 +39,9 @@ pub struct ShardClient {
     node: Arc<Node>,
     ctx: Arc<Ctx>,
     holder: HolderId,
-    outbox: Arc<Outbox>,
+    mailbox: Arc<ConnectionMailbox>,
     deadline: Instant,
-    deliveries: Vec<Delivery>,
+    mail: Vec<ConnectionMail>,
 }
 
 impl ShardClient {
@@ -58,15 +58,15 @@ impl ShardClient {
         namespace: NamespaceId,
         time_limit: Duration,
     ) -> ShardClient {
-        let (holder, outbox) = node.holders.join();
+        let (holder, mailbox) = node.holders.join();
         let ctx = Ctx { principal, namespace, holder };
         ShardClient {
             node: node.clone(),
             ctx: Arc::new(ctx),
             holder,
-            outbox,
+            mailbox,
             deadline: Instant::now() + time_limit,
-            deliveries: Vec::new(),
+            mail: Vec::new(),
         }
     }
 
@@ -93,23 +93,23 @@ impl ShardClient {
                 return Ok(());
             }
             self.send(wave);
-            let outbox = &self.outbox;
+            let mailbox = &self.mailbox;
             // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
-            let arrived = poll_fn(|context| outbox.poll(context, true));
+            let arrived = poll_fn(|context| mailbox.poll(context, true));
             timeout_at(self.deadline, arrived).await.map_err(|_| NoReply::TooLate)?;
             // HTTP stays open during the last backup, which may lack the effects of these commands.
             let is_too_late = || self.node.tiering.get().is_some_and(Tiering::is_finishing);
-            if outbox.take(&mut self.deliveries).close_asked || is_too_late() {
+            if mailbox.take(&mut self.mail).close_asked || is_too_late() {
                 return Err(NoReply::Stopping);
             }
             let mut answered = |(ticket, reply): (Ticket, Reply)| {
                 in_flight -= 1;
                 take(ticket.0 as usize, reply);
             };
-            for delivery in self.deliveries.drain(..) {
+            for delivery in self.mail.drain(..) {
                 match (delivery, self.node.forwarding.get()) {
-                    (Delivery::Reply(ticket, reply), _) => answered((ticket, reply)),
-                    (Delivery::Lost(shard), Some(forwarding)) => {
+                    (ConnectionMail::Reply(ticket, reply), _) => answered((ticket, reply)),
+                    (ConnectionMail::Lost(shard), Some(forwarding)) => {
                         forwarding.take_loss(&self.node, self.holder, shard).into_iter().for_each(&mut answered);
                     }
                     _ => {}
@@ -147,7 +147,7 @@ impl ShardClient {
             if let Some(cell) = self.node.shard(shard) {
                 cell.put(Mail::Command { ctx, ticket, command });
             } else if let Some(reply) = Reply::not_owner(&command) {
-                self.outbox.tell(Delivery::Reply(ticket, reply));
+                self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
             }
         }
         shards.into_iter().filter_map(|shard| self.node.shard(shard)).for_each(|cell| cell.drain(&self.node));
@@ -166,7 +166,7 @@ impl Drop for ShardClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shards::shard_cell::tests::{Rig, rig};
+    use crate::shards::mailbox::tests::{Rig, rig};
     use kernel::command::{DeclareTopic, Describe, TopicSettings};
     use kernel::error::DescribeError;
     use model::{PartitionId, TopicId};
@@ -224,7 +224,7 @@ mod tests {
     fn shutdown_cancels_pending_commands() {
         let Rig { node, runtime } = rig();
         let mut asker = ShardClient::join_as_system(&node, LONG);
-        asker.outbox.ask_close();
+        asker.mailbox.ask_close();
         assert_eq!(runtime.block_on(asker.ask_each(1, describe, |_, _| {})), Err(NoReply::Stopping));
     }
 }

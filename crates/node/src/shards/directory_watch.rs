@@ -5,9 +5,9 @@
 //! Must not know: file contents.
 
 use crate::node::Node;
-use media::disk::FileName;
 use std::path::Path;
 use std::time::Duration;
+use storage::disk::FileName;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

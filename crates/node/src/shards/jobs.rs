@@ -10,20 +10,20 @@
 
 use crate::bucket::tiering::Tiering;
 use crate::node::Node;
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use bytes::Bytes;
 use kernel::log::read::BlockRead;
-use kernel::spill::{Work, WorkDone};
-use media::disk::real::RealDisk;
-use media::local::wal::SlotPreparation;
-use media::tiered::{self, Tier};
+use kernel::segments::{Work, WorkDone};
 use model::ShardId;
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use ops::metrics::BackgroundKind;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use storage::disk::real::RealDisk;
+use storage::local::wal::SlotPreparation;
+use storage::tiered::{self, Tier};
 
 /// One piece of work.
 pub enum Job {

@@ -4,8 +4,8 @@
 //! Owns: the reader threads, which start on demand and end with the pool. Must not know: what the start reads.
 //! Bound: `READS_MAX` threads. At the bound, or if the system refuses a thread, the caller performs the read.
 
-use kernel::spill::read_blob::READS_MAX;
-use model::media::{BlobDone, BlobOp, BlobTag, Blobs};
+use kernel::segments::read_blob::READS_MAX;
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// An outcome, and the index of the reader that has become idle.
@@ -74,7 +74,7 @@ impl<F: Fn() -> Box<dyn Blobs + Send>> Blobs for ReadPool<F> {
 mod tests {
     use super::*;
     use model::ShardId;
-    use model::media::BlobKind;
+    use model::storage::BlobKind;
     use std::sync::{Arc, Condvar, Mutex};
     use std::time::Duration;
 

@@ -20,19 +20,19 @@ use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig};
-use media::disk::real::{DirLock, RealDisk};
-use media::identity::{self, Identity};
-use media::local::blobs::LocalBlobs;
-use media::local::wal::{LocalWal, SlotPreparation, WalOptions};
-use media::memory::{MemoryMedia, MemoryWal};
-use media::tiered::{self, stub::WithStubs};
 use model::ids::base64_url;
 use model::limits::BLOCK_BYTES;
-use model::media::{Blobs, MediaError, Wal, WalDone, WalOp, WalOpened};
+use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
 use ops::Health;
 use std::path::PathBuf;
 use std::sync::Arc;
+use storage::disk::real::{DirLock, RealDisk};
+use storage::identity::{self, Identity};
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::{LocalWal, SlotPreparation, WalOptions};
+use storage::memory::{MemoryStorage, MemoryWal};
+use storage::tiered::{self, stub::WithStubs};
 
 /// Minimum memory tail per shard. A smaller spill is not worth a file.
 const SHARD_TAIL_BYTES_MIN: u64 = 4 * 1024 * 1024;
@@ -74,7 +74,7 @@ enum Medium {
         disk: RealDisk,
         _lock: DirLock,
     },
-    Memory(MemoryMedia),
+    Memory(MemoryStorage),
     /// `disk` holds only scratch files.
     Bucket {
         cluster_id: [u8; 16],
@@ -125,7 +125,7 @@ impl AnyWal {
     }
 
     /// Reports that the slot cannot be filled at the moment.
-    pub fn preparation_fails(&mut self, error: MediaError) {
+    pub fn preparation_fails(&mut self, error: StorageError) {
         if let AnyWal::Local(wal) = self {
             wal.preparation_fails(error);
         }
@@ -157,7 +157,7 @@ impl Storage {
                 cluster_id: base64_url(&random::bytes::<16>()),
                 settings: settings.clone(),
                 shard_count: settings.shards.unwrap_or(SHARDS_DEFAULT),
-                medium: Medium::Memory(MemoryMedia::new()),
+                medium: Medium::Memory(MemoryStorage::new()),
             });
         }
         let dir = settings.data_dir.display();
@@ -334,8 +334,8 @@ impl Storage {
         let (from, epoch_min) = (loaded.wal_from(), loaded.epoch());
         let failed = |error: &dyn std::fmt::Display| format!("cannot open the WAL of shard {shard}: {error}");
         match &self.medium {
-            Medium::Memory(media) => {
-                let (wal, opened) = MemoryWal::open(media, shard, from, epoch_min).map_err(|error| failed(&error))?;
+            Medium::Memory(storage) => {
+                let (wal, opened) = MemoryWal::open(storage, shard, from, epoch_min).map_err(|error| failed(&error))?;
                 Ok((AnyWal::Memory(wal), opened))
             }
             Medium::Bucket { .. } => unreachable!("a shard's own task opens a log in a bucket"),
@@ -380,7 +380,7 @@ impl Storage {
     /// A blob handle for a reader thread.
     pub fn blobs_for_reading(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
-            Medium::Memory(media) => Box::new(media.blobs()),
+            Medium::Memory(storage) => Box::new(storage.blobs()),
             Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
         }
     }
@@ -388,7 +388,7 @@ impl Storage {
     /// A blob handle for the writer thread. Its writes are paced, so WAL syncs do not queue behind them.
     pub fn blobs_for_writing(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
-            Medium::Memory(media) => Box::new(media.blobs()),
+            Medium::Memory(storage) => Box::new(storage.blobs()),
             Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => {
                 Box::new(LocalBlobs::new(disk.another().paced()))
             }
@@ -459,7 +459,7 @@ impl std::fmt::Display for OpenErrorText<'_> {
             OpenError::Newer { name, feature } => {
                 write!(f, "{name} was written by a newer version: this version does not support {feature}")
             }
-            OpenError::Media(error) => error.fmt(f),
+            OpenError::Storage(error) => error.fmt(f),
         }
     }
 }

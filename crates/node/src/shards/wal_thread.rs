@@ -11,14 +11,14 @@
 
 use crate::node::Node;
 use crate::shards::jobs::Job;
-use crate::shards::shard_cell::Mail;
-use media::local::wal::SlotPreparation;
-use model::media::{MediaError, WalDone, WalOp};
+use crate::shards::mailbox::Mail;
+use model::storage::{StorageError, WalDone, WalOp};
 use model::{Lsn, ShardId};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::local::wal::SlotPreparation;
 
 use crate::shards::storage::AnyWal;
 
@@ -31,7 +31,7 @@ const BLOCKED_MS: u64 = 100;
 enum Prepared {
     Ready(SlotPreparation),
     /// The fill failed and will be retried.
-    Fails(MediaError),
+    Fails(StorageError),
 }
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl WalQueue {
     }
 
     /// Tells the WAL that a slot cannot be filled at the moment.
-    pub fn preparation_fails(&self, shard: ShardId, error: MediaError) {
+    pub fn preparation_fails(&self, shard: ShardId, error: StorageError) {
         self.inbox.lock().prepared.push((shard, Prepared::Fails(error)));
         self.wake();
     }

@@ -12,14 +12,14 @@ use crate::s3::{Bucket, Fault};
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
-use media::bucket::names;
-use media::bucket::objects::{Head, Kind};
 use model::batch::{self, NewRecord, Numbering};
-use model::media::BlobKind;
+use model::storage::BlobKind;
 use model::{ProducerEpoch, ProducerId, ShardId};
 use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use storage::bucket::names;
+use storage::bucket::objects::{Head, Kind};
 
 type Env = Vec<(&'static str, String)>;
 

@@ -14,7 +14,7 @@ use crate::api::shape::{objects, requests};
 use kernel::Command;
 use kernel::catalog::Topic;
 use kernel::queue::Lifetime;
-use kernel::subscription::Depth;
+use kernel::queue_ledger::Depth;
 use kernel::survey::{Flow, QueueFigures, Survey};
 use std::sync::Arc;
 

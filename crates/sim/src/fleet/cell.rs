@@ -17,14 +17,14 @@ use cluster::forward::{Input, Router, first_epochs};
 use kernel::Effect;
 use kernel::log::read::VerifiedBlocks;
 use kernel::queue::Delivery;
+use kernel::segments::WorkDone;
 use kernel::shard::{Loaded, Loader, Shard, ShardConfig};
-use kernel::spill::WorkDone;
-use media::bucket::owner::{End, Event, Owner, OwnerConfig};
-use media::bucket::store::StoreClient;
-use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
+use model::storage::{BlobDone, BlobTag, WalDone, WalOpened};
 use model::{Lsn, Now, ShardEpoch, ShardId};
 use std::collections::VecDeque;
 use std::fmt;
+use storage::bucket::owner::{End, Event, Owner, OwnerConfig};
+use storage::bucket::store::StoreClient;
 
 /// An input that waits until the owner may answer.
 pub enum Mail {

@@ -8,13 +8,13 @@ use super::cell::Mail;
 use crate::bucket::Port;
 use kernel::Effect;
 use kernel::log::read::BlockRead;
-use kernel::spill::Work;
-use media::bucket::cache::ReadCache;
-use media::bucket::owner::Owner;
-use media::bucket::store::StoreClient;
-use media::memory::{MemoryBlobs, MemoryMedia};
-use model::media::{BlobKind, BlobOp, BlobTag, Blobs};
+use kernel::segments::Work;
+use model::storage::{BlobKind, BlobOp, BlobTag, Blobs};
 use std::collections::{BTreeMap, VecDeque};
+use storage::bucket::cache::ReadCache;
+use storage::bucket::owner::Owner;
+use storage::bucket::store::StoreClient;
+use storage::memory::{MemoryBlobs, MemoryStorage};
 
 /// The jobs of one epoch. Times are on the node's clock.
 pub struct Jobs {
@@ -30,7 +30,7 @@ const CACHE_BYTES: u64 = 256 << 20;
 
 impl Jobs {
     pub fn new(port: Port, seed: u64) -> Jobs {
-        let (cache, scratch) = (ReadCache::new(seed, CACHE_BYTES), MemoryMedia::new().blobs());
+        let (cache, scratch) = (ReadCache::new(seed, CACHE_BYTES), MemoryStorage::new().blobs());
         Jobs { port, cache, reads: BTreeMap::new(), scratch, work: Vec::new() }
     }
 

@@ -14,11 +14,11 @@ use crate::process::{Output, TURNS_MAX};
 use cluster::forward::{self, Config, Event, Message, Router};
 use cluster::members::{Action, Closed, Members};
 use kernel::{Catalog, Command, Ctx, Reply};
-use media::bucket::names;
-use media::bucket::owner::End;
 use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::bucket::names;
+use storage::bucket::owner::End;
 
 pub struct Node {
     pub seat: Seat,

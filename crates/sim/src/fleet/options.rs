@@ -4,7 +4,7 @@
 use super::mishap::Kind;
 use crate::bucket::Knobs;
 use crate::rng::Rng;
-use media::bucket::owner::Tuning;
+use storage::bucket::owner::Tuning;
 
 /// The way in which processes share the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

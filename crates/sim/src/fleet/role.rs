@@ -9,11 +9,11 @@
 use super::Surroundings;
 use super::options::Layout;
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Listener, Members, Profile};
-use media::bucket::probe::Probe;
-use media::bucket::retry::FOREVER;
-use media::bucket::store::StoreClient;
 use model::{NodeId, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
+use storage::bucket::probe::Probe;
+use storage::bucket::retry::FOREVER;
+use storage::bucket::store::StoreClient;
 
 pub enum Role {
     Probing(Box<Probe>),

@@ -6,7 +6,7 @@
 
 use super::Setup;
 use super::drive::{Checked, Drive, Planned};
-use super::kernel::plan as storage;
+use super::kernel::plan as kernel_plan;
 use super::trouble::{Fault, Trouble, profiles};
 use crate::history::History;
 use crate::network::LinkProfile;
@@ -50,7 +50,7 @@ pub struct Scene<C: Client> {
 /// The options that a seed fixes for the disk and the network.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    storage: storage::Options,
+    storage: kernel_plan::Options,
     profiles: Vec<LinkProfile>,
 }
 
@@ -88,7 +88,7 @@ pub fn message_in(bytes: &[u8]) -> Result<usize, String> {
 impl Environment {
     /// The wall clock never jumps, because the judges compare the broker's deadlines with the clients' clock.
     pub fn draw(setup: &Setup, rng: &mut Rng, coordinators: fn() -> Vec<Box<dyn Coordinator>>) -> Environment {
-        let (mut storage, _) = storage::draw_options(setup.seed, setup.shard_count);
+        let (mut storage, _) = kernel_plan::draw_options(setup.seed, setup.shard_count);
         storage.odds.swarm.leave_out(Fault::ClockJump);
         storage.settings.coordinators = coordinators;
         Environment { profiles: profiles(storage.odds.swarm, rng), storage }

@@ -18,8 +18,8 @@ use crate::disk::{Knobs, PAGE};
 use crate::history::Event;
 use crate::rng::Rng;
 use crate::world::{Death, Refused};
-use media::disk::FileName;
 use std::collections::BTreeMap;
+use storage::disk::FileName;
 
 /// A WAL that is idle for this long has written its proof frame.
 const PROVEN_US: u64 = 50_000;
@@ -108,7 +108,7 @@ fn damage(
         .list()
         .into_iter()
         .filter(|(file, bytes)| {
-            let blob = matches!(file, FileName::Blob(name) if name.kind == model::media::BlobKind::Segment);
+            let blob = matches!(file, FileName::Blob(name) if name.kind == model::storage::BlobKind::Segment);
             *bytes > 0 && (blob || !running)
         })
         .collect();

@@ -16,16 +16,16 @@ use crate::disk::{Knobs, SimDisk};
 use crate::process::{Process, Settings};
 use crate::rng::Rng;
 use crate::world::{Violation, World};
-use kernel::spill::segment_index;
-use media::bucket::names;
-use media::bucket::store::StoreClient;
-use media::disk::{DiskOp, FileName, run};
-use media::tiered::restore::{Restore, RestoreError, RestoreOptions};
-use media::tiered::stub::WithStubs;
-use media::tiered::{Event, Tier};
-use model::media::{BlobKind, BlobName};
+use kernel::segments::segment_index;
+use model::storage::{BlobKind, BlobName};
 use model::{Lsn, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
+use storage::bucket::names;
+use storage::bucket::store::StoreClient;
+use storage::disk::{DiskOp, FileName, run};
+use storage::tiered::restore::{Restore, RestoreError, RestoreOptions};
+use storage::tiered::stub::WithStubs;
+use storage::tiered::{Event, Tier};
 
 /// The deadline for each step after the last fault.
 const PATIENCE_US: u64 = 300_000_000;

@@ -11,16 +11,16 @@ use crate::clock::Clock;
 use crate::rng::Rng;
 use crate::sometimes::Sightings;
 use kernel::log::read::BlockRead;
-use kernel::spill::segment_index;
-use media::bucket::cache::ReadCache;
-use media::bucket::store::StoreClient;
-use media::tiered::{self, Event, Tier, TierConfig};
-use model::media::{BlobDone, BlobOp, BlobTag, ShardImage};
+use kernel::segments::segment_index;
+use model::storage::{BlobDone, BlobOp, BlobTag, ShardImage};
 use model::{Lsn, ShardEpoch, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
+use storage::bucket::cache::ReadCache;
+use storage::bucket::store::StoreClient;
+use storage::tiered::{self, Event, Tier, TierConfig};
 
 /// The bucket and the tier's settings, which all processes of a run share.
 #[derive(Clone)]

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The workspace crates that each crate may depend on. A head is any crate named `head-…`.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
-    ("media", &["model"]),
+    ("storage", &["model"]),
     ("kernel", &["model"]),
     ("contract", &["model", "kernel"]),
-    ("cluster", &["model", "media", "kernel"]),
+    ("cluster", &["model", "storage", "kernel"]),
     ("head", &["model", "kernel", "contract"]),
     ("ops", &["model", "kernel", "contract"]),
-    ("node", &["model", "media", "kernel", "cluster", "contract", "head", "ops"]),
-    ("sim", &["checker", "model", "media", "kernel", "cluster", "contract", "head", "ops"]),
+    ("node", &["model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
+    ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
     ("checker", &["model"]),
     ("bench", &["model", "checker"]),
     ("specs", &[]),
@@ -169,7 +169,7 @@ mod tests {
         let good = [edge("head-kafka", "kernel"), edge("node", "head-mqtt"), edge("kernel", "model")];
         assert_eq!(wrong_edges(&crates, &good), Findings::new());
         let bad =
-            [edge("head-kafka", "head-mqtt"), edge("kernel", "media"), edge("model", "kernel"), edge("sim", "node")];
+            [edge("head-kafka", "head-mqtt"), edge("kernel", "storage"), edge("model", "kernel"), edge("sim", "node")];
         assert_eq!(wrong_edges(&crates, &bad).len(), 4);
     }
 

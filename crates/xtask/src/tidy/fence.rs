@@ -13,7 +13,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("std::time", "time is an argument: `now: model::Now`, durations are integers with their unit in the name"),
     ("std::thread", "machines never spawn: return `Effect::Work` and let the driver run it"),
     ("std::net", "bytes come in through `handle_input` and go out through `poll_output`"),
-    ("std::fs", "request storage operations through `model::media`"),
+    ("std::fs", "request storage operations through `model::storage`"),
     ("std::env", "settings are arguments"),
     ("std::process", "return an error or an effect and let the driver decide"),
     ("Instant::now", "time is an argument: `now: model::Now`"),

@@ -6,7 +6,7 @@
 use super::source::without_comments;
 use super::{Findings, Text};
 
-const NEUTRAL: &[&str] = &["crates/model/", "crates/media/", "crates/kernel/"];
+const NEUTRAL: &[&str] = &["crates/model/", "crates/storage/", "crates/kernel/"];
 /// The check ignores case and also finds these names inside longer words.
 const PROTOCOLS: &[&str] = &["kafka", "amq", "rabbit", "mqtt", "rocket"];
 

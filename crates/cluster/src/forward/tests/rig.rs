@@ -8,12 +8,12 @@ use kernel::catalog::Placement;
 use kernel::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::shard::{Loaded, ShardConfig};
 use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
-use media::memory::{MemoryMedia, MemoryWal};
 use model::batch::{Batch, HEADER_BYTES, Header, NewRecord, Numbering, Records, build};
-use model::media::{Blobs, Wal};
+use model::storage::{Blobs, Wal};
 use model::{HolderId, NamespaceId, NodeId, Now, Offset, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use storage::memory::{MemoryStorage, MemoryWal};
 
 pub const NODES: usize = 3;
 pub const SHARDS: usize = 2;
@@ -29,7 +29,7 @@ pub struct Rig {
     /// `run` leaves these directions alone.
     pub slow: BTreeSet<(usize, usize)>,
     cells: [Option<Cell>; SHARDS],
-    media: Vec<(MemoryMedia, ShardEpoch)>,
+    storage: Vec<(MemoryStorage, ShardEpoch)>,
     events: BTreeMap<HolderId, Vec<Event>>,
     holder_last: u64,
 }
@@ -56,7 +56,7 @@ impl Rig {
         };
         let mut rig = Rig {
             routers: (0..NODES).map(|node| Router::new(config(node), &[])).collect(),
-            media: (0..SHARDS).map(|_| (MemoryMedia::new(), ShardEpoch(0))).collect(),
+            storage: (0..SHARDS).map(|_| (MemoryStorage::new(), ShardEpoch(0))).collect(),
             ..Rig::default()
         };
         rig.heal();
@@ -119,10 +119,10 @@ impl Rig {
         if self.cells[number].is_some() {
             return;
         }
-        let (id, (media, last_epoch)) = (ShardId(number as u32), &mut self.media[number]);
+        let (id, (storage, last_epoch)) = (ShardId(number as u32), &mut self.storage[number]);
         let config = ShardConfig { shard: id, shard_count: SHARDS as u32, ..ShardConfig::default() };
-        let loaded = Loaded::load(&config, &mut media.blobs()).unwrap();
-        let (wal, opened) = MemoryWal::open(media, id, loaded.wal_from(), *last_epoch).unwrap();
+        let loaded = Loaded::load(&config, &mut storage.blobs()).unwrap();
+        let (wal, opened) = MemoryWal::open(storage, id, loaded.wal_from(), *last_epoch).unwrap();
         let mut shard = Shard::open(config, loaded, opened, Vec::new(), self.now).unwrap();
         let epoch = shard.epoch();
         *last_epoch = epoch;
@@ -170,7 +170,7 @@ impl Rig {
                 Some(Effect::Wal(op)) => wal.submit(op),
                 Some(Effect::Work(work)) => shard.handle_work(now, work.run()),
                 Some(Effect::Blob(tag, op)) => {
-                    let mut blobs = self.media[number].0.blobs();
+                    let mut blobs = self.storage[number].0.blobs();
                     blobs.submit(tag, op);
                     shard.handle_blob(now, tag, blobs.wait_done().1);
                 }

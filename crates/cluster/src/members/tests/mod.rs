@@ -4,9 +4,9 @@
 mod world;
 
 use super::*;
-use media::bucket::store::Request;
 use model::{NodeId, ShardId};
 use proptest::prelude::*;
+use storage::bucket::store::Request;
 use world::{Faults, Life, World};
 
 #[test]

@@ -2,10 +2,10 @@
 //! A small world for membership machines: a store with 50 ms of latency, links, and shards that are only claims.
 
 use crate::members::*;
-use media::bucket::memory::MemoryStore;
-use media::bucket::store::{Request, RequestId, StoreClient, StoreError};
 use model::{NodeId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
+use storage::bucket::memory::MemoryStore;
+use storage::bucket::store::{Request, RequestId, StoreClient, StoreError};
 
 const STEP_US: u64 = 25_000;
 const LATENCY_US: u64 = 50_000;

@@ -52,9 +52,9 @@ use crate::group_ledger::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
+use crate::queue_ledger::Outcome;
 use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
-use crate::subscription::Outcome;
 use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Records};
 use model::compression::Compression;
@@ -96,7 +96,7 @@ const NOTE_HAS_VALUE: u16 = 1;
 
 /// One outcome, which `State::apply` folds both live and during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum Entry {
     Append(Append),
     Share(Share),
     Trim {
@@ -247,7 +247,7 @@ pub(crate) fn put_append(
     appended_ms: u64,
     batch: &batch::Batch,
     (base_offset, leader_epoch): (Offset, LeaderEpoch),
-) -> Record {
+) -> Entry {
     let bytes = batch.bytes();
     put_header(body, bytes.len(), APPEND, origin.0, u16::from(lane), partition.0, appended_ms);
     let pos = body.len();
@@ -256,10 +256,10 @@ pub(crate) fn put_append(
     let header = origin.mark(&mut body[pos..], Header { base_offset, leader_epoch, ..*batch.header() });
     pad(body);
     let (value_bytes, expires) = weigh(origin, bytes, &header);
-    Record::Append(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
+    Entry::Append(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
 }
 
-/// Appends a batch that several queues share. Returns the logged record.
+/// Appends a batch that several queues share. Returns the logged entry.
 ///
 /// # Panics
 /// If there is no destination.
@@ -270,11 +270,11 @@ pub(crate) fn put_share(
     appended_ms: u64,
     batch: &batch::Batch,
     leader_epoch: LeaderEpoch,
-) -> Record {
+) -> Entry {
     let (partition, lane, base_offset) = *places.first().expect("a queue");
     let start = body.len();
     let first = put_append(body, partition, (origin, lane), appended_ms, batch, (base_offset, leader_epoch));
-    let Record::Append(first) = first else { unreachable!("put_append returns an Append") };
+    let Entry::Append(first) = first else { unreachable!("put_append returns an Append") };
     body.truncate(start + ENTRY_HEADER_BYTES + batch.bytes().len());
     let mut before = 0;
     for (partition, lane, base_offset) in &places {
@@ -287,7 +287,7 @@ pub(crate) fn put_share(
     put_header(&mut header, body.len() - start - ENTRY_HEADER_BYTES, SHARE, origin.0, 0, 0, appended_ms);
     body[start..start + ENTRY_HEADER_BYTES].copy_from_slice(&header);
     pad(body);
-    Record::Share(Share { first, places })
+    Entry::Share(Share { first, places })
 }
 
 fn pad(body: &mut Vec<u8>) {
@@ -298,22 +298,22 @@ fn pad(body: &mut Vec<u8>) {
 ///
 /// # Panics
 /// For `Append` and `Share`, which do not own their bytes; use `put_append` and `put_share`.
-pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
+pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
     let start = body.len();
     let (mut kind, mut flags, mut object, mut aux) = (0, 0, 0, 0);
     put_header(body, 0, kind, 0, flags, object, aux);
-    match record {
-        Record::Append(_) | Record::Share(_) => unreachable!("batches use put_append or put_share"),
-        Record::Trim { partition, before } => (kind, object, aux) = (TRIM, partition.0, before.0),
-        Record::TopicPut(topic) => {
+    match entry {
+        Entry::Append(_) | Entry::Share(_) => unreachable!("batches use put_append or put_share"),
+        Entry::Trim { partition, before } => (kind, object, aux) = (TRIM, partition.0, before.0),
+        Entry::TopicPut(topic) => {
             kind = TOPIC_PUT;
             put_topic(body, topic);
         }
-        Record::TopicDelete(topic) => {
+        Entry::TopicDelete(topic) => {
             kind = TOPIC_DELETE;
             body.extend_from_slice(&topic.0);
         }
-        Record::PartitionPut { hosted, rows } => {
+        Entry::PartitionPut { hosted, rows } => {
             kind = PARTITION_PUT;
             put_hosted(body, hosted);
             for row in rows {
@@ -322,21 +322,21 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
                 body.extend_from_slice(&row.epoch_base.to_le_bytes());
             }
         }
-        Record::PartitionDrop { partitions } => {
+        Entry::PartitionDrop { partitions } => {
             kind = PARTITION_DROP;
             for partition in partitions {
                 body.extend_from_slice(&partition.0.to_le_bytes());
             }
         }
-        Record::SegmentsGone { numbers } => {
+        Entry::SegmentsGone { numbers } => {
             kind = SEGMENTS_GONE;
             numbers.iter().for_each(|number| body.extend_from_slice(&number.to_le_bytes()));
         }
-        Record::ProducerIds { next } => (kind, aux) = (PRODUCER_IDS, *next),
-        Record::ProducerForget { partition, producer } => {
+        Entry::ProducerIds { next } => (kind, aux) = (PRODUCER_IDS, *next),
+        Entry::ProducerForget { partition, producer } => {
             (kind, object, aux) = (PRODUCER_FORGET, partition.0, producer.0 as u64);
         }
-        Record::Note { which, note } => {
+        Entry::Note { which, note } => {
             (kind, object, aux) = (NOTE, u64::from(*which), note.key.len() as u64);
             body.extend_from_slice(&note.key);
             if let Some(value) = &note.value {
@@ -344,26 +344,26 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
                 body.extend_from_slice(value);
             }
         }
-        Record::QueuePut { namespace, queue } => {
+        Entry::QueuePut { namespace, queue } => {
             (kind, object) = (QUEUE_PUT, queue.id.0);
             queue::put_queue(body, *namespace, queue);
         }
-        Record::QueueDelete(queue) => (kind, object) = (QUEUE_DELETE, queue.0),
-        Record::Outcome { queue, outcome } => {
+        Entry::QueueDelete(queue) => (kind, object) = (QUEUE_DELETE, queue.0),
+        Entry::Outcome { queue, outcome } => {
             object = queue.0;
             let lane;
             (kind, lane, aux) = queue::put_outcome(body, outcome);
             flags = u16::from(lane);
         }
-        Record::LedgerPut { partition, group, delta } => {
+        Entry::LedgerPut { partition, group, delta } => {
             (kind, object) = (LEDGER_PUT, partition.0);
             put_delta(body, group, delta);
         }
-        Record::LedgerDelete { partition, group } => {
+        Entry::LedgerDelete { partition, group } => {
             (kind, object) = (LEDGER_DELETE, partition.0);
             put_text(body, group);
         }
-        Record::Route(change) => match change {
+        Entry::Route(change) => match change {
             RouteChange::Put(namespace, routed_topic) => {
                 kind = ROUTED_TOPIC_PUT;
                 put_routed_topic(body, *namespace, routed_topic);
@@ -385,20 +385,20 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
 }
 
 /// An upper bound on the bytes that [`put`] writes, used to keep a group of records in one frame.
-pub(crate) fn put_bytes(record: &Record) -> usize {
+pub(crate) fn put_bytes(entry: &Entry) -> usize {
     let owner_bytes = |owner: &Option<Arc<str>>| owner.as_ref().map_or(0, |name| 10 + name.len());
-    let payload = match record {
-        Record::Append(append) => append.header.bytes,
-        Record::Share(share) => share.first.header.bytes + share.places.len() * SHARE_PLACE_BYTES,
-        Record::TopicPut(topic) => {
+    let payload = match entry {
+        Entry::Append(append) => append.header.bytes,
+        Entry::Share(share) => share.first.header.bytes + share.places.len() * SHARE_PLACE_BYTES,
+        Entry::TopicPut(topic) => {
             let stored: usize = topic.settings.stored.iter().map(|(name, value)| name.len() + value.len() + 10).sum();
             80 + topic.name.len() + owner_bytes(&topic.owner) + stored + topic.partitions.len() * 16
         }
-        Record::PartitionPut { hosted, rows } => 80 + hosted.name.len() + rows.len() * 16,
-        Record::PartitionDrop { partitions } => partitions.len() * 8,
-        Record::SegmentsGone { numbers } => numbers.len() * 8,
-        Record::Note { note, .. } => note.key.len() + note.value.as_ref().map_or(0, Bytes::len),
-        Record::QueuePut { queue, .. } => {
+        Entry::PartitionPut { hosted, rows } => 80 + hosted.name.len() + rows.len() * 16,
+        Entry::PartitionDrop { partitions } => partitions.len() * 8,
+        Entry::SegmentsGone { numbers } => numbers.len() * 8,
+        Entry::Note { note, .. } => note.key.len() + note.value.as_ref().map_or(0, Bytes::len),
+        Entry::QueuePut { queue, .. } => {
             let QueueSettings { dead_letter, stored, .. } = &*queue.settings;
             let dead_letter = dead_letter.as_ref();
             let key_bytes = |dead: &DeadLetter| dead.key.as_ref().map_or(0, |key| key.len());
@@ -407,17 +407,17 @@ pub(crate) fn put_bytes(record: &Record) -> usize {
                 + stored.len()
                 + dead_letter.map_or(0, |dead| 20 + dead.topic.len() + key_bytes(dead))
         }
-        Record::LedgerPut { group, delta, .. } => delta_bytes(group, delta),
-        Record::LedgerDelete { group, .. } => 10 + group.len(),
-        Record::Outcome { outcome, .. } => queue::outcome_bytes(outcome),
-        Record::Trim { .. }
-        | Record::TopicDelete(_)
-        | Record::ProducerIds { .. }
-        | Record::ProducerForget { .. }
-        | Record::QueueDelete(_) => 16,
-        Record::Route(RouteChange::Put(_, routed_topic)) => routes::routed_topic_bytes(routed_topic),
-        Record::Route(RouteChange::Bind(binding) | RouteChange::Unbind(binding)) => routes::binding_bytes(binding),
-        Record::Route(RouteChange::Delete(_)) => 16,
+        Entry::LedgerPut { group, delta, .. } => delta_bytes(group, delta),
+        Entry::LedgerDelete { group, .. } => 10 + group.len(),
+        Entry::Outcome { outcome, .. } => queue::outcome_bytes(outcome),
+        Entry::Trim { .. }
+        | Entry::TopicDelete(_)
+        | Entry::ProducerIds { .. }
+        | Entry::ProducerForget { .. }
+        | Entry::QueueDelete(_) => 16,
+        Entry::Route(RouteChange::Put(_, routed_topic)) => routes::routed_topic_bytes(routed_topic),
+        Entry::Route(RouteChange::Bind(binding) | RouteChange::Unbind(binding)) => routes::binding_bytes(binding),
+        Entry::Route(RouteChange::Delete(_)) => 16,
     };
     entry_bytes(payload)
 }
@@ -433,7 +433,7 @@ impl<'a> Entries<'a> {
         Entries { body, pos: 0 }
     }
 
-    fn read(&mut self) -> Result<Record, FormatError> {
+    fn read(&mut self) -> Result<Entry, FormatError> {
         let start = self.pos;
         let damaged = |at: usize, why: &str| FormatError::damaged(at as u64, why);
         let header: &[u8; ENTRY_HEADER_BYTES] =
@@ -459,9 +459,9 @@ impl<'a> Entries<'a> {
             return Err(FormatError::Newer { feature: format!("flags {flags:#06x} of entry kind {kind}") });
         }
         let payload = &self.body[pos..end];
-        let record = match kind {
-            APPEND => Record::Append(read_append(PartitionId(object), (origin, flags as u8), aux, payload, pos)?),
-            SHARE => Record::Share(read_share(origin, aux, payload, pos)?),
+        let entry = match kind {
+            APPEND => Entry::Append(read_append(PartitionId(object), (origin, flags as u8), aux, payload, pos)?),
+            SHARE => Entry::Share(read_share(origin, aux, payload, pos)?),
             REF | CONTROL | VOID => {
                 return Err(FormatError::Newer { feature: format!("entry kind {kind}, reserved in version 1") });
             }
@@ -469,16 +469,16 @@ impl<'a> Entries<'a> {
                 if aux > OFFSET_MAX {
                     return Err(damaged(start, "the trim offset is out of range"));
                 }
-                Record::Trim { partition: PartitionId(object), before: Offset(aux) }
+                Entry::Trim { partition: PartitionId(object), before: Offset(aux) }
             }
             PRODUCER_IDS => {
                 if aux > i64::MAX as u64 {
                     return Err(damaged(start, "the producer id is out of range"));
                 }
-                Record::ProducerIds { next: aux }
+                Entry::ProducerIds { next: aux }
             }
             PRODUCER_FORGET => {
-                Record::ProducerForget { partition: PartitionId(object), producer: ProducerId(aux as i64) }
+                Entry::ProducerForget { partition: PartitionId(object), producer: ProducerId(aux as i64) }
             }
             NOTE => {
                 let which = u8::try_from(object).map_err(|_| damaged(start, "the coordinator number exceeds 255"))?;
@@ -491,56 +491,56 @@ impl<'a> Entries<'a> {
                 // Copy the bytes, because a note outlives its frame.
                 let key = Bytes::copy_from_slice(&payload[..key_bytes]);
                 let value = has_value.then(|| Bytes::copy_from_slice(&payload[key_bytes..]));
-                Record::Note { which, note: Note { key, value } }
+                Entry::Note { which, note: Note { key, value } }
             }
-            QUEUE_DELETE => Record::QueueDelete(PartitionId(object)),
+            QUEUE_DELETE => Entry::QueueDelete(PartitionId(object)),
             kind if queue::OUTCOMES.contains(&kind) => {
                 let outcome = queue::read_outcome(kind, flags as u8, aux, payload);
                 let outcome = outcome.ok_or_else(|| damaged(pos, "an outcome is malformed"))?;
-                Record::Outcome { queue: PartitionId(object), outcome }
+                Entry::Outcome { queue: PartitionId(object), outcome }
             }
             kind => read_fields(kind, object, payload, pos)?,
         };
         self.pos = padded;
-        Ok(record)
+        Ok(entry)
     }
 }
 
 /// Decodes an entry whose payload, at `pos` of the frame, is a sequence of fields.
-fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Record, FormatError> {
+fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Entry, FormatError> {
     let mut fields = Fields::of(payload);
-    let (record, content) = match kind {
-        TOPIC_PUT => (Record::TopicPut(Arc::new(read_topic(&mut fields))), "topic"),
-        TOPIC_DELETE => (Record::TopicDelete(TopicId(fields.id())), "topic id"),
+    let (entry, content) = match kind {
+        TOPIC_PUT => (Entry::TopicPut(Arc::new(read_topic(&mut fields))), "topic"),
+        TOPIC_DELETE => (Entry::TopicDelete(TopicId(fields.id())), "topic id"),
         PARTITION_PUT => {
             let hosted = Arc::new(read_hosted(&mut fields));
-            (Record::PartitionPut { hosted, rows: read_to_end(&mut fields, read_hosted_row) }, "hosted topic")
+            (Entry::PartitionPut { hosted, rows: read_to_end(&mut fields, read_hosted_row) }, "hosted topic")
         }
         PARTITION_DROP => {
             let partitions = read_to_end(&mut fields, |fields| PartitionId(fields.u64()));
-            (Record::PartitionDrop { partitions }, "partition id")
+            (Entry::PartitionDrop { partitions }, "partition id")
         }
-        SEGMENTS_GONE => (Record::SegmentsGone { numbers: read_to_end(&mut fields, Fields::u64) }, "segment number"),
+        SEGMENTS_GONE => (Entry::SegmentsGone { numbers: read_to_end(&mut fields, Fields::u64) }, "segment number"),
         QUEUE_PUT => {
             let (namespace, queue) = queue::read_queue(PartitionId(object), &mut fields);
-            (Record::QueuePut { namespace, queue: Arc::new(queue) }, "queue")
+            (Entry::QueuePut { namespace, queue: Arc::new(queue) }, "queue")
         }
         LEDGER_PUT => {
             let (group, delta) = read_delta(&mut fields);
-            (Record::LedgerPut { partition: PartitionId(object), group, delta: Box::new(delta) }, "ledger")
+            (Entry::LedgerPut { partition: PartitionId(object), group, delta: Box::new(delta) }, "ledger")
         }
-        LEDGER_DELETE => (Record::LedgerDelete { partition: PartitionId(object), group: fields.text() }, "group name"),
-        BIND => (Record::Route(RouteChange::Bind(Arc::new(read_binding(&mut fields)))), "binding"),
-        UNBIND => (Record::Route(RouteChange::Unbind(Arc::new(read_binding(&mut fields)))), "binding"),
+        LEDGER_DELETE => (Entry::LedgerDelete { partition: PartitionId(object), group: fields.text() }, "group name"),
+        BIND => (Entry::Route(RouteChange::Bind(Arc::new(read_binding(&mut fields)))), "binding"),
+        UNBIND => (Entry::Route(RouteChange::Unbind(Arc::new(read_binding(&mut fields)))), "binding"),
         ROUTED_TOPIC_PUT => {
             let (namespace, routed_topic) = read_routed_topic(&mut fields);
-            (Record::Route(RouteChange::Put(namespace, Arc::new(routed_topic))), "routed topic")
+            (Entry::Route(RouteChange::Put(namespace, Arc::new(routed_topic))), "routed topic")
         }
-        ROUTED_TOPIC_DELETE => (Record::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
+        ROUTED_TOPIC_DELETE => (Entry::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
         kind => return Err(FormatError::Newer { feature: format!("entry kind {kind}") }),
     };
     fields.end().map_err(|at| FormatError::damaged((pos + at) as u64, format!("a {content} is malformed")))?;
-    Ok(record)
+    Ok(entry)
 }
 
 fn read_to_end<'a, T>(fields: &mut Fields<'a>, read_item: impl Fn(&mut Fields<'a>) -> T) -> Vec<T> {
@@ -589,7 +589,7 @@ fn read_share(origin: u8, appended_ms: u64, payload: &[u8], pos: usize) -> Resul
 }
 
 impl Iterator for Entries<'_> {
-    type Item = Result<Record, FormatError>;
+    type Item = Result<Entry, FormatError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.pos >= self.body.len() {
@@ -609,12 +609,12 @@ mod tests {
     use crate::catalog::Placement;
     use crate::command::TopicSettings;
     use crate::format::v1::object::hosted_of;
-    use crate::subscription::SettleReason;
+    use crate::queue_ledger::SettleReason;
     use model::ShardId;
     use model::batch::{NewRecord, Numbering, build};
     use proptest::prelude::*;
 
-    fn of_queues() -> Vec<Record> {
+    fn of_queues() -> Vec<Entry> {
         let settings = QueueSettings {
             dead_letter: Some(DeadLetter { topic: "dead".into(), key: None }),
             stored: "as written".into(),
@@ -628,15 +628,15 @@ mod tests {
             Outcome::Granted { lane: 0, below: 4_096 },
             Outcome::Half { lane: 0, key: 3, bytes: 100, tag: 77 },
         ];
-        let put = Record::QueuePut {
+        let put = Entry::QueuePut {
             namespace: NamespaceId(3),
             queue: Arc::new(Queue { id: queue, name: "q".into(), settings: Arc::new(settings), owner: None }),
         };
-        let outcomes = outcomes.map(|outcome| Record::Outcome { queue, outcome });
-        [vec![put], outcomes.into(), vec![Record::QueueDelete(queue)]].concat()
+        let outcomes = outcomes.map(|outcome| Entry::Outcome { queue, outcome });
+        [vec![put], outcomes.into(), vec![Entry::QueueDelete(queue)]].concat()
     }
 
-    fn every_kind() -> (Bytes, Vec<Record>) {
+    fn every_kind() -> (Bytes, Vec<Entry>) {
         let topic = Arc::new(Topic {
             owner: None,
             id: TopicId([1; 16]),
@@ -646,54 +646,54 @@ mod tests {
             settings: TopicSettings::default(),
         });
         let hosted = hosted_of(&topic);
-        let records = vec![
-            Record::TopicPut(topic.clone()),
-            Record::PartitionPut {
+        let entries = vec![
+            Entry::TopicPut(topic.clone()),
+            Entry::PartitionPut {
                 hosted,
                 rows: vec![HostedRow { partition: PartitionId(4), index: 0, epoch_base: 0 }],
             },
-            Record::Trim { partition: PartitionId(4), before: Offset(1) },
-            Record::ProducerIds { next: 1000 },
-            Record::ProducerForget { partition: PartitionId(4), producer: ProducerId(3) },
-            Record::Note { which: 2, note: Note { key: "key".into(), value: Some("value".into()) } },
-            Record::Note { which: 2, note: Note { key: "key".into(), value: None } },
-            Record::Note { which: 2, note: Note { key: "".into(), value: Some("".into()) } },
-            Record::PartitionDrop { partitions: vec![PartitionId(4)] },
-            Record::SegmentsGone { numbers: vec![3, 8] },
-            Record::TopicDelete(topic.id),
+            Entry::Trim { partition: PartitionId(4), before: Offset(1) },
+            Entry::ProducerIds { next: 1000 },
+            Entry::ProducerForget { partition: PartitionId(4), producer: ProducerId(3) },
+            Entry::Note { which: 2, note: Note { key: "key".into(), value: Some("value".into()) } },
+            Entry::Note { which: 2, note: Note { key: "key".into(), value: None } },
+            Entry::Note { which: 2, note: Note { key: "".into(), value: Some("".into()) } },
+            Entry::PartitionDrop { partitions: vec![PartitionId(4)] },
+            Entry::SegmentsGone { numbers: vec![3, 8] },
+            Entry::TopicDelete(topic.id),
         ];
-        let records = [records, of_queues()].concat();
+        let entries = [entries, of_queues()].concat();
         let routed_topics = routes::tests::routed_topics().into_iter().map(Arc::new);
         let puts = routed_topics.map(|routed_topic| RouteChange::Put(NamespaceId(3), routed_topic));
         let [one, other] = routes::tests::bindings().try_into().expect("two");
         let bindings = [RouteChange::Bind(Arc::new(one)), RouteChange::Unbind(Arc::new(other))];
         let changes = puts.chain(bindings).chain([RouteChange::Delete(TopicId([3; 16]))]);
-        let records: Vec<Record> = records.into_iter().chain(changes.map(Record::Route)).collect();
+        let entries: Vec<Entry> = entries.into_iter().chain(changes.map(Entry::Route)).collect();
         let mut body = Vec::new();
         let batch = build(&[NewRecord::default()], Numbering::NONE);
         let append =
             put_append(&mut body, PartitionId(4), (Origin::VERBATIM, 3), 77, &batch, (Offset(9), LeaderEpoch(5)));
-        for record in &records {
+        for entry in &entries {
             let before = body.len();
-            put(&mut body, record);
-            assert!(body.len() - before <= put_bytes(record), "{record:?}");
+            put(&mut body, entry);
+            assert!(body.len() - before <= put_bytes(entry), "{entry:?}");
         }
         let places = vec![(PartitionId(4), 0, Offset(10)), (PartitionId(9), 3, Offset(0))];
         let share = put_share(&mut body, places, Origin::of_head(2), 78, &batch, LeaderEpoch(5));
-        (body.into(), [vec![append], records, vec![share]].concat())
+        (body.into(), [vec![append], entries, vec![share]].concat())
     }
 
     #[test]
     fn every_kind_is_read_back() {
-        let (body, records) = every_kind();
-        let read: Result<Vec<Record>, FormatError> = Entries::of(&body).collect();
-        assert_eq!(read, Ok(records));
+        let (body, entries) = every_kind();
+        let read: Result<Vec<Entry>, FormatError> = Entries::of(&body).collect();
+        assert_eq!(read, Ok(entries));
     }
 
     #[test]
     fn a_shared_batch_gets_each_queues_offset() {
-        let (body, records) = every_kind();
-        let Some(Record::Share(share)) = records.last() else { panic!("a share") };
+        let (body, entries) = every_kind();
+        let Some(Entry::Share(share)) = entries.last() else { panic!("a share") };
         for (append, base_offset) in share.appends().zip([10, 0]) {
             assert_eq!(append.header.base_offset, Offset(base_offset));
             let batch = batch_of(&body, append.pos as usize, append.header.bytes, append.header.base_offset);

@@ -11,7 +11,7 @@
 //! A reader rejects a file with an unknown incompatible feature and may ignore unknown compatible features.
 
 use crate::format::FormatError;
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
 use model::{ShardEpoch, ShardId, crc};
 
 /// Length of a header, and of a trailer.

@@ -136,7 +136,7 @@ pub struct QueueObject {
     pub queue: Queue,
     /// Some record may have its own TTL.
     pub expires: bool,
-    /// The output of [`crate::subscription::Ledger::encode`].
+    /// The output of [`crate::queue_ledger::Ledger::encode`].
     pub ledger: Vec<u8>,
 }
 

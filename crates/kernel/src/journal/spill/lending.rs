@@ -25,8 +25,8 @@ use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
 use crate::journal::spill::Stage;
 use crate::log::tail::Tail;
-use model::media::{BlobKind, BlobName, BlobOp, LentSlot, WalOp};
 use model::planted::{Bug, planted};
+use model::storage::{BlobKind, BlobName, BlobOp, LentSlot, WalOp};
 use model::{Lsn, Offset, PartitionId};
 use std::collections::BTreeMap;
 

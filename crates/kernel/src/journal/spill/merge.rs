@@ -42,14 +42,14 @@ use crate::journal::cold::BlobUse;
 use crate::journal::spill::compaction::{self, Compacting, CompactionStart};
 use crate::log::partition::RunRef;
 use crate::log::read::{self, BlockRange};
-use crate::spill::segments::{Segments, Usage};
-use crate::spill::work::{
+use crate::segments::table::{Segments, Usage};
+use crate::segments::work::{
     CompactCopied, CompactCopy, CompactNote, CompactNoted, MergeCopied, MergeCopy, MergeFinished, MergeFrom,
     MergePiece, MergeStep, Repeat, Work,
 };
 use bytes::Bytes;
-use model::media::{BlobKind, BlobName, BlobOp, MediaError};
 use model::planted::{Bug, planted};
+use model::storage::{BlobKind, BlobName, BlobOp, StorageError};
 use model::{Now, Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -516,12 +516,12 @@ impl Journal {
         })));
     }
 
-    pub(in crate::journal) fn merge_read_done(&mut self, segment: u64, got: Result<Bytes, MediaError>) {
+    pub(in crate::journal) fn merge_read_done(&mut self, segment: u64, got: Result<Bytes, StorageError>) {
         let Some(job) = &mut self.merge.job else { return };
         let next = job.round.read;
         let Some(piece) = job.round.pieces.get_mut(next).filter(|piece| piece.segment == segment) else { return };
         // An outage of the bucket ends, so a later merge may try again.
-        let is_outage = self.segments.is_evicted(segment) && matches!(got, Err(MediaError::Io { .. }));
+        let is_outage = self.segments.is_evicted(segment) && matches!(got, Err(StorageError::Io { .. }));
         let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == piece.end - piece.at) else {
             return self.merge_abort((!is_outage).then_some(segment));
         };
@@ -558,12 +558,12 @@ impl Journal {
         }
     }
 
-    pub(in crate::journal) fn compaction_read_done(&mut self, range: BlockRange, got: Result<Bytes, MediaError>) {
+    pub(in crate::journal) fn compaction_read_done(&mut self, range: BlockRange, got: Result<Bytes, StorageError>) {
         let name = range.file(self.config.shard);
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
         // A transient read error is retried at the next compaction check.
-        let again = matches!(&got, Err(error) if !matches!(error, MediaError::Corrupt(_)));
+        let again = matches!(&got, Err(error) if !matches!(error, StorageError::Corrupt(_)));
         let bytes = got.ok().filter(|bytes| bytes.len() == range.bytes() as usize);
         let Some(bytes) = bytes else { return self.merge_abort((!again).then_some(range.segment)) };
         let Some(keys) = compacting.keys.take() else { return self.merge_abort(None) };
@@ -621,7 +621,7 @@ impl Journal {
         self.start_blob(BlobUse::MergePut, BlobOp::PutPiece { name, at, parts, is_last });
     }
 
-    pub(in crate::journal) fn merge_put_done(&mut self, outcome: Result<(), MediaError>) {
+    pub(in crate::journal) fn merge_put_done(&mut self, outcome: Result<(), StorageError>) {
         let Some(job) = &mut self.merge.job else { return };
         match (outcome, job.stage) {
             (Err(_), _) => {

@@ -32,7 +32,7 @@ pub(super) mod reserve;
 mod tiering;
 
 use crate::effect::Effect;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::format::v1::object;
 use crate::format::v1::segment::{self, BlockLocation, Run, SHARED, SegmentIndex};
 use crate::journal::Journal;
@@ -40,15 +40,15 @@ use crate::journal::cold::BlobUse;
 use crate::journal::upkeep::Timer;
 use crate::log::partition::RunRef;
 use crate::log::trim::max_timestamp_ms;
-use crate::spill::checkpoint::LoadedCheckpoints;
-use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
-use crate::spill::work::{CheckpointPlan, Work, WorkDone};
+use crate::segments::checkpoint::LoadedCheckpoints;
+use crate::segments::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+use crate::segments::work::{CheckpointPlan, Work, WorkDone};
 use crate::state::capture::Captured;
 use bytes::Bytes;
 use lending::LargeBatch;
 use merge::Merged;
-use model::media::{BlobKind, BlobName, BlobOp, MediaError, WalOp, blob_number};
 use model::planted::{Bug, planted};
+use model::storage::{BlobKind, BlobName, BlobOp, StorageError, WalOp, blob_number};
 use model::{Lsn, Now, Offset, PartitionId, ShardEpoch};
 use reserve::Reserve;
 use std::collections::BTreeMap;
@@ -443,11 +443,11 @@ impl Journal {
         self.start_blob(BlobUse::SpillPut, op);
     }
 
-    pub(super) fn spill_put_done(&mut self, now: Now, outcome: Result<(), MediaError>) {
+    pub(super) fn spill_put_done(&mut self, now: Now, outcome: Result<(), StorageError>) {
         if let Err(error) = outcome {
             self.figures.spill_failures += 1;
             self.abandon_name();
-            self.spill.no_space = matches!(error, MediaError::NoSpace { .. });
+            self.spill.no_space = matches!(error, StorageError::NoSpace { .. });
             if self.spill.no_space {
                 self.effects.push_back(Effect::Wal(WalOp::Shrink));
                 self.give_back_merged();
@@ -646,7 +646,7 @@ impl Journal {
         let mut numbers = self.segments.dead(|number| cold.reads(number) || merge.reads(number));
         numbers.truncate(GONE_A_RECORD_MAX);
         if !numbers.is_empty() {
-            let lsn = self.log(Record::SegmentsGone { numbers });
+            let lsn = self.log(Entry::SegmentsGone { numbers });
             self.spill.gone = Some((lsn, std::mem::take(&mut self.state.segments_gone)));
         }
     }

@@ -24,9 +24,9 @@ use crate::journal::cold::BlobUse;
 use crate::journal::spill::merge::SOURCES_MAX;
 use crate::journal::spill::{RETRY_MS, Stage};
 use crate::journal::upkeep::Timer;
-use crate::spill::segments::Usage;
+use crate::segments::table::Usage;
 use model::Now;
-use model::media::{BlobOp, MediaError, WalOp};
+use model::storage::{BlobOp, StorageError, WalOp};
 use std::collections::BTreeSet;
 
 /// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success.
@@ -104,12 +104,12 @@ impl Journal {
         }
     }
 
-    pub(in crate::journal) fn reserved(&mut self, now: Now, outcome: Result<(), MediaError>) {
+    pub(in crate::journal) fn reserved(&mut self, now: Now, outcome: Result<(), StorageError>) {
         let reserve = &mut self.spill.reserve;
         reserve.asked = false;
         match outcome {
             Ok(()) => (reserve.is, reserve.copy_bits) = (ReserveState::Whole, 0),
-            Err(MediaError::NoSpace { .. }) => {
+            Err(StorageError::NoSpace { .. }) => {
                 self.effects.push_back(Effect::Wal(WalOp::Shrink));
                 if reserve.is != ReserveState::InUse {
                     return self.begin_use(now);

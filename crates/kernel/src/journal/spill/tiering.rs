@@ -5,7 +5,7 @@
 
 use crate::journal::Journal;
 use model::Lsn;
-use model::media::{BlobKind, BlobName, ShardImage};
+use model::storage::{BlobKind, BlobName, ShardImage};
 
 impl Journal {
     pub(crate) fn image(&self) -> ShardImage {

@@ -6,7 +6,7 @@
 use super::{LeaseOps, may_use, owner};
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger, Summary};
 use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start};
 use crate::log::partition::Partition;
@@ -62,7 +62,7 @@ impl LeaseOps<'_> {
             LedgerAction::Open(start) if !exists => self.create_ledger(id, group, start)?,
             LedgerAction::Reset(start) => self.create_ledger(id, group, start)?,
             LedgerAction::Delete if exists => {
-                self.journal.log(Record::LedgerDelete { partition: id, group: group.clone() });
+                self.journal.log(Entry::LedgerDelete { partition: id, group: group.clone() });
             }
             LedgerAction::Open(_) | LedgerAction::Delete | LedgerAction::Describe { .. } => return Ok(()),
         }
@@ -83,8 +83,8 @@ impl LeaseOps<'_> {
         // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
         let (frontier, stamp) = (first_offset(partition, start).0, self.journal.state().ledgers.stamp);
         let delta = Delta { summary: Summary { frontier, stamp, ..Summary::default() }, entries: Vec::new() };
-        let delete = exists.then(|| Record::LedgerDelete { partition: id, group: group.clone() });
-        let put = Record::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
+        let delete = exists.then(|| Entry::LedgerDelete { partition: id, group: group.clone() });
+        let put = Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
         self.journal.log_group(delete.into_iter().chain([put]).collect());
         Ok(())
     }

@@ -6,10 +6,10 @@
 //! An act takes the same path and passes the same permission checks as a client's command. An act never waits, because
 //! its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
 
+use crate::backpressure::{DELAY_MS_MAX, Refusal};
 use crate::command::{Command, Ctx};
 use crate::coordinator::DECISION_BYTES_MAX;
 use crate::queue::{QueueError, Route, Routed, Settle};
-use crate::quota::{DELAY_MS_MAX, Refusal};
 use crate::reply::Reply;
 use crate::shard::queues::intake::OUTCOME_BYTES;
 use crate::shard::queues::{Outcome, QueueOps};

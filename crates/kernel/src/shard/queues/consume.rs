@@ -7,10 +7,10 @@
 use crate::auth::Action;
 use crate::command::Ctx;
 use crate::queue::{Consume, Credit, Handshake, Lease, QueueError, Settle, SettleAction};
+use crate::queue_ledger::{Attach, AttachError, ConsumerId, Release, SettleReason};
 use crate::reply::Reply;
 use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::shard::queues::{Outcome, QueueOps};
-use crate::subscription::{Attach, AttachError, ConsumerId, Release, SettleReason};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, PartitionId, Ticket};

@@ -9,8 +9,8 @@
 //! pool are paused.
 
 use crate::queue::{Lease, Pool};
+use crate::queue_ledger::ConsumerId;
 use crate::small_map::SmallMap;
-use crate::subscription::ConsumerId;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::{HolderId, PartitionId};

@@ -23,6 +23,7 @@
 use crate::journal::RecordBytes;
 use crate::origin::Origin;
 use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Death, Queue, Route};
+use crate::queue_ledger::{Handle, RecordLookup, SettleReason};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::delays::{self, DelayTarget};
 use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, alone};
@@ -30,7 +31,6 @@ use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::FoundRecord;
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
-use crate::subscription::{Handle, RecordLookup, SettleReason};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -181,8 +181,8 @@ impl QueueOps<'_> {
         let record = Record::of(&fields, found.timestamp_ms)?;
         let record_meta = RecordMeta::read(&record);
         match record_meta.later {
-            Some(DelayedRoute { due_ms, .. }) if delays::is_bucket(&queue) => {
-                self.move_between_buckets(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
+            Some(DelayedRoute { due_ms, .. }) if delays::is_interval_queue(&queue) => {
+                self.move_between_intervals(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
             Some(later) if self.is_recalled(delays::twin_namespace(namespace), &later, record_meta.arrival_ms) => None,
             Some(later) => {
@@ -194,18 +194,18 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Moves a delayed record from an opened bucket to a narrower bucket or to the `held` queue.
-    fn move_between_buckets(
+    /// Moves a delayed record from an opened interval queue to a narrower interval queue or to the `held` queue.
+    fn move_between_intervals(
         &mut self,
         now: Now,
-        (internal, bucket): (NamespaceId, &Queue),
+        (internal, interval): (NamespaceId, &Queue),
         (record, origin): (&Record<'_>, Origin),
         due_ms: u64,
         record_meta: &RecordMeta,
     ) -> Option<Disposition> {
         let fields = record.without_first_header();
         let batch = alone(&Record::of(&fields, record.timestamp_ms)?, origin);
-        Some(match self.place_delayed(now, internal, Some(bucket), due_ms, record_meta, &batch) {
+        Some(match self.place_delayed(now, internal, Some(interval), due_ms, record_meta, &batch) {
             Ok((DelayTarget { queue, due_ms }, batch)) => {
                 Disposition::Goes(Letter { batch, queues: vec![queue], priority: 0, chosen: None, due_ms })
             }

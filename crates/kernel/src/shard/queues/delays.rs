@@ -5,53 +5,54 @@
 //! Must not know: their destinations, which are computed when they are due.
 //!
 //! Delayed records wait in internal queues. The ledger of the `held` queue tracks each due time in memory, so only
-//! records due within seconds go there. Later records go to a *bucket*, a queue for one time interval, which needs no
-//! memory per record. A bucket opens shortly before its interval: its records expire and move on.
+//! records due within seconds go there. Later records go to an *interval queue*, which covers one time interval and
+//! needs no memory per record. An interval queue opens shortly before its interval: its records expire and move on.
 //!
 //! ```text
 //! due in < 4 s       held
-//!        < 2.8 h     a bucket of 2 s, opened 2 s before          -> held
-//!        later       a bucket of 2.3 h, opened 34 min before     -> a bucket of 2 s
+//!        < 2.8 h     an interval queue of 2 s, opened 2 s before          -> held
+//!        later       an interval queue of 2.3 h, opened 34 min before     -> an interval queue of 2 s
 //! ```
-//! Each step rewrites the record, so there are few widths and up to a few thousand buckets. The path depends only on
-//! the delay, so records with equal delays stay in order.
+//! Each step rewrites the record, so there are few widths and up to a few thousand interval queues. The path depends
+//! only on the delay, so records with equal delays stay in order.
 //!
-//! A record that is due or leaves a bucket takes the dead-letter path (`dead_letters.rs`). A due record keeps its
-//! original topic and keys and gains no history. One frame routes and settles it, so it is never early and never
+//! A record that is due or leaves an interval queue takes the dead-letter path (`dead_letters.rs`). A due record keeps
+//! its original topic and keys and gains no history. One frame routes and settles it, so it is never early and never
 //! duplicated.
 //!
-//! A large overdue backlog, for example after a restart, still leaves in due order to within one narrow bucket. Equal
+//! A large overdue backlog, for example after a restart, still leaves in due order to within one narrow interval. Equal
 //! delays keep their arrival order:
-//! - Buckets drain one at a time in interval order. On a tie, the wider bucket goes first.
-//! - While a bucket that starts before a record's due time exists, the record joins its own interval's bucket, however
+//! - Interval queues drain one at a time in interval order. On a tie, the wider interval goes first.
+//! - While an interval queue starts before a record's due time, the record joins the queue of its own interval, however
 //!   soon it is due.
 //! - Due records leave `held` in arrival order. Strict due order would cause random disk reads.
 //!
 //! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`).
 //!
-//! An unreadable bucket keeps its records and blocks no other bucket.
+//! An unreadable interval queue keeps its records and blocks no other queue.
 //!
 //! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
-//! short-delay publishes are rejected and buckets wait; `held` itself never waits. Only disk space limits buckets.
+//! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
+//! interval queues.
 
 use crate::auth::Action;
 use crate::command::Ctx;
 use crate::coordinator::Note;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::live_queue::LiveQueue;
 use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed};
+use crate::queue_ledger::Settings;
 use crate::recalls::{RECALLS, Recalled, Recalls};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::intake::QueueBatch;
 use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
-use crate::subscription::Settings;
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const HELD_MAX: u64 = 1_000_000;
-/// The interval lengths of buckets.
+/// The lengths of the intervals.
 const WIDTHS_MS: [u64; 2] = [2_000, 8_192_000];
 
 /// A recall outlives its due time by a day, because the publisher's clock may differ from the queue clock.
@@ -68,28 +69,28 @@ pub(super) fn twin_namespace(namespace: NamespaceId) -> NamespaceId {
     NamespaceId(!namespace.0)
 }
 
-/// True if this internal queue is a bucket.
-pub(super) fn is_bucket(queue: &Queue) -> bool {
+/// True if this internal queue is an interval queue.
+pub(super) fn is_interval_queue(queue: &Queue) -> bool {
     queue.settings.auto_delete
 }
 
-/// True for an empty bucket, which can be deleted.
+/// True for an empty interval queue, which can be deleted.
 pub(super) fn is_spent(live: &LiveQueue) -> bool {
-    live.namespace.is_hidden() && is_bucket(&live.queue) && live.ledger.is_empty()
+    live.namespace.is_hidden() && is_interval_queue(&live.queue) && live.ledger.is_empty()
 }
 
-/// All readable buckets, sorted by namespace, width and start time.
+/// All readable interval queues, sorted by namespace, width and start time.
 #[derive(Debug, Default)]
-pub(super) struct Buckets(BTreeSet<(NamespaceId, u64, u64, PartitionId)>);
+pub(super) struct Intervals(BTreeSet<(NamespaceId, u64, u64, PartitionId)>);
 
-impl Buckets {
-    /// Start time and id of the earliest bucket of this width.
+impl Intervals {
+    /// Start time and id of the earliest interval queue of this width.
     fn first(&self, internal: NamespaceId, width_ms: u64) -> Option<(u64, PartitionId)> {
         let (namespace, width, begins_ms, id) = self.0.range((internal, width_ms, 0, PartitionId(0))..).next()?;
         ((*namespace, *width) == (internal, width_ms)).then_some((*begins_ms, *id))
     }
 
-    /// True if a bucket of at least this width starts at or before `due_ms`.
+    /// True if an interval queue of at least this width starts at or before `due_ms`.
     fn is_before(&self, internal: NamespaceId, width_ms_min: u64, due_ms: u64) -> bool {
         let mut widths_ms = WIDTHS_MS.into_iter().filter(|width_ms| *width_ms >= width_ms_min);
         widths_ms.any(|width_ms| self.first(internal, width_ms).is_some_and(|(begins_ms, _)| begins_ms <= due_ms))
@@ -102,34 +103,34 @@ const HELD: &str = "held";
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DelayTarget {
     pub queue: PartitionId,
-    /// The due time that the ledger tracks. `None` in a bucket.
+    /// The due time that the ledger tracks. `None` in an interval queue.
     pub due_ms: Option<u64>,
 }
 
 /// One interval of due times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Bucket {
+struct Interval {
     width_ms: u64,
     begins_ms: u64,
     opens_ms: u64,
 }
 
-impl Bucket {
-    /// The widest bucket that is sure to be unopened for this delay. `None` if the record is due within seconds.
-    fn of(now_ms: u64, due_ms: u64) -> Option<Bucket> {
+impl Interval {
+    /// The widest interval queue that is sure to be unopened for this delay. `None` if the record is due within seconds.
+    fn of(now_ms: u64, due_ms: u64) -> Option<Interval> {
         let left_ms = due_ms.saturating_sub(now_ms);
         let width_ms =
-            WIDTHS_MS.into_iter().rev().find(|width_ms| left_ms >= width_ms + Bucket::ahead_ms(*width_ms))?;
-        Some(Bucket::at(width_ms, due_ms))
+            WIDTHS_MS.into_iter().rev().find(|width_ms| left_ms >= width_ms + Interval::ahead_ms(*width_ms))?;
+        Some(Interval::at(width_ms, due_ms))
     }
 
-    /// The bucket of this width that contains `due_ms`.
-    fn at(width_ms: u64, due_ms: u64) -> Bucket {
+    /// The interval queue of this width that contains `due_ms`.
+    fn at(width_ms: u64, due_ms: u64) -> Interval {
         let begins_ms = due_ms / width_ms * width_ms;
-        Bucket { width_ms, begins_ms, opens_ms: begins_ms.saturating_sub(Bucket::ahead_ms(width_ms)) }
+        Interval { width_ms, begins_ms, opens_ms: begins_ms.saturating_sub(Interval::ahead_ms(width_ms)) }
     }
 
-    /// How early a bucket opens, so that it has drained before its first record is due.
+    /// How early an interval queue opens, so that it has drained before its first record is due.
     fn ahead_ms(width_ms: u64) -> u64 {
         (width_ms / 4).max(WIDTHS_MS[0])
     }
@@ -138,10 +139,10 @@ impl Bucket {
         format!("{HELD}-{}-{}", self.width_ms, self.begins_ms)
     }
 
-    /// Parses a bucket's queue name.
-    fn named(name: &str) -> Option<Bucket> {
+    /// Parses an interval queue's queue name.
+    fn named(name: &str) -> Option<Interval> {
         let (width_ms, begins_ms) = name.strip_prefix(HELD)?.strip_prefix('-')?.split_once('-')?;
-        Some(Bucket::at(width_ms.parse().ok()?, begins_ms.parse().ok()?))
+        Some(Interval::at(width_ms.parse().ok()?, begins_ms.parse().ok()?))
     }
 }
 
@@ -177,7 +178,7 @@ impl QueueOps<'_> {
         self.place_delayed(now, twin_namespace(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
     }
 
-    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the bucket that
+    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the interval queue that
     /// they leave.
     pub(super) fn place_delayed(
         &mut self,
@@ -190,21 +191,21 @@ impl QueueOps<'_> {
     ) -> Result<(DelayTarget, Batch), QueueError> {
         let [narrow_ms, _] = WIDTHS_MS;
         let leaves_narrow =
-            from.and_then(|queue| Bucket::named(&queue.name)).is_some_and(|bucket| bucket.width_ms == narrow_ms);
-        let is_behind_others = || self.queues.buckets.is_before(internal, narrow_ms, due_ms);
-        let bucket = Bucket::of(now.wall_ms, due_ms)
-            .or_else(|| is_behind_others().then(|| Bucket::at(narrow_ms, due_ms)))
+            from.and_then(|queue| Interval::named(&queue.name)).is_some_and(|interval| interval.width_ms == narrow_ms);
+        let is_behind_others = || self.queues.intervals.is_before(internal, narrow_ms, due_ms);
+        let interval = Interval::of(now.wall_ms, due_ms)
+            .or_else(|| is_behind_others().then(|| Interval::at(narrow_ms, due_ms)))
             .filter(|_| !leaves_narrow);
-        let queue = match &bucket {
-            Some(bucket) => self.held_queue(now, internal, &bucket.name())?,
+        let queue = match &interval {
+            Some(interval) => self.held_queue(now, internal, &interval.name())?,
             None => self.held_queue(now, internal, HELD)?,
         };
-        if bucket.is_none() && self.queue(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
+        if interval.is_none() && self.queue(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
-        let record_meta = RecordMeta { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..record_meta.clone() };
+        let record_meta = RecordMeta { expires_ms: interval.map(|interval| interval.opens_ms), ..record_meta.clone() };
         let batch = record_meta.attach_to(batch).ok_or(QueueError::Unsupported)?;
-        Ok((DelayTarget { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
+        Ok((DelayTarget { queue, due_ms: interval.is_none().then_some(due_ms) }, batch))
     }
 
     pub(super) fn recall(&mut self, now: Now, ctx: &Ctx, recall: &Recall) -> Outcome<u64> {
@@ -224,7 +225,7 @@ impl QueueOps<'_> {
         let until_ms = recall.due_ms.saturating_add(RECALL_MARGIN_MS);
         let until_ms = recalls.get(&key).map_or(until_ms, |earlier| earlier.until_ms.max(until_ms));
         let note = Note { key, value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
-        Ok((0, self.journal.log(Record::Note { which: RECALLS, note })))
+        Ok((0, self.journal.log(Entry::Note { which: RECALLS, note })))
     }
 
     fn recalls(&self) -> Option<&Recalls> {
@@ -238,7 +239,7 @@ impl QueueOps<'_> {
             *until_ms < now.wall_ms && !self.has_overdue(now, twin_namespace(*namespace), *until_ms)
         });
         let notes = expired.map(|(.., key)| Note { key: key.clone(), value: None });
-        let records = notes.map(|note| Record::Note { which: RECALLS, note }).collect();
+        let records = notes.map(|note| Entry::Note { which: RECALLS, note }).collect();
         self.journal.log_group(records);
     }
 
@@ -249,7 +250,7 @@ impl QueueOps<'_> {
             let depth = live.ledger.depth();
             depth.ready + depth.leased > 0 || live.ledger.next_due_us(now).is_some_and(|due_us| due_us <= now.mono_us)
         };
-        held.is_some_and(is_behind) || self.queues.buckets.is_before(internal, 0, due_ms)
+        held.is_some_and(is_behind) || self.queues.intervals.is_before(internal, 0, due_ms)
     }
 
     /// True if the publisher has recalled a delayed record since its arrival.
@@ -263,55 +264,56 @@ impl QueueOps<'_> {
         if let Some(queue) = self.queue_id(internal, name) {
             return Ok(queue);
         }
-        let is_bucket = name != HELD;
+        let is_interval_queue = name != HELD;
         let ledger = Settings {
-            // A record in `held` expires as soon as it is due. In a bucket, each record's own TTL is the opening time.
-            ttl_ms: (!is_bucket).then_some(0),
+            // A record in `held` expires as soon as it is due. In an interval queue, each record's own TTL is the opening time.
+            ttl_ms: (!is_interval_queue).then_some(0),
             has_dead_letters: true,
             ..Settings::default()
         };
-        let settings = QueueSettings { auto_delete: is_bucket, ledger: Arc::new(ledger), ..QueueSettings::default() };
+        let settings =
+            QueueSettings { auto_delete: is_interval_queue, ledger: Arc::new(ledger), ..QueueSettings::default() };
         let (queue, _) = self.make_queue(now, internal, Arc::from(name), Arc::new(settings), None)?;
-        // The turn deletes the bucket again if it stays empty.
+        // The turn deletes the interval queue again if it stays empty.
         self.queue_with_turn(queue.id);
-        self.register_bucket(queue.id);
+        self.register_interval(queue.id);
         Ok(queue.id)
     }
 
-    /// The queue's namespace and interval, if the queue is a bucket.
-    fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Bucket)> {
+    /// The queue's namespace and interval, if the queue is an interval queue.
+    fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Interval)> {
         let live = self.queue(id).filter(|live| live.namespace.is_hidden())?;
-        Some((live.namespace, Bucket::named(&live.queue.name)?))
+        Some((live.namespace, Interval::named(&live.queue.name)?))
     }
 
-    /// Registers the queue if it is a bucket, so that later buckets wait for it.
-    pub(super) fn register_bucket(&mut self, id: PartitionId) {
-        if let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) {
-            self.queues.buckets.0.insert((internal, width_ms, begins_ms, id));
+    /// Registers the queue if it is an interval queue, so that later interval queues wait for it.
+    pub(super) fn register_interval(&mut self, id: PartitionId) {
+        if let Some((internal, Interval { width_ms, begins_ms, .. })) = self.place_of(id) {
+            self.queues.intervals.0.insert((internal, width_ms, begins_ms, id));
         }
     }
 
-    /// Unregisters a deleted or unreadable bucket and wakes the buckets that waited for it.
-    pub(super) fn unregister_bucket(&mut self, id: PartitionId) {
-        let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
-        self.queues.buckets.0.remove(&(internal, width_ms, begins_ms, id));
+    /// Unregisters a deleted or unreadable interval queue and wakes the interval queues that waited for it.
+    pub(super) fn unregister_interval(&mut self, id: PartitionId) {
+        let Some((internal, Interval { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
+        self.queues.intervals.0.remove(&(internal, width_ms, begins_ms, id));
         for width_ms in WIDTHS_MS {
-            if let Some((_, next)) = self.queues.buckets.first(internal, width_ms) {
+            if let Some((_, next)) = self.queues.intervals.first(internal, width_ms) {
                 self.queue_with_turn(next);
             }
         }
     }
 
-    /// True for a bucket that must wait for earlier buckets. It gets a turn when they are gone.
-    pub(super) fn waits_for_buckets(&self, id: PartitionId) -> bool {
+    /// True for an interval queue that must wait for earlier interval queues. It gets a turn when they are gone.
+    pub(super) fn waits_for_intervals(&self, id: PartitionId) -> bool {
         // Fast path: this runs in every turn of every queue.
-        if self.queues.buckets.0.is_empty() {
+        if self.queues.intervals.0.is_empty() {
             return false;
         }
-        let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return false };
-        let buckets = &self.queues.buckets;
-        buckets.first(internal, width_ms).is_some_and(|(first_ms, _)| first_ms < begins_ms)
-            || buckets.is_before(internal, width_ms + 1, begins_ms)
+        let Some((internal, Interval { width_ms, begins_ms, .. })) = self.place_of(id) else { return false };
+        let intervals = &self.queues.intervals;
+        intervals.first(internal, width_ms).is_some_and(|(first_ms, _)| first_ms < begins_ms)
+            || intervals.is_before(internal, width_ms + 1, begins_ms)
     }
 
     /// Appends records to `held` and logs their due time. The caller keeps both in one frame.
@@ -342,18 +344,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bucket_opens_in_time_and_none_is_chosen_that_is_open(now_ms in 0..1u64 << 42, delay_ms in 1..1u64 << 33) {
+        fn a_interval_opens_in_time_and_none_is_chosen_that_is_open(now_ms in 0..1u64 << 42, delay_ms in 1..1u64 << 33) {
             let due_ms = now_ms + delay_ms;
             let mut now_ms = now_ms;
-            let mut buckets = 0;
-            // Follow a record that leaves each bucket as soon as the bucket opens.
-            while let Some(bucket) = Bucket::of(now_ms, due_ms) {
-                prop_assert!(now_ms <= bucket.opens_ms && bucket.opens_ms + WIDTHS_MS[0] <= due_ms);
-                prop_assert!(bucket.begins_ms <= due_ms && due_ms < bucket.begins_ms + bucket.width_ms);
-                now_ms = bucket.opens_ms;
-                buckets += 1;
+            let mut intervals = 0;
+            // Follow a record that leaves each interval queue as soon as the interval queue opens.
+            while let Some(interval) = Interval::of(now_ms, due_ms) {
+                prop_assert!(now_ms <= interval.opens_ms && interval.opens_ms + WIDTHS_MS[0] <= due_ms);
+                prop_assert!(interval.begins_ms <= due_ms && due_ms < interval.begins_ms + interval.width_ms);
+                now_ms = interval.opens_ms;
+                intervals += 1;
             }
-            prop_assert!(buckets <= WIDTHS_MS.len() && due_ms - now_ms < 2 * WIDTHS_MS[0]);
+            prop_assert!(intervals <= WIDTHS_MS.len() && due_ms - now_ms < 2 * WIDTHS_MS[0]);
         }
     }
 }

@@ -13,18 +13,18 @@
 //! `READ_AGAIN_MS`, so no record is silently skipped.
 
 use crate::effect::Effect;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::{Alarm, QueueIo, QueueRead};
 use crate::live_queue::LiveQueue;
 use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
+use crate::queue_ledger::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::reply::Reply;
 use crate::shard::queues::clock::Clock;
 use crate::shard::queues::consume::Taker;
 use crate::shard::queues::delays;
 use crate::shard::queues::records::{ColdRecords, FoundRecord};
 use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
-use crate::subscription::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId};
@@ -136,7 +136,7 @@ impl QueueOps<'_> {
         let mut granted = std::mem::take(&mut self.queues.granted);
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*left);
-        let waits = self.waits_for_buckets(id);
+        let waits = self.waits_for_intervals(id);
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
             return false;
         };
@@ -304,16 +304,16 @@ impl QueueOps<'_> {
 
     fn log_outcome(&mut self, queue: PartitionId, outcome: Outcome) -> Lsn {
         let Outcome::Settled { lane, why, ranges, bytes } = &outcome else {
-            return self.journal.log_folded(&Record::Outcome { queue, outcome });
+            return self.journal.log_folded(&Entry::Outcome { queue, outcome });
         };
         if ranges.len() <= RANGES_AN_ENTRY_MAX {
-            return self.journal.log_folded(&Record::Outcome { queue, outcome });
+            return self.journal.log_folded(&Entry::Outcome { queue, outcome });
         }
         let (mut last, mut bytes) = (Lsn(0), *bytes);
         for ranges in ranges.chunks(RANGES_AN_ENTRY_MAX) {
             let bytes = std::mem::take(&mut bytes);
             let outcome = Outcome::Settled { lane: *lane, why: *why, ranges: ranges.to_vec(), bytes };
-            last = self.journal.log_folded(&Record::Outcome { queue, outcome });
+            last = self.journal.log_folded(&Entry::Outcome { queue, outcome });
         }
         last
     }
@@ -394,7 +394,7 @@ impl QueueOps<'_> {
     pub(super) fn handle_failed_read(&mut self, id: PartitionId) {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
-        self.unregister_bucket(id);
+        self.unregister_interval(id);
         for taker in self.takers_of(id) {
             self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
         }
@@ -409,7 +409,7 @@ impl QueueOps<'_> {
             self.remove_queue(id);
             return;
         }
-        if self.waits_for_buckets(id) {
+        if self.waits_for_intervals(id) {
             return;
         }
         let mut due_us = live.ledger.next_due_us(now);
@@ -454,7 +454,7 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn start_queues(&mut self, now: Now) {
         self.queues.clock = Clock::from(now, self.journal.state().queue_ms);
         for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
-            self.register_bucket(id);
+            self.register_interval(id);
             let Some(live) = self.queue_uncaptured(id) else { continue };
             live.ledger.recovered();
             live.used_us = now.mono_us;

@@ -8,9 +8,9 @@
 //!
 //! Bound: an eighth of the tail limit. Beyond that, the shard finishes publishes without yielding.
 
+use crate::backpressure::batch_bytes;
 use crate::command::{Command, Ctx};
 use crate::queue::{QueueError, Route, Routed};
-use crate::quota::batch_bytes;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::Plan;

@@ -4,13 +4,14 @@
 //! Owns: the order of the checks, and the publisher's reply.
 //! Must not know: consumers.
 //!
-//! Publishes to queues pass the same admission control (`quota/`) as log publishes and wait when the tail is full. A
+//! Publishes to queues pass the same admission control (`backpressure/`) as log publishes and wait when the tail is full. A
 //! direct publish to one volatile queue never waits.
 
+use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Ctx, Origin};
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
-use crate::quota::DELAY_MS_MAX;
+use crate::queue_ledger::Overflow;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::DelayTarget;
@@ -18,7 +19,6 @@ use crate::shard::queues::fanout::WHOLE_QUEUES_MAX;
 use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::{HELD_OVERHEAD_BYTES, VolatileRecords as HeldRecords};
 use crate::shard::queues::routes::Publisher;
-use crate::subscription::Overflow;
 use crate::survey::Flow;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;

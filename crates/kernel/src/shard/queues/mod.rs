@@ -37,25 +37,25 @@ mod scratch;
 mod spread;
 
 use crate::auth::{self, Action, Resource, Verdict};
+use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Command, Ctx, Origin};
 use crate::effect::Effect;
 use crate::footprint::Footprint;
-use crate::format::v1::entry::Record;
+use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{
     Alter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
-use crate::quota::DELAY_MS_MAX;
+use crate::queue_ledger::{ConsumerId, Grant};
 use crate::reply::Reply;
 use crate::routing::{BindError, Destinations};
 use crate::state::State;
-use crate::subscription::{ConsumerId, Grant};
 use clock::Clock;
 use consume::Taker;
 use consumer_table::ConsumerTable;
 use dead_letters::DeadLetterBacklog;
-use delays::Buckets;
+use delays::Intervals;
 use fanout::Fanouts;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -97,8 +97,8 @@ pub(super) struct Queues {
     /// Queues that get their turn in a later drain. Their outcomes are logged.
     postponed: VecDeque<PartitionId>,
     totals: figures::Totals,
-    /// The existing delay buckets (`delays.rs`).
-    buckets: Buckets,
+    /// The existing delay interval queues (`delays.rs`).
+    intervals: Intervals,
     /// Cached records for queues whose next records are on disk.
     pieces: ColdRecordCache,
     /// Queues with a disk read in flight.
@@ -394,7 +394,7 @@ impl QueueOps<'_> {
         let (queue, lsn) = if settings.life == Lifetime::Durable {
             self.has_room_for_queues()?;
             let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings, owner });
-            let lsn = self.journal.log(Record::QueuePut { namespace, queue: queue.clone() });
+            let lsn = self.journal.log(Entry::QueuePut { namespace, queue: queue.clone() });
             (queue, lsn)
         } else {
             self.journal.queue_tally().add(namespace, owner.as_ref(), Footprint::of_queue(&name, &settings));
@@ -442,7 +442,7 @@ impl QueueOps<'_> {
             Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings), owner: owner.clone() });
         let lsn = if id.0 < VOLATILE_FROM {
             self.has_room_for_queues()?;
-            self.journal.log(Record::QueuePut { namespace, queue })
+            self.journal.log(Entry::QueuePut { namespace, queue })
         } else {
             if let Some(live) = self.queue_for_change(id) {
                 live.set_queue(queue);
@@ -470,7 +470,7 @@ impl QueueOps<'_> {
 
     /// Deletes a queue and notifies its consumers. Returns the number of ready records and the frame of the deletion.
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
-        self.unregister_bucket(id);
+        self.unregister_interval(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
         let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
@@ -496,7 +496,7 @@ impl QueueOps<'_> {
             }
             self.journal.unbind_queue(id, Vec::new())
         } else {
-            self.journal.unbind_queue(id, vec![Record::QueueDelete(id)])
+            self.journal.unbind_queue(id, vec![Entry::QueueDelete(id)])
         };
         self.queues.totals.churn.deleted += 1;
         self.queues.pieces.remove(id);

@@ -20,7 +20,7 @@ use crate::shard::queues::QueueOps;
 use crate::shard::queues::records::ColdRecords;
 use bytes::Bytes;
 use model::batch::{CRC_START, Header};
-use model::media::MediaError;
+use model::storage::StorageError;
 use model::{Now, PartitionId, crc};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -181,7 +181,7 @@ impl QueueOps<'_> {
     }
 
     /// Handles a finished scratch read. Batches with a wrong checksum are never served.
-    pub(super) fn scratch_read(&mut self, now: Now, away: &ScratchFile, got: Result<Bytes, MediaError>) {
+    pub(super) fn scratch_read(&mut self, now: Now, away: &ScratchFile, got: Result<Bytes, StorageError>) {
         let is_whole = |bytes: &Bytes, at: usize, header: Header| {
             header.crc == crc::crc32c(&bytes[at + CRC_START..at + header.bytes])
         };

@@ -6,12 +6,12 @@
 
 use super::handle::Store;
 use crate::process::random;
-use media::bucket::identity::{Agreement, ClusterName, SetupError, Shared};
-use media::bucket::probe::{Probe, ProbeError};
-use media::bucket::store::StoreError;
-use media::identity::Identity;
 use model::base64;
 use std::fmt;
+use storage::bucket::identity::{Agreement, ClusterName, SetupError, Shared};
+use storage::bucket::probe::{Probe, ProbeError};
+use storage::bucket::store::StoreError;
+use storage::identity::Identity;
 
 /// Covers a store that starts together with the node, and one retry after a timeout.
 const PATIENCE_US: u64 = 15_000_000;

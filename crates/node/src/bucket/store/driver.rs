@@ -10,14 +10,14 @@
 use super::handle::Store;
 use super::lanes::Lane;
 use crate::process::random;
-use media::bucket::blobs::BucketBlobs;
-use media::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
-use model::media::{BlobDone, BlobOp, BlobTag, Blobs};
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use ops::Metrics;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::bucket::blobs::BucketBlobs;
+use storage::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
 use tokio::task::{Id, JoinError, JoinSet};
 
 /// The time of all bucket machines. Unlike `Instant`, this clock goes on while the computer is suspended.

@@ -9,13 +9,13 @@ use super::location::Location;
 use super::s3::{self, Account, Client};
 use super::transport::Transport;
 use crate::settings::Settings;
-use media::bucket::store::{Outcome, Request, StoreError, UploadStep};
 use object_store::aws::AmazonS3Builder;
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use storage::bucket::store::{Outcome, Request, StoreError, UploadStep};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 

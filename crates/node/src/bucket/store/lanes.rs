@@ -3,9 +3,9 @@
 //!
 //! The key of a request selects the lane, so no machine knows about priorities.
 
-use media::bucket::names::{self, Name};
-use media::bucket::store::Request;
-use model::media::{BlobKind, BlobName};
+use model::storage::{BlobKind, BlobName};
+use storage::bucket::names::{self, Name};
+use storage::bucket::store::Request;
 
 /// A put of this size is bulk data, unless the put belongs to the log.
 const BULK_BYTES_MIN: u64 = 64 * 1024;

@@ -12,7 +12,6 @@ use super::transport::Transport;
 use super::xml::{self, Rejection};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use media::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadStep};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::client::HttpRequestBody;
 use object_store::multipart::{MultipartStore, PartId};
@@ -21,6 +20,7 @@ use object_store::signer::{SignedUrlOptions, Signer};
 use object_store::{ClientConfigKey, GetOptions, GetRange, ObjectStore, PutMode, RetryConfig};
 use std::error::Error;
 use std::time::Duration;
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadStep};
 
 /// Outside a cloud, the address of the instance metadata often swallows requests.
 const CREDENTIALS_WAIT_MAX: Duration = Duration::from_secs(5);

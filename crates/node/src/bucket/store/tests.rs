@@ -9,10 +9,7 @@ use super::lanes::Lane;
 use super::{Purpose, Store};
 use crate::settings::{self, Settings};
 use bytes::Bytes;
-use media::bucket::memory::MemoryStore;
-use media::bucket::names;
-use media::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadStep};
-use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{ShardEpoch, ShardId};
 use object_store::aws::AmazonS3Builder;
 use ops::metrics::bucket::RequestKind;
@@ -20,6 +17,9 @@ use servers::wire::{self, Message};
 use servers::{ACCESS_KEY, Bucket, SECRET_KEY};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
+use storage::bucket::memory::MemoryStore;
+use storage::bucket::names;
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadStep};
 
 const SEGMENT: BlobName = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number: 1 };
 

@@ -3,8 +3,8 @@
 //!
 //! Source: Amazon S3 API Reference, "Error responses" and "GetBucketLifecycleConfiguration".
 
-use media::bucket::store::StoreError;
 use std::fmt;
+use storage::bucket::store::StoreError;
 
 /// The store's words go into logs and `/readyz`, so longer texts are cut.
 const WORDS_CHARS_MAX: usize = 400;

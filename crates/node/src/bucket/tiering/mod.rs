@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Connects `media::tiered` to a running node.
+//! Connects `storage::tiered` to a running node.
 //!
 //! ```text
 //! writes, deletes:  shard -> tiering thread -> background thread -> tiering thread -> shard
@@ -19,15 +19,15 @@ use super::reads::BucketReads;
 use super::store::{self, Purpose};
 use crate::node::Node;
 use crate::shards::jobs::answer;
-use crate::shards::shard_cell::Mail;
+use crate::shards::mailbox::Mail;
 use kernel::Shard;
 use kernel::log::read::BlockRead;
-use media::bucket::store::StoreError;
 use model::ShardId;
-use model::media::{BlobDone, BlobName, BlobOp, BlobTag};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use storage::bucket::store::StoreError;
 use thread::{Input, Status};
 use tokio::sync::{mpsc, watch};
 

@@ -12,11 +12,11 @@ use crate::process::random;
 use crate::settings::Settings;
 use crate::shards::storage::Storage;
 use contract::settings::MIB;
-use kernel::spill::segment_index;
-use media::disk::real::RealDisk;
-use media::identity::Identity;
-use media::tiered::{self, TierConfig};
+use kernel::segments::segment_index;
 use model::ShardId;
+use storage::disk::real::RealDisk;
+use storage::identity::Identity;
+use storage::tiered::{self, TierConfig};
 
 const PART_BYTES: u64 = 8 * MIB;
 

@@ -7,14 +7,14 @@ use super::plan::Plan;
 use crate::bucket::store::Driver;
 use crate::node::Node;
 use crate::shards::jobs::{Job, answer};
-use crate::shards::shard_cell::{Mail, ShardCell};
-use media::bucket::store::StoreError;
-use media::tiered::{Event, Refusal, Tier};
+use crate::shards::mailbox::{Mail, ShardMailbox};
 use model::ShardId;
-use model::media::{BlobDone, BlobOp, BlobTag};
+use model::storage::{BlobDone, BlobOp, BlobTag};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::bucket::store::StoreError;
+use storage::tiered::{Event, Refusal, Tier};
 use tokio::sync::{mpsc::UnboundedReceiver, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -101,7 +101,7 @@ impl Running<'_> {
                 Event::Done { shard, tag, done } => answer(node, shard, Mail::Blob(tag, done)),
                 // A shard needs this fact only for its next input, and that input drains the mailbox.
                 Event::Evicted(name) => node.shards[name.shard.0 as usize].put(Mail::Evicted(name.number)),
-                Event::ImagesWanted => self.tier.handle_images(node.clock.now().wall_ms, ShardCell::images(node)),
+                Event::ImagesWanted => self.tier.handle_images(node.clock.now().wall_ms, ShardMailbox::images(node)),
                 Event::CheckpointWanted => node.shards.iter().for_each(|cell| cell.send(node, Mail::Checkpoint)),
                 Event::Claimed => self.status.send_modify(|status| status.is_claimed = true),
                 Event::Finished => self.status.send_modify(|status| status.is_finished = true),

@@ -5,13 +5,13 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::kernel::plan as storage;
+use crate::scenarios::kernel::plan as kernel_plan;
 use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub storage: storage::Options,
+    pub storage: kernel_plan::Options,
     pub profiles: Vec<LinkProfile>,
     /// How many members each group has.
     pub members: Vec<u32>,
@@ -135,7 +135,7 @@ pub enum StaleRequest {
 
 /// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
-    let (mut storage, _) = storage::draw_options(seed, shard_count);
+    let (mut storage, _) = kernel_plan::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 3);
     let swarm = storage.odds.swarm;
     let profiles = profiles(swarm, &mut rng);

@@ -5,13 +5,13 @@
 use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
-use crate::scenarios::kernel::plan as storage;
+use crate::scenarios::kernel::plan as kernel_plan;
 use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub storage: storage::Options,
+    pub storage: kernel_plan::Options,
     pub producers: u32,
     pub numbered_percent: u64,
     pub consumers: u32,
@@ -65,7 +65,7 @@ pub enum Garbage {
 
 /// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
-    let (storage, _) = storage::draw_options(seed, shard_count);
+    let (storage, _) = kernel_plan::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 2);
     let swarm = storage.odds.swarm;
     let profiles = profiles(swarm, &mut rng);

@@ -29,9 +29,9 @@ use kernel::queue::{
     Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, Lease, Lifetime, Notice, Pool,
     QueueError, QueueSettings, Route, RoutedTopicSettings, Settle, SettleAction,
 };
+use kernel::queue_ledger::{ConsumerId, Settings};
 use kernel::reply::Reply;
 use kernel::routing::{Arguments, Kind};
-use kernel::subscription::{ConsumerId, Settings};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
 use model::{HolderId, NamespaceId, ShardId, Ticket, TopicId};
 use plan::{Options, PlannedLifetime, Step};

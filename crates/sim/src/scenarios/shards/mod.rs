@@ -28,7 +28,7 @@ use kernel::error::{CoordinatorError, DeclareError, PublishError};
 use kernel::log::read::Walk;
 use kernel::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueError, QueueSettings, Route};
 use kernel::routing::Arguments;
-use kernel::{Command, Ctx, Reply, subscription};
+use kernel::{Command, Ctx, Reply, queue_ledger};
 use model::batch::{Record, Records, inflate};
 use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
 use std::collections::BTreeMap;
@@ -126,7 +126,7 @@ impl Run {
             let declare = DeclareTopic { topic, name, partition_count, settings, validate_only: false };
             self.change(&Command::DeclareTopic(declare))?;
         }
-        let ledger = Arc::new(subscription::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
+        let ledger = Arc::new(queue_ledger::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
         let dead_letter = Some(DeadLetter { topic: SINK.into(), key: None });
         let expiring = QueueSettings { ledger, dead_letter, ..QueueSettings::default() };
         for (name, settings) in [(QUEUE, QueueSettings::default()), (EXPIRING, expiring)] {

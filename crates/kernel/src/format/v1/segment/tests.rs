@@ -29,7 +29,7 @@ fn write(pieces: &[Piece]) -> (Vec<u8>, SegmentIndex) {
     (parts.concat(), index)
 }
 
-/// The equivalent of `spill::segment_index::load` for bytes in memory.
+/// The equivalent of `segments::segment_index::load` for bytes in memory.
 fn read(file: &[u8], name: BlobName) -> Result<SegmentIndex, FormatError> {
     let length = file.len() as u64;
     FileHead::decode_named(file, name)?;

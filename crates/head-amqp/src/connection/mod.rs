@@ -1,0 +1,675 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state machine of one client connection: bytes, replies, deliveries and notices in; bytes and commands out.
+//!
+//! Owns: the translation of each [`Session`] request into kernel commands and of each reply into a session call;
+//! consumers and their byte credit (`connection/consumers.rs`).
+//! Must not know: sockets, clocks, threads, frames, users.
+//!
+//! ```text
+//! bytes -> Session -> Request -> verbs/, map.rs -> Command
+//!                  -> a question for the driver (login, vhost)
+//! Reply, Delivery, Notice -> Connection -> Session -> bytes
+//! ```
+//! Commands go to the vhost's cell in the client's order. Commands for partitioned topics (`connection/logs.rs`) go to
+//! the partitions' shards.
+
+mod consumers;
+mod driver;
+mod logs;
+mod trace;
+
+use crate::Settings;
+use crate::errors::{ErrorContext, Refusal, of_kernel, of_publish};
+use crate::map;
+use crate::map::policy::Policies;
+use crate::map::record::Writer;
+use crate::session::confirms::Outcome;
+use crate::session::login::Credentials;
+use crate::session::{ChannelKey, Content, Delivery, Publish, PublishTicket, Request, Session};
+use crate::stored_policies::PolicyCache;
+use crate::verbs::basic_consume::{self, Limits};
+use crate::verbs::{self, Cx, Finished, Names, Running, Started};
+use crate::wire::methods::{
+    BasicConsume, BasicConsumeOk, BasicGet, BasicPublish, BasicRecoverOk, TxCommit, TxCommitOk,
+};
+use crate::wire::{Method, MethodId, ShortString};
+use bytes::BytesMut;
+use consumers::Consumers;
+use contract::login::{Proof, Question};
+use contract::{Activity, Served, Tickets};
+use driver::NACKED;
+use kernel::catalog::Topic;
+use kernel::command::{self};
+use kernel::error::PublishError;
+use kernel::queue::{self, Atomic, Credit, Lease, QueueError, Routed, Settle, SettleAction};
+use kernel::queue_ledger::ConsumerId;
+use kernel::{Catalog, Command, Ctx, Reply};
+use logs::Logs;
+use model::batch::Batch;
+use model::random::Random;
+use model::{HolderId, Now, ShardId, Ticket};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+/// The context of a command in flight, needed to handle its reply.
+#[derive(Debug)]
+enum PendingReply {
+    /// The reply is ignored.
+    Nothing,
+    Method {
+        channel: ChannelKey,
+        method: MethodId,
+        is_nowait: bool,
+        running: Box<dyn Running>,
+    },
+    Consume {
+        channel: ChannelKey,
+        consumer: ConsumerId,
+        number: u64,
+        method: Box<BasicConsume>,
+        prefetch: Option<NonZeroU16>,
+    },
+    Cancel(ConsumerId),
+    /// A trace message of this many bytes.
+    Trace(usize),
+    Publish {
+        ticket: PublishTicket,
+        exchange: Arc<str>,
+        /// The message to trace, or to return if a `mandatory` publish is unroutable.
+        returned: Option<Box<(BasicPublish, Content)>>,
+        /// The topic that gets the batch if no queue takes it.
+        log: Option<Box<(Arc<Topic>, Batch)>>,
+    },
+    /// A publish to a partition of the named topic.
+    Log(PublishTicket, Arc<str>),
+    /// The lookup of a stream consumer's start offset in one partition.
+    Located {
+        consumer: ConsumerId,
+        at: usize,
+        from: logs::StartPosition,
+    },
+    Read {
+        consumer: ConsumerId,
+        at: usize,
+    },
+    Commit {
+        channel: ChannelKey,
+        publishes: Vec<(BasicPublish, Content)>,
+        /// The deliveries to requeue if the commit fails. The channel no longer tracks them.
+        leases: Vec<Lease>,
+    },
+}
+
+impl PendingReply {
+    fn is_to_log(&self) -> bool {
+        matches!(self, PendingReply::Publish { log: Some(_), .. } | PendingReply::Log(..))
+    }
+}
+
+/// One AMQP client: its protocol session, its consumers and its commands in flight.
+#[derive(Debug)]
+pub struct Connection {
+    session: Session,
+    ctx: Arc<Ctx>,
+    /// True once the client has opened its vhost.
+    has_entered: bool,
+    cell: ShardId,
+    random: Random,
+    policies: Arc<Policies>,
+    policy_cache: Arc<PolicyCache>,
+    names: BTreeMap<ChannelKey, Names>,
+    consumers: Consumers,
+    logs: Logs,
+    /// Commands in flight, each with the `began_us` of its method.
+    asked: Tickets<(PendingReply, u64)>,
+    /// The arrival time of the method that is being handled.
+    began_us: u64,
+    served: VecDeque<Served>,
+    activity: Activity,
+    /// The open channels that have published.
+    publishers: BTreeSet<ChannelKey>,
+    tracer: trace::Tracer,
+    writer: Writer,
+    /// The publishes that `writer` has batched so far.
+    open: Option<PublishTicket>,
+    /// The topic whose name equals the routing key of the open batch.
+    open_topic: Option<Arc<Topic>>,
+    /// Publishes in flight that may end up in a topic. Closing waits for these publishes.
+    topic_publishes: usize,
+    is_leaving: bool,
+    /// Scratch buffer for the properties of deliveries.
+    properties: BytesMut,
+    questions: VecDeque<Question>,
+    commands: VecDeque<(ShardId, Ticket, Command)>,
+}
+
+impl Connection {
+    /// `seed` determines all generated names and ids, so the driver controls randomness.
+    pub fn new(settings: Arc<Settings>, holder: HolderId, seed: u64, now: Now) -> Connection {
+        let mut random = Random::new(seed);
+        Connection {
+            consumers: Consumers::new(settings.output_bytes_max as u64),
+            tracer: trace::Tracer::new(&settings),
+            policy_cache: settings.policy_cache.clone(),
+            session: Session::new(settings, random.u64(), now),
+            ctx: Arc::new(contract::login::nobody(holder)),
+            has_entered: false,
+            cell: ShardId::META,
+            random,
+            policies: Arc::default(),
+            names: BTreeMap::new(),
+            asked: Tickets::default(),
+            began_us: now.mono_us,
+            served: VecDeque::new(),
+            activity: Activity::default(),
+            publishers: BTreeSet::new(),
+            writer: Writer::default(),
+            open: None,
+            open_topic: None,
+            topic_publishes: 0,
+            is_leaving: false,
+            logs: Logs::default(),
+            properties: BytesMut::new(),
+            questions: VecDeque::new(),
+            commands: VecDeque::new(),
+        }
+    }
+
+    /// Raises or clears a resource alarm. The alarm pauses reading from a publisher and notifies it, if supported.
+    pub fn handle_blocked(&mut self, now: Now, reason: Option<&str>) {
+        self.session.handle_blocked(now, reason);
+        self.serve(now, None);
+    }
+
+    // Requests from the session.
+
+    /// Handles all queued session requests. Returns whether there were any.
+    fn serve(&mut self, now: Now, catalog: Option<&Catalog>) -> bool {
+        self.began_us = now.mono_us;
+        let mut is_any = false;
+        while let Some(request) = self.session.poll_request() {
+            is_any = true;
+            self.request(now, catalog, request);
+        }
+        self.send_publishes();
+        is_any
+    }
+
+    fn request(&mut self, now: Now, catalog: Option<&Catalog>, request: Request) {
+        match request {
+            Request::Login(Credentials { user, password }) => {
+                let proof = password
+                    .map_or(Proof::Absent, |password| Proof::Password { user: user.to_string().into(), password });
+                self.questions.push_back(Question::Login(proof));
+            }
+            Request::Open { virtual_host } => {
+                self.questions.push_back(Question::Enter { namespace: Some(virtual_host.to_string().into()) });
+            }
+            Request::Method { channel, method } => self.start(now, channel, method),
+            Request::Consume { channel, consumer, method, prefetch, shared } => {
+                let limits = Limits {
+                    prefetch,
+                    shared: shared.map(|shared| (channel.life, shared)),
+                    room_bytes: self.consumers.room_bytes(),
+                };
+                self.consume(now, channel, consumer, method, &limits);
+            }
+            Request::Cancel { channel, consumer } => match self.consumers.find(channel, consumer) {
+                Some(id) if self.forget_log(id) => {
+                    self.consumers.remove(id);
+                    self.session.handle_cancelled(now, channel, consumer);
+                }
+                Some(id) => self.ask(Command::Cancel { consumer: id }, PendingReply::Cancel(id)),
+                // Deleting the queue has already removed the consumer.
+                None => self.session.handle_cancelled(now, channel, consumer),
+            },
+            Request::Share { channel, shared, joining } => {
+                let pool = basic_consume::pool(channel.life, shared);
+                self.tell(Command::Credit(Credit::Pool(pool)));
+                let replies = self.names.get(&channel).and_then(|names| Some(names.reply_to.as_ref()?.1));
+                for consumer in joining.into_iter().filter(|consumer| Some(*consumer) != replies) {
+                    if let Some(consumer) = self.consumers.find(channel, consumer) {
+                        self.tell(Command::Credit(Credit::Join { consumer, pool }));
+                    }
+                }
+            }
+            Request::Publish(publish) => self.publish(now, catalog, *publish),
+            Request::Settle { settlement, leases } => self.settle(leases, map::how(settlement)),
+            Request::Recover { channel, leases } => {
+                self.settle(leases, SettleAction::Release);
+                self.session.handle_answer(now, channel, &BasicRecoverOk {}.into());
+            }
+            Request::Commit { channel, publishes, settled } => self.commit(now, channel, publishes, settled),
+            Request::ChannelGone { channel, leases } => {
+                for consumer in self.consumers.remove_all(channel) {
+                    if !self.forget_log(consumer) {
+                        self.ask(Command::Cancel { consumer }, PendingReply::Nothing);
+                    }
+                }
+                self.settle(leases, SettleAction::Release);
+                if let Some((queue, _)) = self.names.remove(&channel).and_then(|names| names.reply_to) {
+                    self.delete_reply_queue(&queue);
+                }
+                self.publishers.remove(&channel);
+                self.session.handle_channel_released(channel);
+            }
+            Request::ConnectionGone => {
+                self.is_leaving = true;
+                self.leave(now);
+            }
+        }
+    }
+
+    /// Releases the connection's resources once its publishes to topics have completed.
+    fn leave(&mut self, now: Now) {
+        self.send_publishes();
+        if self.is_leaving && self.topic_publishes == 0 {
+            self.is_leaving = false;
+            self.tell(Command::Gone);
+            self.session.handle_released(now);
+        }
+    }
+
+    /// Sends a command that expects a reply.
+    fn ask(&mut self, command: Command, asked: PendingReply) {
+        self.ask_of(self.cell, command, asked);
+    }
+
+    fn ask_of(&mut self, shard: ShardId, command: Command, asked: PendingReply) {
+        self.send_publishes();
+        self.topic_publishes += usize::from(asked.is_to_log());
+        let ticket = self.asked.put((asked, self.began_us));
+        self.commands.push_back((shard, ticket, command));
+    }
+
+    /// Sends a command that has no reply.
+    fn tell(&mut self, command: Command) {
+        self.send_publishes();
+        self.commands.push_back((self.cell, Tickets::<PendingReply>::NONE, command));
+    }
+
+    fn cx<'a>(
+        session: &'a Session,
+        ctx: &'a Ctx,
+        policies: &'a Policies,
+        random: &'a mut Random,
+        catalog: Option<&'a Catalog>,
+    ) -> Cx<'a> {
+        Cx { who: ctx, vhost: session.virtual_host(), user: session.user(), policies, random, catalog }
+    }
+
+    fn start(&mut self, now: Now, channel: ChannelKey, method: Method) {
+        let (id, is_nowait) = (method.id(), verbs::is_nowait(&method));
+        let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
+        match verbs::start(&mut cx, self.names.entry(channel).or_default(), method) {
+            Ok(Started::Asked(command, running)) => {
+                self.ask(command, PendingReply::Method { channel, method: id, is_nowait, running });
+            }
+            Ok(Started::Answered(answer)) => self.say(now, channel, id, is_nowait, &answer),
+            Err(refusal) => self.refuse(now, channel, id, refusal),
+        }
+    }
+
+    fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_nowait: bool, answer: &Method) {
+        self.count(now, method, 1, 0);
+        match is_nowait {
+            true => self.session.handle_done(channel),
+            false => self.session.handle_answer(now, channel, answer),
+        }
+    }
+
+    fn consume(&mut self, now: Now, channel: ChannelKey, number: u64, mut method: BasicConsume, limits: &Limits) {
+        let consumer = self.consumers.add(channel, number, limits.room_bytes);
+        let names = self.names.entry(channel).or_default();
+        let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
+        match basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits) {
+            Ok((declare, consume)) => {
+                if let Some(declare) = declare {
+                    self.ask(declare, PendingReply::Nothing);
+                }
+                self.consumers.set_queue(consumer, &method.queue);
+                let (method, prefetch) = (Box::new(method), limits.prefetch);
+                self.ask(consume, PendingReply::Consume { channel, consumer, number, method, prefetch });
+            }
+            Err(refusal) => {
+                self.consumers.remove(consumer);
+                self.refuse(now, channel, BasicConsume::ID, refusal);
+            }
+        }
+    }
+
+    fn forget_reply_to(&mut self, channel: ChannelKey, consumer: u64) {
+        let Some(names) = self.names.get_mut(&channel) else { return };
+        if let Some((queue, _)) = names.reply_to.take_if(|(_, own)| *own == consumer) {
+            self.delete_reply_queue(&queue);
+        }
+    }
+
+    fn delete_reply_queue(&mut self, queue: &ShortString) {
+        if let Ok(name) = map::name(queue) {
+            self.ask(Command::DeleteQueue { name, if_unused: false, if_empty: false }, PendingReply::Nothing);
+        }
+    }
+
+    /// Adds a publish to the open batch if both have the same route; otherwise starts a new batch.
+    fn publish(&mut self, now: Now, catalog: Option<&Catalog>, publish: Publish) {
+        let ticket = publish.ticket;
+        // A mandatory or traced publish gets its own batch, so the reply identifies the message.
+        let is_alone = publish.method.mandatory || self.tracer.is_on;
+        self.activity.confirms_requested += u64::from(ticket.confirm.is_some());
+        let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == ticket.channel);
+        if !goes_along {
+            self.send_publishes();
+        }
+        if let Err(refusal) = self.write(now, &publish) {
+            return self.refuse_publish(now, ticket, refusal);
+        }
+        match &mut self.open {
+            Some(open) => open.join(ticket),
+            None => {
+                self.open = Some(ticket);
+                self.publishers.insert(ticket.channel);
+                // Most AMQP deployments have no topics, and one lookup per batch is cheap.
+                let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
+                self.open_topic = catalog
+                    .and_then(|catalog| catalog.by_name(&self.ctx, publish.method.routing_key.as_str()?).cloned());
+            }
+        }
+        if is_alone {
+            self.send_route(Some(Box::new((publish.method, publish.content))));
+        }
+    }
+
+    /// Writes a publish into the open route, or into a new one.
+    fn write(&mut self, now: Now, publish: &Publish) -> Result<(), Refusal> {
+        let reply_to = match &publish.properties.reply_to {
+            Some(reply_to) if *reply_to == verbs::queue_declare::REPLY_TO => {
+                let names = self.names.get(&publish.ticket.channel);
+                let own = names.and_then(|names| names.reply_to.as_ref()).ok_or(Refusal::NoReplyConsumer)?;
+                Some(own.0.clone())
+            }
+            _ => None,
+        };
+        if !self.writer.put(now, publish, reply_to.as_ref())? {
+            self.send_publishes();
+            self.writer.put(now, publish, reply_to.as_ref())?;
+        }
+        Ok(())
+    }
+
+    /// Flushes the open batch. Every other command calls this first, to preserve order.
+    fn send_publishes(&mut self) {
+        if self.open.is_some() {
+            self.send_route(None);
+        }
+    }
+
+    fn send_route(&mut self, returned: Option<Box<(BasicPublish, Content)>>) {
+        let (Some(ticket), Some(route)) = (self.open.take(), self.writer.finish()) else { return };
+        let log = self.open_topic.take().map(|topic| Box::new((topic, route.batch.clone())));
+        let asked = PendingReply::Publish { ticket, exchange: route.topic.clone(), returned, log };
+        self.ask(Command::Route(Box::new(route)), asked);
+    }
+
+    /// Publishes to a topic because no queue has the name. A connection always uses the same partition.
+    fn publish_to_log(&mut self, now: Now, ticket: PublishTicket, topic: &Topic, batch: Batch) {
+        let at = self.ctx.holder.0 as usize % topic.partitions.len().max(1);
+        let Some(placement) = topic.partitions.get(at) else {
+            return self.published(now, ticket, Outcome::Accepted);
+        };
+        // Every record has a key: the topic's name or the `x-key` header.
+        let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
+        let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues: false };
+        self.ask_of(placement.shard, Command::Publish(publish), PendingReply::Log(ticket, topic.name.clone()));
+    }
+
+    fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
+        self.count(now, BasicPublish::ID, ticket.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
+        if outcome == Outcome::Accepted && ticket.confirm.is_some() {
+            self.activity.confirmed += u64::from(ticket.count);
+        }
+        self.session.handle_published(now, ticket, outcome);
+    }
+
+    fn refuse_publish(&mut self, now: Now, ticket: PublishTicket, refusal: Refusal) {
+        self.refuse(now, ticket.channel, BasicPublish::ID, refusal);
+        self.session.handle_published(now, ticket, Outcome::Rejected);
+    }
+
+    fn settle(&mut self, mut leases: Vec<Lease>, how: SettleAction) {
+        self.take_back(&mut leases);
+        if !leases.is_empty() {
+            self.tell(Command::Settle(Settle { leases, how }));
+        }
+    }
+
+    fn commit(
+        &mut self,
+        now: Now,
+        channel: ChannelKey,
+        publishes: Vec<Publish>,
+        settled: Vec<crate::session::transaction::Settled>,
+    ) {
+        self.send_publishes();
+        let mut settles = Vec::with_capacity(settled.len());
+        for settled in settled {
+            let mut leases = settled.deliveries.into_iter().map(|(_, lease)| lease).collect();
+            self.take_back(&mut leases);
+            settles.push(Settle { leases, how: map::how(settled.settlement) });
+        }
+        let leases = settles.iter().flat_map(|settle| settle.leases.iter().copied()).collect();
+        let mut routes = Vec::with_capacity(publishes.len());
+        for publish in &publishes {
+            if let Err(refusal) = self.write(now, publish) {
+                return self.fail_commit(now, channel, leases, refusal);
+            }
+            routes.extend(self.writer.finish());
+        }
+        let atomic = Atomic { routes, settles };
+        let publishes = publishes.into_iter().map(|publish| (publish.method, publish.content)).collect();
+        self.ask(Command::Atomic(Box::new(atomic)), PendingReply::Commit { channel, publishes, leases });
+    }
+
+    fn fail_commit(&mut self, now: Now, channel: ChannelKey, leases: Vec<Lease>, refusal: Refusal) {
+        self.refuse(now, channel, TxCommit::ID, refusal);
+        self.settle(leases, SettleAction::Release);
+    }
+
+    // Replies from the kernel.
+
+    fn answer(&mut self, now: Now, catalog: &Catalog, asked: PendingReply, reply: Reply) {
+        match asked {
+            PendingReply::Nothing => {}
+            PendingReply::Trace(bytes) => self.tracer.bytes -= bytes,
+            PendingReply::Method { channel, method, is_nowait, running } => {
+                let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, Some(catalog));
+                match running.finish(&mut cx, reply) {
+                    Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_nowait, &answer),
+                    Ok(Finished::Got(queue, taken)) => self.got(now, channel, &queue, taken),
+                    Ok(Finished::Asked(command, running)) => {
+                        self.ask(command, PendingReply::Method { channel, method, is_nowait, running });
+                    }
+                    Err(refusal) => self.refuse(now, channel, method, refusal),
+                }
+            }
+            PendingReply::Consume { channel, consumer, number, method, prefetch } => {
+                let about = ErrorContext { queue: method.queue.clone(), ..self.about() };
+                let log = method.queue.as_str().and_then(|name| catalog.by_name(&self.ctx, name));
+                let consumed = match (reply, log) {
+                    (Reply::Done(Ok(_)), _) => {
+                        let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
+                        self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
+                        Ok(())
+                    }
+                    (Reply::Done(Err(QueueError::NoQueue)), Some(topic)) => {
+                        self.read_log(now, topic, consumer, (channel, number), method, prefetch)
+                    }
+                    (Reply::Done(Err(error)), _) => Err(of_kernel(error, &about)),
+                    _ => Err(verbs::UNEXPECTED_REPLY),
+                };
+                if let Err(refusal) = consumed {
+                    self.consumers.remove(consumer);
+                    self.refuse(now, channel, BasicConsume::ID, refusal);
+                }
+            }
+            PendingReply::Cancel(id) => {
+                if let Some((channel, consumer)) = self.consumers.remove(id) {
+                    self.forget_reply_to(channel, consumer);
+                    self.session.handle_cancelled(now, channel, consumer);
+                }
+            }
+            PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
+            PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
+            PendingReply::Log(ticket, topic) => match reply {
+                // A topic deleted in the meantime drops the message, as a deleted queue does.
+                Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
+                    self.published(now, ticket, Outcome::Accepted);
+                }
+                Reply::Published(Err(error)) => match of_publish(error, topic) {
+                    Some(error) => self.publish_failed(now, ticket, "", error),
+                    None => {
+                        self.refuse_publish(now, ticket, Refusal::Internal { what: "the topic refused the message" })
+                    }
+                },
+                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
+            },
+            PendingReply::Publish { ticket, exchange, returned, log } => match reply {
+                Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) if log.is_some() => {
+                    if let Some(log) = log {
+                        self.publish_to_log(now, ticket, &log.0, log.1);
+                    }
+                }
+                Reply::Routed(Ok(routed)) => {
+                    let is_mandatory = returned.as_ref().is_some_and(|publish| publish.0.mandatory);
+                    if routed.queues == 0 && routed.refused == 0 && !is_mandatory {
+                        self.activity.dropped += u64::from(ticket.count);
+                    }
+                    self.trace_or_return(now, ticket.channel, routed, returned.as_deref());
+                    let (taken, refused) = ticket.part(ticket.count.saturating_sub(routed.refused));
+                    self.published(now, taken, Outcome::Accepted);
+                    if refused.count > 0 {
+                        self.published(now, refused, Outcome::Rejected);
+                    }
+                }
+                Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
+                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
+            },
+            PendingReply::Commit { channel, publishes, leases } => match reply {
+                Reply::Committed(Ok(routed)) => {
+                    let is_partial = routed.iter().any(|routed| routed.refused > 0);
+                    for (publish, routed) in publishes.iter().zip(routed) {
+                        self.trace_or_return(now, channel, routed, Some(publish));
+                    }
+                    if is_partial {
+                        // The kernel has settled the leases, so no delivery is requeued.
+                        return self.refuse(now, channel, TxCommit::ID, Refusal::PartialCommit);
+                    }
+                    self.say(now, channel, TxCommit::ID, false, &TxCommitOk {}.into());
+                }
+                Reply::Committed(Err(error)) => {
+                    // The error does not identify the publish, but most transactions use one exchange. The default
+                    // exchange always exists, so skip it.
+                    let named = publishes.iter().map(|(publish, _)| &publish.exchange).find(|name| !name.is_empty());
+                    let exchange = named.cloned().unwrap_or_default();
+                    let refusal = of_kernel(error, &ErrorContext { exchange, ..self.about() });
+                    self.fail_commit(now, channel, leases, refusal);
+                }
+                _ => self.fail_commit(now, channel, leases, verbs::UNEXPECTED_REPLY),
+            },
+        }
+    }
+
+    fn about(&self) -> ErrorContext {
+        ErrorContext {
+            vhost: self.session.virtual_host().clone(),
+            user: self.session.user().clone(),
+            ..ErrorContext::default()
+        }
+    }
+
+    fn trace_or_return(
+        &mut self,
+        now: Now,
+        channel: ChannelKey,
+        routed: Routed,
+        publish: Option<&(BasicPublish, Content)>,
+    ) {
+        let Some((method, content)) = publish else { return };
+        self.trace_publish(now, channel, method, content);
+        if method.mandatory && routed.queues == 0 && routed.refused == 0 {
+            self.activity.returned += 1;
+            self.session.handle_returned(channel, method, content);
+        }
+    }
+
+    /// Nacks a transient failure in confirm mode. Any other failure closes the channel or connection, so no loss is
+    /// silent.
+    fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
+        let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull);
+        if may_pass && ticket.confirm.is_some() {
+            return self.published(now, ticket, Outcome::Rejected);
+        }
+        let refusal = of_kernel(error, &ErrorContext { exchange: exchange.into(), ..self.about() });
+        self.refuse_publish(now, ticket, refusal);
+    }
+
+    fn got(&mut self, now: Now, channel: ChannelKey, queue: &ShortString, taken: Option<Box<queue::TakenRecord>>) {
+        let Some(taken) = taken else {
+            self.count(now, BasicGet::ID, 1, 0);
+            self.activity.empty_polls += 1;
+            return self.session.handle_got(now, channel, None);
+        };
+        let lease = taken.delivery.lease;
+        let Some(delivery) = self.message(&taken.delivery) else {
+            self.settle(vec![lease], SettleAction::Reject);
+            let refusal = Refusal::Internal { what: "a record cannot be read" };
+            return self.refuse(now, channel, BasicGet::ID, refusal);
+        };
+        if !self.session.is_waiting(channel) {
+            // The channel closed in the meantime.
+            return self.settle(vec![lease], SettleAction::Release);
+        }
+        self.count(now, BasicGet::ID, 1, 0);
+        self.trace_delivery(now, channel, queue, &delivery);
+        let left = u32::try_from(taken.ready).unwrap_or(u32::MAX);
+        self.session.handle_got(now, channel, Some((delivery, left)));
+    }
+
+    /// Sends a record to its consumer. Returns the lease to release if the consumer is gone.
+    fn deliver(&mut self, now: Now, delivery: queue::Delivery) -> Option<Lease> {
+        let lease = delivery.lease;
+        let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
+        let Some((channel, consumer)) = to else { return Some(lease) };
+        let Some(message) = self.message(&delivery) else {
+            self.settle(vec![lease], SettleAction::Reject);
+            return None;
+        };
+        if self.tracer.is_on
+            && let Some(queue) = delivery.consumer.and_then(|id| self.consumers.queue(id))
+        {
+            self.trace_delivery(now, channel, &queue, &message);
+        }
+        (!self.session.handle_delivery(channel, consumer, message)).then_some(lease)
+    }
+
+    fn message(&mut self, delivery: &queue::Delivery) -> Option<Delivery> {
+        let message = map::record::message(delivery, &mut self.properties)?;
+        let (lease, redelivered) = (delivery.lease, delivery.redelivered);
+        let map::record::Message { exchange, routing_key, content } = message;
+        Some(Delivery { lease, redelivered, exchange, routing_key, content })
+    }
+
+    /// Returns byte credit to the kernel as output drains.
+    fn return_credit(&mut self) {
+        self.pump_streams();
+        let Connection { consumers, session, commands, cell, .. } = self;
+        consumers.give_back(
+            |channel| session.has_room(channel),
+            |consumer, bytes| {
+                let credit = Command::Credit(Credit::Room { consumer, bytes });
+                commands.push_back((*cell, Tickets::<PendingReply>::NONE, credit));
+            },
+        );
+    }
+}

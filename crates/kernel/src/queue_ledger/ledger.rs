@@ -1,0 +1,956 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A queue's ledger tracks the state of each record and decides deliveries.
+//!
+//! Owns: deliveries, acknowledgements, failure counts and queue limits.
+//! Must not know: record contents or locations, durability, clocks (`now` is an argument), or protocol terms.
+//!
+//! ```text
+//! apply(Appended) -> READY --step, take--> LEASED --ack--> SETTLED     reject, limits and expiry also settle, through
+//!                     ^ ^                   |  |                       LEAVING if the shard must dead-letter first
+//!                     | +--- release, gone -+  +-- half --> HALF --finish--> SETTLED
+//!                     +-- due -- WAITING <--release(after)
+//! ```
+//! Only [`Ledger::apply`] changes durable state. Each operation decides outcomes, applies them immediately and returns
+//! them. The shard logs one operation's outcomes in one frame, and replay applies them in the same order. Leases and
+//! consumers are volatile: after a restart, leased records are ready again at their original positions.
+//!
+//! After any operation the shard calls [`Ledger::step`] until it returns nothing. A grant may precede durability; the
+//! shard delivers once the record and the last `Granted` outcome are durable.
+//!
+//! Ready records are ordered by (priority, key), so a released record keeps its position. Limits and TTLs apply at the
+//! head, after consumers have had their chance.
+//!
+//! | bound | counts | at the bound |
+//! |---|---|---|
+//! | `LEASES_MAX` | leases | nothing is delivered until a lease ends |
+//! | `SETTLED_BYTES_MAX` | memory for settled keys above a lane's floor | only requeued records are delivered |
+//! | `FAILED_MAX` | records with a failure count | further records are not counted |
+//! | `WAITING_MAX` | delayed retries | further retries are ready immediately |
+//! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
+
+use crate::queue_ledger::consumers::{Attach, AttachError, ConsumerId, Consumers};
+use crate::queue_ledger::lane::{Lane, Lease, LeaseOwner};
+use crate::queue_ledger::outcome::{Outcome, SettleReason, push_settled};
+use crate::small_map::SmallMap;
+use borsh::{BorshDeserialize, BorshSerialize};
+use model::{HolderId, Now};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// Maximum leases per ledger. The table at the top of this file explains each bound.
+pub const LEASES_MAX: usize = 1_000_000;
+pub const SETTLED_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const FAILED_MAX: usize = 1_000_000;
+pub const WAITING_MAX: usize = 1_000_000;
+pub const LEAVING_MAX: usize = 1_000;
+/// Maximum records discarded in one step.
+const DISCARDS_MAX: usize = 4_096;
+/// The delivery watermark is logged this many keys ahead, and renewed when half of them are used.
+const GRANTED_AHEAD: u64 = 4_096;
+
+/// The action when a queue exceeds its length limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Overflow {
+    /// Drop the record at the head.
+    #[default]
+    DropHead,
+    /// Reject the publish ([`Ledger::refuses`]).
+    Reject,
+    /// Reject the publish and dead-letter it.
+    RejectToDeadLetters,
+}
+
+/// A queue's delivery rules. Equal settings are shared, and they may change while the queue holds records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Settings {
+    /// Record TTL, counted from arrival.
+    pub ttl_ms: Option<u64>,
+    /// Length limit in ready records; `bytes_max` limits their size.
+    pub records_max: Option<u64>,
+    pub bytes_max: Option<u64>,
+    pub overflow: Overflow,
+    /// Count failed deliveries, and discard a record whose count exceeds `failures_max`.
+    pub counts_failures: bool,
+    pub failures_max: Option<u32>,
+    /// A disconnect counts as a failure of each leased record.
+    pub gone_counts: bool,
+    /// Rejected, expired, dropped and failed records are dead-lettered before they are settled.
+    pub has_dead_letters: bool,
+    pub single_active: bool,
+    /// In single-active mode, a higher-priority consumer takes over.
+    pub takes_over: bool,
+    /// Acknowledgement timeout. Applies to leases granted while it is set.
+    pub lease_ms_max: Option<u64>,
+}
+
+/// The facts about a record that a ledger needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Meta {
+    pub bytes: u32,
+    /// Wall-clock arrival time.
+    pub arrival_ms: u64,
+    /// The deadline of the record's own TTL, in addition to the queue's TTL.
+    pub expires_ms: Option<u64>,
+}
+
+/// The result of a lookup in [`Records`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordLookup {
+    Known(Meta),
+    /// The record is on disk. The ledger stalls and reports the key in [`Ledger::wanted`].
+    Cold,
+    /// There is no such record.
+    Absent,
+}
+
+/// Looks up the records behind a ledger's keys.
+pub trait Records {
+    fn look(&self, lane: u8, key: u64) -> RecordLookup;
+}
+
+/// Identifies one lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
+pub struct Handle {
+    pub lane: u8,
+    pub key: u64,
+    pub number: u64,
+}
+
+/// A decided delivery to a consumer or a take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// `None` for a take.
+    pub consumer: Option<ConsumerId>,
+    pub holder: HolderId,
+    pub handle: Handle,
+    pub bytes: u32,
+    /// The record is already settled and needs no acknowledgement.
+    pub no_ack: bool,
+    /// The record may have been delivered before.
+    pub redelivered: bool,
+    /// Number of failed deliveries, if the queue counts them.
+    pub failures: u32,
+}
+
+/// An action that the shard must perform for the ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Deliver(Grant),
+    /// Dead-letter the record, and call [`Ledger::left`] within the same frame.
+    Leave {
+        handle: Handle,
+        why: SettleReason,
+    },
+    /// A lease has exceeded the acknowledgement timeout. Reported once per lease.
+    Late {
+        holder: HolderId,
+        consumer: Option<ConsumerId>,
+        handle: Handle,
+    },
+    /// The step reached its discard limit. Yield to other queues and call again.
+    Pause,
+}
+
+/// The result of a take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Taken {
+    Grant(Grant),
+    Empty,
+    /// The head must be read from disk. Retry afterwards.
+    Cold,
+    /// Perform this step, then retry.
+    First(Step),
+}
+
+/// Why a lease cannot be ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettleError {
+    /// The record is settled or never existed.
+    Unknown,
+    /// The record has a newer lease.
+    NotHolder,
+    /// The lease was released, and the record is not leased now.
+    Expired,
+}
+
+/// Options for requeueing a leased record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Release {
+    pub counts: bool,
+    /// The earliest wall-clock time for redelivery.
+    pub due_ms: Option<u64>,
+}
+
+/// Record counts by state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Depth {
+    pub ready: u64,
+    pub ready_bytes: u64,
+    pub leased: u64,
+    /// Records that wait for their time or for completion.
+    pub held: u64,
+    pub bytes: u64,
+}
+
+/// Volatile state that an idle ledger does not allocate.
+#[derive(Debug, Default)]
+struct ActiveState {
+    consumers: Consumers,
+    /// Number of leases per holder.
+    holders: SmallMap<HolderId, u32>,
+    /// Grant time and handle of each lease, oldest first. May include ended leases.
+    by_age: VecDeque<(u64, Handle)>,
+    leaving: VecDeque<(Handle, SettleReason)>,
+    /// Pending dead letters: those in `leaving`, plus those that `step` returned and `left` has not settled.
+    leaving_count: usize,
+    leases: usize,
+}
+
+/// The delivery state machine of one queue.
+#[derive(Debug)]
+pub struct Ledger {
+    settings: Arc<Settings>,
+    /// Highest priority first. Most queues have one lane.
+    pub(super) lanes: Vec<(u8, Lane)>,
+    busy: Option<Box<ActiveState>>,
+    number_next: u64,
+    wanted: Option<(u8, u64)>,
+    /// Wall-clock deadline of the head's TTL, as of the last step.
+    head_expires_ms: Option<u64>,
+}
+
+impl Ledger {
+    pub fn new(settings: Arc<Settings>) -> Ledger {
+        Ledger { settings, lanes: Vec::new(), busy: None, number_next: 0, wanted: None, head_expires_ms: None }
+    }
+
+    pub fn settings(&self) -> &Arc<Settings> {
+        &self.settings
+    }
+
+    /// Replaces the settings.
+    pub fn set_settings(&mut self, settings: Arc<Settings>) {
+        self.settings = settings;
+    }
+
+    pub fn depth(&self) -> Depth {
+        let mut depth = Depth::default();
+        for (_, lane) in &self.lanes {
+            depth.ready += lane.ready();
+            depth.ready_bytes += lane.ready_bytes();
+            depth.leased += lane.leased();
+            depth.held += lane.unsettled() - lane.ready() - lane.leased();
+            depth.bytes += lane.bytes;
+        }
+        depth
+    }
+
+    /// True if every record is settled.
+    pub fn is_empty(&self) -> bool {
+        self.lanes.iter().all(|(_, lane)| lane.unsettled() == 0)
+    }
+
+    /// All keys below the floor are settled, so their records may be freed.
+    pub fn floor(&self, lane: u8) -> u64 {
+        self.lane(lane).map_or(0, |lane| lane.floor)
+    }
+
+    /// The lowest unsettled key over all lanes, which share one key space. Returns `end` if every key is settled.
+    pub fn start(&self, end: u64) -> u64 {
+        let unsettled = self.lanes.iter().filter(|(_, lane)| lane.floor < lane.end);
+        unsettled.map(|(_, lane)| lane.floor).min().unwrap_or(end)
+    }
+
+    /// True if no lane holds this key unsettled.
+    pub fn is_done(&self, key: u64) -> bool {
+        self.lanes.iter().all(|(_, lane)| {
+            let settled = || lane.busy.as_ref().is_some_and(|busy| busy.settled.contains(key));
+            key < lane.floor || key >= lane.end || settled()
+        })
+    }
+
+    /// True if this key is settled in this lane.
+    pub fn is_settled(&self, lane: u8, key: u64) -> bool {
+        self.lane(lane)
+            .is_some_and(|lane| key < lane.floor || lane.busy.as_ref().is_some_and(|busy| busy.settled.contains(key)))
+    }
+
+    /// Lane and key of the record that must be read before the ledger can continue.
+    pub fn wanted(&self) -> Option<(u8, u64)> {
+        self.wanted
+    }
+
+    pub fn consumer_count(&self) -> usize {
+        self.busy.as_ref().map_or(0, |busy| busy.consumers.len())
+    }
+
+    /// All consumers with their holders.
+    pub fn consumers(&self) -> impl Iterator<Item = (ConsumerId, HolderId)> {
+        self.busy.iter().flat_map(|busy| busy.consumers.all())
+    }
+
+    /// Each consumer's options and lease count, sorted by id.
+    pub fn attached(&self) -> impl Iterator<Item = (&Attach, u32)> {
+        self.busy.iter().flat_map(|busy| busy.consumers.attached())
+    }
+
+    /// The leases of a consumer.
+    pub fn leases_of(&self, consumer: ConsumerId) -> Vec<Handle> {
+        let mut held = Vec::new();
+        for (priority, lane) in &self.lanes {
+            let leases = lane.busy.iter().flat_map(|busy| &busy.leases);
+            let own = leases.filter(|(_, lease)| matches!(lease.by, LeaseOwner::Consumer(by, _) if by == consumer));
+            held.extend(own.map(|(key, lease)| Handle { lane: *priority, key: *key, number: lease.number }));
+        }
+        held
+    }
+
+    /// The single active consumer.
+    pub fn active(&self) -> Option<ConsumerId> {
+        self.busy.as_ref()?.consumers.active()
+    }
+
+    pub(super) fn lane(&self, priority: u8) -> Option<&Lane> {
+        self.lanes.iter().find(|(known, _)| *known == priority).map(|(_, lane)| lane)
+    }
+
+    fn lane_mut(&mut self, priority: u8) -> &mut Lane {
+        let at = self.lanes.partition_point(|(known, _)| *known > priority);
+        if self.lanes.get(at).is_none_or(|(known, _)| *known != priority) {
+            if self.lanes.is_empty() {
+                self.lanes.reserve_exact(1);
+            }
+            self.lanes.insert(at, (priority, Lane::default()));
+        }
+        &mut self.lanes[at].1
+    }
+
+    fn busy(&mut self) -> &mut ActiveState {
+        self.busy.get_or_insert_default()
+    }
+
+    /// Frees the volatile state of an idle ledger.
+    fn shrink_if_idle(&mut self) {
+        let is_idle = |busy: &ActiveState| busy.consumers.is_empty() && busy.leases == 0 && busy.leaving.is_empty();
+        if self.busy.as_deref().is_none_or(is_idle) {
+            self.busy = None;
+            self.lanes.iter_mut().for_each(|(_, lane)| lane.shrink_if_idle());
+        }
+    }
+
+    /// Frees the tables of settled records, which an attached consumer would otherwise keep while it is idle.
+    pub fn shrink(&mut self) {
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.shrink_if_idle());
+        if let Some(busy) = self.busy.as_mut().filter(|busy| busy.leases == 0) {
+            busy.by_age = VecDeque::new();
+        }
+    }
+
+    // Durable state.
+
+    /// Applies an outcome. Never fails.
+    pub fn apply(&mut self, outcome: &Outcome) {
+        let mut ended: Vec<Lease> = Vec::new();
+        let mut take = |lease: &Lease| ended.push(*lease);
+        match outcome {
+            Outcome::Appended { lane, first, count, bytes } => self.lane_mut(*lane).append(*first, *count, *bytes),
+            Outcome::Settled { lane, ranges, bytes, .. } => {
+                let lane = self.lane_mut(*lane);
+                lane.bytes = lane.bytes.saturating_sub(*bytes);
+                ranges.iter().for_each(|(first, end)| lane.settle(*first, *end, &mut take));
+            }
+            Outcome::Failed { lane, key } => self.lane_mut(*lane).count_failure(*key),
+            Outcome::Later { lane, key, bytes, due_ms } => self.lane_mut(*lane).later(*key, *bytes, *due_ms, &mut take),
+            Outcome::Granted { lane, below } => {
+                let lane = self.lane_mut(*lane);
+                lane.granted = lane.granted.max(*below);
+            }
+            Outcome::Half { lane, key, bytes, tag } => self.lane_mut(*lane).is_half(*key, *bytes, *tag, &mut take),
+        }
+        ended.iter().for_each(|lease| self.ended(lease));
+    }
+
+    /// Applies an outcome and queues it for logging.
+    fn decide(&mut self, outcome: Outcome, out: &mut Vec<Outcome>) {
+        self.apply(&outcome);
+        out.push(outcome);
+    }
+
+    fn settle(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) {
+        let bytes = u64::from(bytes);
+        self.apply(&Outcome::Settled { lane, why, ranges: vec![(key, key + 1)], bytes });
+        push_settled(out, lane, why, key, bytes);
+    }
+
+    /// Ends recovery. Records that may have been delivered before the restart will be marked as redelivered.
+    pub fn recovered(&mut self) {
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.pass_held());
+        // Clamp to the end, because future records were never delivered.
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.granted_before = lane.granted.min(lane.end));
+        self.shrink_if_idle();
+    }
+
+    // Consumers.
+
+    pub fn attach(&mut self, attach: Attach) -> Result<(), AttachError> {
+        let is_single = self.settings.single_active;
+        let attached = self.busy().consumers.attach(attach, is_single);
+        self.shrink_if_idle();
+        attached
+    }
+
+    /// Removes a consumer. Its records stay leased to its holder.
+    pub fn detach(&mut self, consumer: ConsumerId) -> bool {
+        let detached = self.busy.as_mut().is_some_and(|busy| busy.consumers.detach(consumer));
+        self.shrink_if_idle();
+        detached
+    }
+
+    /// Sets a consumer's prefetch limits.
+    pub fn set_credit(&mut self, consumer: ConsumerId, records_max: Option<u32>, bytes_max: Option<u64>) {
+        if let Some(busy) = &mut self.busy {
+            busy.consumers.set_credit(consumer, records_max, bytes_max);
+        }
+    }
+
+    /// Adds send-buffer credit to a consumer.
+    pub fn add_room(&mut self, consumer: ConsumerId, bytes: u64) {
+        if let Some(busy) = &mut self.busy {
+            busy.consumers.add_room(consumer, bytes);
+        }
+    }
+
+    /// Pauses or resumes a consumer, to enforce credit that it shares across queues.
+    pub fn set_paused(&mut self, consumer: ConsumerId, paused: bool) {
+        if let Some(busy) = &mut self.busy {
+            busy.consumers.set_paused(consumer, paused);
+        }
+    }
+
+    /// Handles a disconnect: removes the holder's consumers and requeues its leases at their original positions.
+    pub fn gone(&mut self, holder: HolderId, out: &mut Vec<Outcome>) {
+        let Some(busy) = &mut self.busy else { return };
+        for consumer in busy.consumers.of(holder) {
+            busy.consumers.detach(consumer);
+        }
+        if busy.holders.contains_key(&holder) {
+            let release = Release { counts: self.settings.gone_counts, due_ms: None };
+            for handle in self.held_by(holder) {
+                self.release_lease(handle, release, out);
+            }
+        }
+        self.shrink_if_idle();
+    }
+
+    fn held_by(&self, holder: HolderId) -> Vec<Handle> {
+        let mut held = Vec::new();
+        for (priority, lane) in &self.lanes {
+            let leases = lane.busy.iter().flat_map(|busy| &busy.leases);
+            let own = leases.filter(|(_, lease)| lease.holder() == Some(holder));
+            held.extend(own.map(|(key, lease)| Handle { lane: *priority, key: *key, number: lease.number }));
+        }
+        held
+    }
+
+    // Deliveries.
+
+    /// True if the overflow policy rejects a record of this size. A record that a consumer would take immediately is
+    /// never rejected.
+    pub fn refuses(&mut self, bytes: u64) -> bool {
+        if self.settings.overflow == Overflow::DropHead {
+            return false;
+        }
+        let depth = self.depth();
+        if !self.is_over(depth.ready + 1, depth.ready_bytes + bytes) {
+            return false;
+        }
+        depth.ready > 0 || self.turn().is_none()
+    }
+
+    /// True if the ready records exceed a length limit.
+    pub fn exceeds_limit(&self) -> bool {
+        let depth = self.depth();
+        self.is_over(depth.ready, depth.ready_bytes)
+    }
+
+    fn is_over(&self, ready: u64, ready_bytes: u64) -> bool {
+        self.settings.records_max.is_some_and(|max| ready > max)
+            || self.settings.bytes_max.is_some_and(|max| ready_bytes > max)
+    }
+
+    fn turn(&mut self) -> Option<ConsumerId> {
+        let Settings { single_active, takes_over, .. } = *self.settings;
+        let busy = self.busy.as_mut().filter(|busy| busy.leases < LEASES_MAX)?;
+        busy.consumers.turn(single_active, takes_over)
+    }
+
+    /// The next action, if any: a delivery, a dead letter or an acknowledgement timeout.
+    pub fn step(&mut self, now: Now, records: &dyn Records, out: &mut Vec<Outcome>) -> Option<Step> {
+        if let Some(step) = self.first_step(now) {
+            return Some(step);
+        }
+        (self.wanted, self.head_expires_ms) = (None, None);
+        let mut left = DISCARDS_MAX;
+        while let Some((lane, key, meta)) = self.head(records, out) {
+            let expires_ms = self.expires_ms(&meta);
+            let is_due = expires_ms.is_some_and(|expires_ms| expires_ms <= now.wall_ms);
+            let is_past = expires_ms.is_some_and(|expires_ms| expires_ms < now.wall_ms);
+            if !is_past
+                && self.can_deliver(lane, key)
+                && let Some(consumer) = self.turn()
+            {
+                return self.give(now, lane, key, meta.bytes, Some(consumer), out).map(Step::Deliver);
+            }
+            let depth = self.depth();
+            let why = if is_due {
+                SettleReason::Expired
+            } else if self.settings.overflow == Overflow::DropHead && self.is_over(depth.ready, depth.ready_bytes) {
+                SettleReason::Dropped
+            } else {
+                self.head_expires_ms = expires_ms;
+                return None;
+            };
+            if !self.discard(lane, key, meta.bytes, why, out) {
+                return None;
+            }
+            if let Some(step) = self.first_step(now) {
+                return Some(step);
+            }
+            left -= 1;
+            if left == 0 {
+                return Some(Step::Pause);
+            }
+        }
+        None
+    }
+
+    /// The next action that needs no record lookup.
+    pub fn first_step(&mut self, now: Now) -> Option<Step> {
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.come_due(now.wall_ms));
+        let lease_us_max = self.settings.lease_ms_max.map(|ms| ms.saturating_mul(1_000));
+        let busy = self.busy.as_mut()?;
+        if let Some((handle, why)) = busy.leaving.pop_front() {
+            return Some(Step::Leave { handle, why });
+        }
+        let Some(lease_us_max) = lease_us_max else {
+            busy.by_age.clear();
+            return None;
+        };
+        while let Some((since_us, handle)) = self.busy.as_ref()?.by_age.front().copied() {
+            let by = self.lease(handle).ok().map(|lease| lease.by);
+            if by.is_some() && now.mono_us < since_us.saturating_add(lease_us_max) {
+                return None;
+            }
+            self.busy().by_age.pop_front();
+            match by {
+                Some(LeaseOwner::Consumer(consumer, holder)) => {
+                    return Some(Step::Late { holder, consumer: Some(consumer), handle });
+                }
+                Some(LeaseOwner::Taken(holder)) => return Some(Step::Late { holder, consumer: None, handle }),
+                Some(LeaseOwner::Leaving(_)) | None => {}
+            }
+        }
+        None
+    }
+
+    /// The first ready record. Settles and skips keys that have no record.
+    fn head(&mut self, records: &dyn Records, out: &mut Vec<Outcome>) -> Option<(u8, u64, Meta)> {
+        loop {
+            let (priority, key) = self.lanes.iter().find_map(|(priority, lane)| Some((*priority, lane.head()?)))?;
+            match records.look(priority, key) {
+                RecordLookup::Known(meta) => return Some((priority, key, meta)),
+                RecordLookup::Cold => {
+                    self.wanted = Some((priority, key));
+                    return None;
+                }
+                RecordLookup::Absent => {
+                    self.lane_mut(priority).take(key);
+                    self.settle(priority, key, 0, SettleReason::Filtered, out);
+                }
+            }
+        }
+    }
+
+    fn expires_ms(&self, meta: &Meta) -> Option<u64> {
+        let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.arrival_ms.saturating_add(ttl_ms));
+        match (by_queue, meta.expires_ms) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (one, other) => one.or(other),
+        }
+    }
+
+    /// True unless delivering this key could grow a settled set that is at its memory limit.
+    fn can_deliver(&self, lane: u8, key: u64) -> bool {
+        let Some(lane) = self.lane(lane) else { return false };
+        let Some(busy) = &lane.busy else { return true };
+        key < lane.frontier
+            || busy.settled.bytes_at_most() < SETTLED_BYTES_MAX
+            || busy.settled.bytes() < SETTLED_BYTES_MAX
+    }
+
+    /// Leases a ready record.
+    fn give(
+        &mut self,
+        now: Now,
+        priority: u8,
+        key: u64,
+        bytes: u32,
+        consumer: Option<ConsumerId>,
+        out: &mut Vec<Outcome>,
+    ) -> Option<Grant> {
+        let attach = self.busy.as_ref()?.consumers.get(consumer?)?.attach;
+        let by = LeaseOwner::Consumer(attach.consumer, attach.holder);
+        let grant = self.lease_out(priority, key, bytes, attach.holder, out);
+        self.busy().consumers.given(attach.consumer, bytes);
+        let grant = Grant { consumer, no_ack: attach.no_ack, ..grant };
+        if attach.no_ack {
+            self.settle(priority, key, bytes, SettleReason::Acked, out);
+        } else {
+            self.hold(now, grant, by);
+        }
+        Some(grant)
+    }
+
+    /// Takes a ready key, renews the delivery watermark if necessary, and builds the grant.
+    fn lease_out(&mut self, priority: u8, key: u64, bytes: u32, holder: HolderId, out: &mut Vec<Outcome>) -> Grant {
+        let lane = self.lane_mut(priority);
+        let redelivered = key < lane.frontier || key < lane.granted_before;
+        let failures = lane.busy.as_ref().and_then(|busy| busy.failed.get(&key)).copied().unwrap_or(0);
+        if key.saturating_add(GRANTED_AHEAD / 2) >= lane.granted {
+            self.decide(Outcome::Granted { lane: priority, below: key.saturating_add(GRANTED_AHEAD) }, out);
+        }
+        self.lane_mut(priority).take(key);
+        self.number_next += 1;
+        let handle = Handle { lane: priority, key, number: self.number_next };
+        Grant { consumer: None, holder, handle, bytes, no_ack: false, redelivered, failures }
+    }
+
+    fn hold(&mut self, now: Now, grant: Grant, by: LeaseOwner) {
+        let Handle { lane, key, number } = grant.handle;
+        let held = self.lane_mut(lane).busy();
+        held.leases.insert(key, Lease { by, number, bytes: grant.bytes });
+        held.held_bytes += u64::from(grant.bytes);
+        let ages = self.settings.lease_ms_max.is_some();
+        let busy = self.busy();
+        busy.leases += 1;
+        if !matches!(by, LeaseOwner::Leaving(_)) {
+            match busy.holders.get_mut(&grant.holder) {
+                Some(count) => *count += 1,
+                None => busy.holders.insert(grant.holder, 1),
+            }
+            if ages {
+                busy.by_age.push_back((now.mono_us, grant.handle));
+            }
+        }
+        if busy.by_age.len() > busy.leases * 2 + 64 {
+            let mut by_age = std::mem::take(&mut busy.by_age);
+            by_age.retain(|(_, handle)| self.lease(*handle).is_ok());
+            self.busy().by_age = by_age;
+        }
+    }
+
+    /// Updates credit and counters for an ended lease.
+    fn ended(&mut self, lease: &Lease) {
+        let Some(busy) = &mut self.busy else { return };
+        busy.leases -= 1;
+        if let LeaseOwner::Consumer(consumer, _) = lease.by {
+            busy.consumers.ended(consumer, lease.bytes);
+        }
+        match lease.holder() {
+            None => busy.leaving_count -= 1,
+            Some(holder) => match busy.holders.get_mut(&holder) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(busy.holders.remove(&holder)),
+            },
+        }
+    }
+
+    /// Gives the head directly to a holder, bypassing the consumers.
+    pub fn take(
+        &mut self,
+        now: Now,
+        holder: HolderId,
+        no_ack: bool,
+        records: &dyn Records,
+        out: &mut Vec<Outcome>,
+    ) -> Taken {
+        if let Some(step) = self.first_step(now) {
+            return Taken::First(step);
+        }
+        self.wanted = None;
+        while let Some((priority, key, meta)) = self.head(records, out) {
+            if self.expires_ms(&meta).is_some_and(|expires_ms| expires_ms <= now.wall_ms) {
+                if !self.discard(priority, key, meta.bytes, SettleReason::Expired, out) {
+                    return Taken::Empty;
+                }
+                match self.first_step(now) {
+                    Some(step) => return Taken::First(step),
+                    None => continue,
+                }
+            }
+            let is_full = self.busy.as_ref().is_some_and(|busy| busy.leases >= LEASES_MAX);
+            if is_full || !self.can_deliver(priority, key) {
+                return Taken::Empty;
+            }
+            let by = LeaseOwner::Taken(holder);
+            let grant = self.lease_out(priority, key, meta.bytes, holder, out);
+            let grant = Grant { no_ack, ..grant };
+            match no_ack {
+                true => self.settle(priority, key, meta.bytes, SettleReason::Acked, out),
+                false => self.hold(now, grant, by),
+            }
+            return Taken::Grant(grant);
+        }
+        if self.wanted.is_some() { Taken::Cold } else { Taken::Empty }
+    }
+
+    // Ending leases.
+
+    fn lease(&self, handle: Handle) -> Result<Lease, SettleError> {
+        let lane = self.lane(handle.lane).filter(|lane| handle.key < lane.end).ok_or(SettleError::Unknown)?;
+        let busy = lane.busy.as_ref();
+        match busy.and_then(|busy| busy.leases.get(&handle.key)) {
+            Some(lease) if lease.number == handle.number => Ok(*lease),
+            Some(_) => Err(SettleError::NotHolder),
+            None if handle.key < lane.floor => Err(SettleError::Unknown),
+            None if busy.is_some_and(|busy| busy.settled.contains(handle.key)) => Err(SettleError::Unknown),
+            None => Err(SettleError::Expired),
+        }
+    }
+
+    /// Looks up a holder's lease. The ledger's own dead-letter leases do not count.
+    fn held(&self, handle: Handle) -> Result<Lease, SettleError> {
+        let lease = self.lease(handle)?;
+        if lease.holder().is_none() { Err(SettleError::NotHolder) } else { Ok(lease) }
+    }
+
+    /// True if a holder still has this lease.
+    pub fn is_held(&self, handle: Handle) -> bool {
+        self.held(handle).is_ok()
+    }
+
+    /// True if `holder` has this lease.
+    pub fn is_held_by(&self, handle: Handle, holder: HolderId) -> bool {
+        self.lease(handle).is_ok_and(|lease| lease.holder() == Some(holder))
+    }
+
+    /// Settles a leased record as processed.
+    pub fn ack(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        let lease = self.held(handle)?;
+        self.settle(handle.lane, handle.key, lease.bytes, SettleReason::Acked, out);
+        self.shrink_if_idle();
+        Ok(())
+    }
+
+    /// Requeues a leased record at its original position.
+    pub fn release(&mut self, handle: Handle, release: Release, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        self.held(handle)?;
+        self.release_lease(handle, release, out);
+        self.shrink_if_idle();
+        Ok(())
+    }
+
+    fn release_lease(&mut self, handle: Handle, release: Release, out: &mut Vec<Outcome>) {
+        let Handle { lane, key, .. } = handle;
+        let Ok(lease) = self.lease(handle) else { return };
+        if release.counts && self.settings.counts_failures {
+            let failed = |lane: &Lane| lane.busy.as_ref().map_or(0, |busy| busy.failed.len());
+            let is_known = |lane: &Lane| lane.busy.as_ref().is_some_and(|busy| busy.failed.contains_key(&key));
+            if self.lane(lane).is_some_and(is_known)
+                || self.lanes.iter().map(|(_, lane)| failed(lane)).sum::<usize>() < FAILED_MAX
+            {
+                self.decide(Outcome::Failed { lane, key }, out);
+            }
+            let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref());
+            let failures = busy.and_then(|busy| busy.failed.get(&key)).copied().unwrap_or(0);
+            if self.settings.failures_max.is_some_and(|max| failures > max) {
+                return self.discard_lease(handle, SettleReason::Failed, out);
+            }
+        }
+        let waiting: usize =
+            self.lanes.iter().filter_map(|(_, lane)| lane.busy.as_ref()).map(|busy| busy.due.len()).sum();
+        match release.due_ms.filter(|_| waiting < WAITING_MAX) {
+            Some(due_ms) => self.decide(Outcome::Later { lane, key, bytes: lease.bytes, due_ms }, out),
+            None => {
+                let lane = self.lane_mut(lane);
+                let held = lane.busy();
+                held.leases.remove(&key);
+                held.held_bytes -= u64::from(lease.bytes);
+                lane.give_back(key);
+                self.ended(&lease);
+            }
+        }
+    }
+
+    /// Discards a leased record, dead-lettering it if the queue is configured to.
+    pub fn reject(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        self.held(handle)?;
+        self.discard_lease(handle, SettleReason::Rejected, out);
+        self.shrink_if_idle();
+        Ok(())
+    }
+
+    fn discard_lease(&mut self, handle: Handle, why: SettleReason, out: &mut Vec<Outcome>) {
+        let Ok(lease) = self.lease(handle) else { return };
+        if !self.settings.has_dead_letters {
+            return self.settle(handle.lane, handle.key, lease.bytes, why, out);
+        }
+        self.ended(&lease);
+        let held = self.lane_mut(handle.lane).busy();
+        held.leases.remove(&handle.key);
+        held.held_bytes -= u64::from(lease.bytes);
+        self.leave(handle.lane, handle.key, lease.bytes, why);
+    }
+
+    /// Discards a ready record. Returns false if too many dead letters are pending.
+    fn discard(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) -> bool {
+        if self.settings.has_dead_letters {
+            if self.busy.as_ref().is_some_and(|busy| busy.leaving_count >= LEAVING_MAX) {
+                return false;
+            }
+            self.lane_mut(lane).take(key);
+            self.leave(lane, key, bytes, why);
+        } else {
+            self.lane_mut(lane).take(key);
+            self.settle(lane, key, bytes, why, out);
+        }
+        true
+    }
+
+    /// Leases the record to the ledger itself while the shard dead-letters it.
+    fn leave(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason) {
+        self.number_next += 1;
+        let handle = Handle { lane, key, number: self.number_next };
+        let by = LeaseOwner::Leaving(why);
+        let grant = Grant {
+            consumer: None,
+            holder: HolderId(0),
+            handle,
+            bytes,
+            no_ack: false,
+            redelivered: false,
+            failures: 0,
+        };
+        self.hold(Now::default(), grant, by);
+        let busy = self.busy();
+        busy.leaving_count += 1;
+        busy.leaving.push_back((handle, why));
+    }
+
+    /// Delays a ready record until the wall-clock time `due_ms`.
+    pub fn hold_back(&mut self, lane: u8, key: u64, bytes: u32, due_ms: u64, out: &mut Vec<Outcome>) {
+        self.decide(Outcome::Later { lane, key, bytes, due_ms }, out);
+    }
+
+    /// Settles a record whose dead letter is in the same frame or was dropped.
+    pub fn left(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        let lease = self.lease(handle)?;
+        let LeaseOwner::Leaving(why) = lease.by else { return Err(SettleError::NotHolder) };
+        self.settle(handle.lane, handle.key, lease.bytes, why, out);
+        self.shrink_if_idle();
+        Ok(())
+    }
+
+    /// Marks a record as received under `tag`: the first half of a two-step acknowledgement.
+    pub fn half(&mut self, handle: Handle, tag: u64, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        let lease = self.held(handle)?;
+        self.decide(Outcome::Half { lane: handle.lane, key: handle.key, bytes: lease.bytes, tag }, out);
+        self.shrink_if_idle();
+        Ok(())
+    }
+
+    /// Lane and key of every record that [`Ledger::half`] marked as received.
+    pub fn received(&self) -> impl Iterator<Item = (u8, u64)> {
+        let busy = self.lanes.iter().filter_map(|(priority, lane)| Some((*priority, lane.busy.as_ref()?)));
+        busy.flat_map(|(priority, busy)| busy.half.keys().map(move |key| (priority, *key)))
+    }
+
+    /// The lane in which this key is marked as received.
+    pub fn lane_of_received(&self, key: u64) -> Option<u8> {
+        let has_key = |lane: &Lane| lane.busy.as_ref().is_some_and(|busy| busy.half.contains_key(&key));
+        self.lanes.iter().find(|(_, lane)| has_key(lane)).map(|(priority, _)| *priority)
+    }
+
+    /// Settles a record that [`Ledger::half`] marked as received.
+    pub fn finish(&mut self, lane: u8, key: u64, why: SettleReason, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+        let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref()).ok_or(SettleError::Unknown)?;
+        let (_, bytes) = *busy.half.get(&key).ok_or(SettleError::Unknown)?;
+        self.settle(lane, key, bytes, why, out);
+        Ok(())
+    }
+
+    /// Settles a record of a queue without priorities that a group has processed, unless the record is settled already.
+    pub fn remove(&mut self, key: u64, bytes: u32, out: &mut Vec<Outcome>) {
+        if !self.is_done(key) {
+            self.settle(0, key, bytes, SettleReason::Acked, out);
+            self.shrink_if_idle();
+        }
+    }
+
+    /// Settles all ready records and returns their number.
+    pub fn purge(&mut self, now: Now, out: &mut Vec<Outcome>) -> u64 {
+        let mut count = 0;
+        for at in 0..self.lanes.len() {
+            let (priority, lane) = &mut self.lanes[at];
+            lane.come_due(now.wall_ms);
+            let (ready, bytes) = (lane.ready(), lane.ready_bytes());
+            if ready == 0 {
+                continue;
+            }
+            count += ready;
+            let outcome =
+                Outcome::Settled { lane: *priority, why: SettleReason::Purged, ranges: lane.ready_ranges(), bytes };
+            lane.frontier = lane.end;
+            self.decide(outcome, out);
+        }
+        count
+    }
+
+    /// Checks the lane invariants and the lease counters, for `invariants::ledger`.
+    pub(crate) fn check_invariants(&self) -> Result<(), String> {
+        let mut leases = 0;
+        let mut holders: BTreeMap<HolderId, u32> = BTreeMap::new();
+        let mut leaving = 0;
+        for (priority, lane) in &self.lanes {
+            lane.check_invariants().map_err(|why| format!("lane {priority}: {why}"))?;
+            for lease in lane.busy.iter().flat_map(|busy| busy.leases.values()) {
+                leases += 1;
+                match lease.holder() {
+                    Some(holder) => *holders.entry(holder).or_insert(0) += 1,
+                    None => leaving += 1,
+                }
+            }
+        }
+        if !self.lanes.is_sorted_by(|(one, _), (other, _)| one > other) {
+            return Err("lanes are not sorted and unique".into());
+        }
+        let Some(busy) = &self.busy else {
+            return if leases == 0 { Ok(()) } else { Err(format!("an idle ledger has {leases} leases")) };
+        };
+        if (leases, leaving) != (busy.leases, busy.leaving_count) || !busy.holders.iter().eq(&holders) {
+            return Err(format!("found {leases} leases and {leaving} dead letters; the counters differ"));
+        }
+        busy.consumers.check_invariants()
+    }
+
+    /// The next deadline for [`Ledger::step`], in monotonic microseconds.
+    pub fn next_due_us(&self, now: Now) -> Option<u64> {
+        let waiting = self.lanes.iter().filter_map(|(_, lane)| lane.busy.as_ref()?.waiting.first());
+        let wall_ms = waiting.map(|(due_ms, _)| *due_ms).chain(self.head_expires_ms).min();
+        let by_wall = wall_ms.map(|due_ms| now.mono_us_after_ms(due_ms.saturating_sub(now.wall_ms)));
+        let lease_ms_max = self.settings.lease_ms_max;
+        let oldest = self.busy.as_ref().and_then(|busy| busy.by_age.front());
+        let by_lease =
+            oldest.zip(lease_ms_max).map(|((since_us, _), ms)| since_us.saturating_add(ms.saturating_mul(1_000)));
+        by_wall.into_iter().chain(by_lease).min()
+    }
+}
+
+impl Lease {
+    fn holder(&self) -> Option<HolderId> {
+        match self.by {
+            LeaseOwner::Consumer(_, holder) | LeaseOwner::Taken(holder) => Some(holder),
+            LeaseOwner::Leaving(_) => None,
+        }
+    }
+}

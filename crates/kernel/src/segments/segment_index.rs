@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads a segment's index from its medium.
+//!
+//! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment.rs`), the
+//! records.
+
+use crate::error::OpenError;
+use crate::format::FormatError;
+use crate::format::v1::head::{FileHead, HEAD_BYTES};
+use crate::format::v1::segment::{self, SegmentIndex, Trailer};
+use crate::segments::read_blob::{READS_MAX, Range, Reader, Reading};
+use model::planted::{Bug, planted};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs};
+use std::collections::BTreeMap;
+
+/// The first read covers this many bytes at the end, which usually includes the whole footer.
+const TAIL_BYTES: u64 = 64 * 1024;
+/// The most reads in flight in a bucket. At 50 ms a read, a start opens 5,000 segments a second.
+const BUCKET_READS_MAX: usize = 256;
+
+/// Reads and verifies the header, trailer and footer of a segment of `length` bytes, but not its records.
+///
+/// # Errors
+/// `Corrupt` names the file and position of damage. `Newer` names an unknown feature.
+pub fn load(blobs: &mut dyn Blobs, name: BlobName, length: u64) -> Result<SegmentIndex, OpenError> {
+    let mut indexes = SegmentIndexes::new(&[(name, length)], false);
+    indexes.run(blobs);
+    Ok(indexes.finish()?.remove(0))
+}
+
+/// Loads the indexes of many segments concurrently. Only a footer that exceeds its tail needs a second round trip.
+pub(crate) struct SegmentIndexes {
+    /// Each read carries its segment's name and length.
+    reader: Reader<(BlobName, u64, Part)>,
+    indexes: BTreeMap<BlobName, Result<SegmentIndex, OpenError>>,
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Head,
+    Tail,
+    Footer(Trailer),
+}
+
+impl SegmentIndexes {
+    pub(crate) fn new(files: &[(BlobName, u64)], is_in_bucket: bool) -> SegmentIndexes {
+        let mut reader = Reader::new(if is_in_bucket { BUCKET_READS_MAX } else { READS_MAX });
+        for &(name, length) in files {
+            // The trailer repeats the head's name, version and features, so a bucket saves that request.
+            if !is_in_bucket {
+                let bytes = if planted(Bug::RecoveryReadsAll) { length } else { length.min(HEAD_BYTES as u64) };
+                reader.push((name, length, Part::Head), Range { name, at: 0, bytes });
+            }
+            let bytes = length.min(TAIL_BYTES);
+            reader.push((name, length, Part::Tail), Range { name, at: length - bytes, bytes });
+        }
+        let mut indexes = SegmentIndexes { reader, indexes: BTreeMap::new() };
+        indexes.decode_arrived();
+        indexes
+    }
+
+    /// Decodes each answer on arrival, so that memory holds only the tails in flight.
+    fn decode_arrived(&mut self) {
+        while let Some(((name, length, part), decoded)) = self.reader.poll_decoded(decode) {
+            let index = match decoded {
+                Ok(None) => continue,
+                Ok(Some(Footer::Longer(trailer))) => {
+                    let (at, bytes) = trailer.footer();
+                    self.reader.push((name, length, Part::Footer(trailer)), Range { name, at, bytes });
+                    continue;
+                }
+                Ok(Some(Footer::Decoded(index))) => Ok(index),
+                Err(error) => Err(error),
+            };
+            // The head's error wins, whichever answer arrives first.
+            if matches!(part, Part::Head) || !self.indexes.contains_key(&name) {
+                self.indexes.insert(name, index);
+            }
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.reader.is_done()
+    }
+
+    /// The indexes, ascending by number. Fails as [`load`] does, for the first segment that fails.
+    pub(crate) fn finish(self) -> Result<Vec<SegmentIndex>, OpenError> {
+        self.indexes.into_values().collect()
+    }
+}
+
+impl Reading for SegmentIndexes {
+    fn poll_op(&mut self) -> Option<(BlobTag, BlobOp)> {
+        self.reader.poll_op()
+    }
+
+    fn handle(&mut self, tag: BlobTag, done: BlobDone) {
+        self.reader.handle(tag, done);
+        self.decode_arrived();
+    }
+}
+
+fn decode((name, length, part): (BlobName, u64, Part), bytes: &[u8]) -> Result<Option<Footer>, OpenError> {
+    let decoded = match part {
+        Part::Head => FileHead::decode_named(bytes, name).map(|_| None),
+        Part::Tail => decode_tail(bytes, name, length).map(Some),
+        Part::Footer(trailer) => segment::decode_footer(&trailer, bytes, length).map(Footer::Decoded).map(Some),
+    };
+    decoded.map_err(|error| error.named(name))
+}
+
+/// The first position after the head that [`load`] reads, given the segment's last 64 bytes. `None` if those bytes are
+/// damaged.
+pub fn start_of_index(name: BlobName, length: u64, trailer: &[u8]) -> Option<u64> {
+    let (footer_at, _) = Trailer::decode(trailer, name, length).ok()?.footer();
+    Some(footer_at.min(length.saturating_sub(TAIL_BYTES)))
+}
+
+enum Footer {
+    Decoded(SegmentIndex),
+    /// The footer begins before the tail and needs another read.
+    Longer(Trailer),
+}
+
+fn decode_tail(tail: &[u8], name: BlobName, length: u64) -> Result<Footer, FormatError> {
+    let (before, trailer) = tail.split_at(tail.len().saturating_sub(HEAD_BYTES));
+    let trailer = Trailer::decode(trailer, name, length)?;
+    let (_, footer_bytes) = trailer.footer();
+    match (before.len() as u64).checked_sub(footer_bytes) {
+        Some(from) => segment::decode_footer(&trailer, &before[from as usize..], length).map(Footer::Decoded),
+        None => Ok(Footer::Longer(trailer)),
+    }
+}

@@ -1,0 +1,449 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A shard: the kernel's state machine. Commands and completions go in, effects come out.
+//!
+//! Owns: which part handles an input, and the order of the parts at the end of a drain. The shard decides nothing
+//! itself.
+//! Must not know: any protocol, clock, file or thread.
+//!
+//! ```text
+//! submit -> owner? -> admission -> dispatch -> producers | queues | leases | placements | coordinators
+//!        -> journal: log, reply after the frame
+//! finish -> transfers, parked commands, deliveries, catalog -> journal: close the frame, spill
+//! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
+//! ```
+//! Each part keeps its fields private and borrows the journal for one call. No part sees the `Shard`.
+//!
+//! Invariant: after the log has failed, nothing is decided any more. `journal/mod.rs` has the other invariants.
+
+mod admission;
+mod coordinators;
+mod inbox;
+mod leases;
+mod placements;
+mod producers;
+mod queues;
+
+pub use crate::config::{DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig};
+pub use crate::effect::ShardMessage;
+pub use crate::error::OpenError;
+pub use crate::figures::{Churn, ShardFigures};
+pub use crate::journal::{Loaded, Loader};
+
+use crate::auth::Access;
+use crate::backpressure::{Parked, Refusal};
+use crate::catalog::Catalog;
+use crate::command::{Command, Condition, Ctx};
+use crate::coordinator::Coordinator;
+use crate::effect::Effect;
+use crate::journal::{self, Alarm, Journal};
+use crate::log::read::VerifiedBlocks;
+use crate::log::scan::{Findings, Scanned};
+use crate::outbox::Link;
+use crate::reply::Reply;
+use crate::segments::WorkDone;
+use admission::{Gate, Verdict};
+use coordinators::CoordinatorOps;
+use inbox::Inbox;
+use leases::{LeaseOps, Leases};
+use model::planted::{Bug, planted};
+use model::storage::{BlobDone, BlobTag, ShardImage, WalDone, WalOpened};
+use model::{HolderId, Now, ShardEpoch, ShardId, Ticket};
+use placements::{PlacementOps, Placements};
+use producers::{ProducerOps, Producers};
+use queues::{QueueOps, Queues};
+use std::sync::Arc;
+
+/// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
+pub struct Shard {
+    journal: Journal,
+    gate: Gate,
+    producers: Producers,
+    queues: Queues,
+    leases: Leases,
+    placements: Placements,
+    inbox: Inbox,
+    /// A hand-over has begun, so the shard starts no work of its own.
+    is_quiescing: bool,
+}
+
+impl Shard {
+    /// The last step of recovery: replays the WAL over the loaded checkpoint, restoring the state at the last durable
+    /// frame.
+    pub fn open(
+        config: ShardConfig,
+        loaded: Loaded,
+        wal: WalOpened,
+        coordinators: Vec<Box<dyn Coordinator>>,
+        now: Now,
+    ) -> Result<Shard, OpenError> {
+        let journal = journal::open(config, loaded, wal, coordinators, now)?;
+        let mut shard = Shard {
+            gate: Gate::new(journal.config().tail_bytes_max),
+            producers: Producers::new(journal.state()),
+            queues: Queues::default(),
+            leases: Leases::new(journal.config().lease_bytes_max as usize),
+            placements: Placements::default(),
+            inbox: Inbox::default(),
+            is_quiescing: false,
+            journal,
+        };
+        shard.queues().start_queues(now);
+        Ok(shard)
+    }
+
+    /// Emits the first catalog and the startup messages to other shards. Call once, after `open`.
+    ///
+    /// An unknown epoch is 0. The driver then reports the peer later, with [`ShardMessage::Resync`].
+    pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
+        self.placements().greet(shard_epochs);
+        self.journal.maintain_reserve();
+    }
+
+    /// Takes quotas and denials from the newest access tables that the meta shard has published.
+    pub fn set_access(&mut self, access: Arc<Access>) {
+        let before = self.journal.replace_access(access);
+        self.queues.with(&mut self.journal).unbind_denied(&before);
+    }
+
+    /// The shard's epoch, which grows with every start.
+    pub fn epoch(&self) -> ShardEpoch {
+        self.journal.epoch()
+    }
+
+    /// Accepts a command. The reply arrives as an effect, now or later, unless the command has no reply or the WAL
+    /// fails.
+    pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        match self.queues.fanouts.blocks(ctx.holder) {
+            true => self.queues.fanouts.defer(ctx, ticket, command),
+            false => self.admit(now, ctx, ticket, command),
+        }
+        while self.queues.fanouts.is_over_bound(self.journal.config().tail_bytes_max) {
+            self.continue_fanout(now);
+        }
+    }
+
+    /// Appends one slice of a wide publish. After the last slice, admits the commands that waited behind the publish.
+    fn continue_fanout(&mut self, now: Now) {
+        let Some(holder) = self.queues().continue_fanout(now) else { return };
+        while let Some((ctx, ticket, command)) = self.queues.fanouts.resume(holder) {
+            self.admit(now, &ctx, ticket, command);
+        }
+    }
+
+    fn end_fanouts(&mut self, now: Now) {
+        while !self.queues.fanouts.is_empty() {
+            self.continue_fanout(now);
+        }
+    }
+
+    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        if !self.placements().owns(ctx, &command)
+            && let Some(reply) = Reply::not_owner(&command)
+        {
+            if let Command::Publish(publish) = &command {
+                self.producers.note_refusal(self.journal.state(), publish);
+            }
+            return self.journal.reply_now(ctx.holder, ticket, reply);
+        }
+        match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {
+            Verdict::Pass => self.dispatch(now, ctx, ticket, command),
+            Verdict::Park { due_us } => {
+                self.gate.park(ctx, ticket, command, due_us);
+                self.gate.set_alarm(now, &mut self.journal);
+            }
+            Verdict::Refuse(refusal) => self.refuse(ctx, ticket, &command, refusal),
+        }
+    }
+
+    /// Hands an admitted command to the part that carries it out.
+    fn dispatch(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        match command {
+            Command::Publish(publish) => self.producers().publish(now, ctx, ticket, &publish),
+            Command::PublishIf { condition: Condition::Stored, publish } => {
+                self.producers().publish_stored(now, ctx, ticket, &publish);
+            }
+            Command::PublishIf { condition: Condition::Keyed, publish } => {
+                if let Some(publish) = self.producers().check_keys(ctx, ticket, *publish) {
+                    self.admit(now, ctx, ticket, Command::Publish(publish));
+                }
+            }
+            Command::InitProducer => self.producers().init_producer(ctx, ticket),
+            Command::Read(read) => self.journal.read(now, ctx, ticket, read),
+            Command::Locate(locate) => self.journal.locate(ctx, ticket, &locate),
+            Command::Find(find) => self.journal.find(ctx, ticket, *find),
+            Command::Acquire(acquire) => self.leases(now).acquire(ctx, ticket, acquire),
+            Command::CancelPoll { poll } => self.leases(now).cancel(ctx.holder, Some(poll)),
+            Command::Resolve(resolve) => self.leases(now).resolve(ctx, ticket, resolve),
+            Command::Ledgers(manage) => self.leases(now).manage(ctx, ticket, &manage),
+            Command::Trim(trim) => self.journal.trim(ctx, ticket, &trim),
+            Command::Describe(describe) => self.journal.describe(ctx, ticket, describe),
+            Command::DeclareTopic(declare) => self.placements().declare_topic(ctx, ticket, &declare),
+            Command::AlterTopic(alter) => self.placements().alter_topic(ctx, ticket, &alter),
+            Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, ticket, topic),
+            Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
+                self.coordinators().coordinate(now, ctx, ticket, which, &input)
+            }
+            Command::Gone => self.gone(now, ctx.holder),
+            command => self.queues().handle(now, ctx, ticket, command),
+        }
+    }
+
+    fn refuse(&mut self, ctx: &Ctx, ticket: Ticket, command: &Command, refusal: Refusal) {
+        if let Command::Publish(publish) = command {
+            self.producers.note_refusal(self.journal.state(), publish);
+        }
+        self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
+    }
+
+    /// Dispatches or refuses the parked commands whose wait is over. A wide publish ends first, because its slices
+    /// still need the room.
+    fn unpark(&mut self, now: Now) {
+        while self.queues.fanouts.is_empty()
+            && let Some((Parked { ctx, ticket, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal)
+        {
+            match refusal {
+                None => self.dispatch(now, &ctx, ticket, command),
+                Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
+            }
+        }
+    }
+
+    fn gone(&mut self, now: Now, holder: HolderId) {
+        self.journal.unwatch(holder);
+        self.leases(now).cancel(holder, None);
+        self.gate.holder_gone(&mut self.journal, holder);
+        self.queues().leave_queues(now, holder);
+        self.coordinators().holder_gone(now, holder);
+    }
+
+    /// Handles a message from a peer shard.
+    pub fn handle_message(&mut self, _now: Now, from: ShardId, message: ShardMessage) {
+        let link = |stage| Link { peer: from, stage };
+        match &message {
+            // A refused publish leaves a gap even for a partition that was never placed here.
+            ShardMessage::Unplace { partitions } => self.producers.forget_partitions(partitions),
+            ShardMessage::Transfer { stage, previous, number, bytes } => {
+                return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
+            }
+            ShardMessage::Confirm { stage, number } => return self.journal.transfers_confirmed(link(*stage), *number),
+            _ => {}
+        }
+        self.placements().message(from, message);
+    }
+
+    /// Handles a WAL completion.
+    ///
+    /// After `Failed`, each command that waits for the log gets the error for an unknown outcome.
+    pub fn handle_wal(&mut self, now: Now, done: WalDone) {
+        self.journal.handle_wal(done);
+        if self.journal.has_failed() {
+            self.end_fanouts(now);
+            self.unpark(now);
+            self.placements().fail_pending();
+            self.leases(now).serve();
+            self.journal.release_held();
+        }
+    }
+
+    /// Handles a blob completion.
+    pub fn handle_blob(&mut self, now: Now, tag: BlobTag, done: BlobDone) {
+        if let Some(io) = self.journal.blob_done(now, tag, done) {
+            self.queues().handle_io(now, io);
+        }
+    }
+
+    /// Handles a finished block read.
+    pub fn handle_blocks(&mut self, now: Now, tag: BlobTag, got: VerifiedBlocks) {
+        if let Some(io) = self.journal.blocks_done(now, tag, got) {
+            self.queues().handle_io(now, io);
+        }
+    }
+
+    /// Handles a finished background computation.
+    pub fn handle_work(&mut self, now: Now, done: WorkDone) {
+        let WorkDone::Scanned(Scanned { number, findings }) = done else { return self.journal.work_done(done) };
+        match findings {
+            Findings::Time { time, found, malformed } => self.journal.time_scanned(number, time, found, malformed),
+            Findings::Term(search) => self.journal.continue_find(number, search),
+            Findings::Keys(keys) => {
+                if let Some((ctx, ticket, publish)) = self.producers().keys_scanned(number, keys) {
+                    self.submit(now, &ctx, ticket, Command::Publish(publish));
+                }
+            }
+        }
+    }
+
+    /// Handles the deadline from `poll_timeout`.
+    pub fn handle_timeout(&mut self, now: Now) {
+        if self.journal.has_failed() || self.is_quiescing {
+            return;
+        }
+        for alarm in self.journal.expire(now) {
+            match alarm {
+                Alarm::Admission => {
+                    self.gate.alarm_fired();
+                    self.unpark(now);
+                }
+                Alarm::Queue(id) => self.queues().queue_due(now, id),
+            }
+        }
+        self.coordinators().handle_timeout(now);
+    }
+
+    /// Ends a drain. The driver calls this after each series of the calls above, before it takes effects.
+    ///
+    /// The decisions since the last call form one frame, or several beyond the size target. An idle WAL gets the frame
+    /// immediately; otherwise the frame keeps collecting until the WAL is idle.
+    pub fn finish(&mut self, now: Now) {
+        if self.is_quiescing {
+            return self.wind_down(now);
+        }
+        if !self.journal.has_failed() {
+            // The spill goes first, because it makes the room that parked commands wait for.
+            self.journal.spill_step();
+            self.journal.tend_outbox(now);
+            self.inbox.take(now, &mut self.journal, &mut self.queues, &self.placements);
+            self.continue_fanout(now);
+            if !planted(Bug::ParkedForgotten) {
+                self.unpark(now);
+            }
+            self.journal.forget_surplus();
+            self.leases(now).serve();
+            self.queues().dispatch(now);
+        }
+        self.placements().publish_catalog();
+        self.journal.report_declared_bytes();
+        self.journal.finish(now, self.gate.wants_room(&self.journal));
+        self.producers.forget_partitions(&self.journal.take_dropped());
+    }
+
+    /// Ends a drain during a hand-over: completes the commands that have begun, and sends the others back.
+    fn wind_down(&mut self, now: Now) {
+        self.end_fanouts(now);
+        self.gate.turn_away(&mut self.journal);
+        if !self.journal.has_failed() {
+            self.queues().dispatch(now);
+        }
+        self.placements().publish_catalog();
+        self.journal.close_frame();
+    }
+
+    /// Begins a hand-over: timers stop, no spill starts, and parked commands get `NotOwner`.
+    ///
+    /// The driver submits no further commands, and passes completions until [`Shard::is_quiet`].
+    pub fn quiesce(&mut self) {
+        self.is_quiescing = true;
+    }
+
+    /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or peer.
+    pub fn is_quiet(&self) -> bool {
+        let is_decided = self.gate.is_empty() && self.queues.fanouts.is_empty() && self.producers.is_idle();
+        self.journal.has_failed()
+            || (is_decided && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
+    }
+
+    /// The next effect.
+    pub fn poll_effect(&mut self) -> Option<Effect> {
+        self.journal.poll_effect()
+    }
+
+    /// The next deadline for `handle_timeout`, in monotonic microseconds.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        if self.journal.has_failed() || self.is_quiescing {
+            return None;
+        }
+        let coordinators =
+            self.journal.state().coordinators.values().filter_map(|hosted| hosted.machine.poll_timeout());
+        let has_work = self.queues.wants_turns(&self.journal) || self.inbox.is_ready(&self.journal, &self.placements);
+        let turns = has_work.then_some(0);
+        coordinators
+            .chain(self.journal.poll_timeout())
+            .chain(turns)
+            .chain(self.leases.poll_timeout(&self.journal))
+            .min()
+    }
+
+    /// Requests an immediate spill and checkpoint, for a clean shutdown. `idle()` reports completion.
+    pub fn request_checkpoint(&mut self, _now: Now) {
+        self.journal.request_checkpoint();
+    }
+
+    /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.
+    pub fn idle(&self) -> bool {
+        let at_rest = self.journal.is_idle()
+            && self.gate.is_empty()
+            && self.queues.fanouts.is_empty()
+            && self.producers.is_idle()
+            && self.placements.is_idle();
+        self.journal.has_failed() || at_rest
+    }
+
+    /// Describes the durable state for a backup. Images of all shards at one instant fit together, as after a crash.
+    pub fn image(&self) -> ShardImage {
+        self.journal.image()
+    }
+
+    /// Notes that only a bucket holds this segment. Its reads then use their own lane, and merges avoid the segment.
+    pub fn mark_evicted(&mut self, segment: u64) {
+        self.journal.mark_evicted(segment);
+    }
+
+    /// The catalog as decided, durable or not. For tests and offline tools.
+    pub fn catalog(&self) -> &Catalog {
+        &self.journal.state().topics.catalog
+    }
+
+    pub fn figures(&self) -> ShardFigures {
+        let mut figures = self.journal.figures();
+        figures.parked_publishes = self.gate.parked_count();
+        figures.duplicate_publishes = self.producers.duplicate_count();
+        figures.malformed_batches += self.inbox.malformed_count;
+        self.queues.report(self.journal.state(), &mut figures);
+        figures
+    }
+
+    /// True if the open frame holds decisions, so that the state is ahead of the WAL.
+    pub fn has_open_frame(&self) -> bool {
+        !self.journal.open_frame().is_empty()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn gaps(&self) -> &crate::log::producers::Gaps {
+        self.producers.gaps()
+    }
+
+    /// Hashes all durable state at the last applied frame. Once that frame is closed, a replay up to it gives the same
+    /// hash.
+    pub fn state_hash(&self) -> u64 {
+        self.journal.state().hash()
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    #[cfg(test)]
+    pub(crate) fn journal_mut(&mut self) -> &mut Journal {
+        &mut self.journal
+    }
+
+    fn producers(&mut self) -> ProducerOps<'_> {
+        self.producers.with(&mut self.journal, &mut self.queues)
+    }
+
+    fn queues(&mut self) -> QueueOps<'_> {
+        self.queues.with(&mut self.journal)
+    }
+
+    fn leases(&mut self, now: Now) -> LeaseOps<'_> {
+        self.leases.with(now, &mut self.journal, &mut self.queues)
+    }
+
+    fn placements(&mut self) -> PlacementOps<'_> {
+        self.placements.with(&mut self.journal)
+    }
+
+    fn coordinators(&mut self) -> CoordinatorOps<'_> {
+        CoordinatorOps { journal: &mut self.journal, placements: &mut self.placements, queues: &mut self.queues }
+    }
+}

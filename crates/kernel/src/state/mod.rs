@@ -1,0 +1,570 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A shard's durable state, and the one function that changes it.
+//!
+//! Owns: partitions, hosted topics, the cell catalog, routing state (`routes.rs`), id counters and coordinator notes.
+//! Must not know: clocks, settings, randomness, callers, or the durable mark.
+//!
+//! The live path and replay call the same [`State::apply`]. It cannot fail, because every record is already decided.
+//! [`State::check`] verifies that a record read from disk fits the state.
+//!
+//! Invariants:
+//!   1. Two states that applied the same records have the same `hash`, wherever their batches are stored.
+//!   2. A running capture (`capture.rs`) encodes each object before that object changes.
+
+pub mod capture;
+pub mod ledgers;
+pub mod queues;
+pub mod routes;
+
+use crate::auth::Access;
+use crate::catalog::Catalog;
+use crate::catalog::cell::Topics;
+use crate::coordinator::{Coordinator, Note};
+use crate::footprint::Tally;
+use crate::format::FormatError;
+use crate::format::v1::checkpoint::ObjectKey;
+use crate::format::v1::entry::{Append, Entry};
+use crate::format::v1::object::{self, Object, PartitionObject};
+use crate::log::hosted::{Hosted, HostedRow};
+use crate::log::partition::Partition;
+use crate::log::producers;
+use crate::log::tail::TailEntry;
+use crate::queue::VOLATILE_FROM;
+use crate::queue_ledger::Outcome;
+use capture::Changes;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use ledgers::LedgerIndex;
+use model::{Lsn, NamespaceId, PartitionId, ProducerId, TopicId};
+use queues::{QueueNames, SettingsInterner};
+use routes::{RouteChange, Routes, RoutesChanged, RoutesWalk};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
+
+/// Maximum leader epochs kept per partition; the first append after each start adds one. A query for an evicted epoch
+/// gets the start of the oldest known epoch, which is never too low.
+const EPOCHS_MAX: usize = 1_000;
+
+/// Partitions by id, with hash lookup and ordered iteration.
+#[derive(Debug)]
+pub struct Partitions {
+    by_id: HashMap<PartitionId, Box<Partition>, FixedState>,
+    ids: BTreeSet<PartitionId>,
+}
+
+impl Partitions {
+    fn new() -> Partitions {
+        Partitions { by_id: HashMap::with_hasher(FixedState::with_seed(0)), ids: BTreeSet::new() }
+    }
+
+    #[inline]
+    pub fn get(&self, id: PartitionId) -> Option<&Partition> {
+        self.by_id.get(&id).map(|partition| &**partition)
+    }
+
+    pub fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.by_id.get_mut(&id).map(|partition| &mut **partition)
+    }
+
+    pub fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    /// Ids from `from` on, ascending.
+    pub fn ids_from(&self, from: PartitionId) -> impl Iterator<Item = PartitionId> {
+        self.ids.range(from..).copied()
+    }
+
+    /// All partitions, sorted by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Partition> {
+        self.ids.iter().filter_map(|id| self.get(*id))
+    }
+
+    fn insert(&mut self, partition: Partition) {
+        self.ids.insert(partition.id);
+        self.by_id.insert(partition.id, Box::new(partition));
+    }
+
+    fn remove(&mut self, id: PartitionId) -> Option<Box<Partition>> {
+        self.ids.remove(&id);
+        self.by_id.remove(&id)
+    }
+}
+
+/// A topic with partitions on this shard.
+#[derive(Debug)]
+pub struct HostedTopic {
+    pub hosted: Arc<Hosted>,
+    pub partitions: BTreeSet<PartitionId>,
+}
+
+/// A coordinator, and the last frame that changed its notes.
+pub struct HostedCoordinator {
+    pub machine: Box<dyn Coordinator>,
+    pub last_lsn: Lsn,
+}
+
+/// The result of applying all records up to `applied`.
+pub struct State {
+    /// The last frame folded.
+    pub applied: Lsn,
+    pub partitions: Partitions,
+    pub hosted: BTreeMap<TopicId, HostedTopic>,
+    /// The cell's topics, durable or not. Empty in a shard that is not a cell.
+    pub topics: Topics,
+    /// The cell's routed topics and bindings, including volatile ones.
+    pub routes: Routes,
+    /// The first unassigned partition id.
+    pub partition_next: u64,
+    /// The first unleased producer id.
+    pub producer_next: u64,
+    /// Queue time (`shard/queues/clock.rs`) of the latest append to any queue.
+    pub queue_ms: u64,
+    pub coordinators: BTreeMap<u8, HostedCoordinator>,
+    /// The name index of durable queues.
+    pub queue_names: QueueNames,
+
+    // Volatile.
+    /// Total size of the tail's batches, counting a shared batch once per partition.
+    pub spread_bytes: u64,
+    pub ledgers: LedgerIndex,
+    pub queue_settings: SettingsInterner,
+    /// The memory of all queues, including the volatile queues.
+    pub queue_tally: Tally,
+    /// The newest tables of the meta shard. Their quotas limit new objects, and their denials stop dead letters.
+    pub published_access: Arc<Access>,
+    /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
+    queue_logs: BTreeMap<PartitionId, PartitionId>,
+    /// The placeholder topic of all queue partitions.
+    no_topic: Arc<Hosted>,
+    /// The last frame that created or dropped partitions. The next field is the last frame that leased producer ids.
+    pub placement_lsn: Lsn,
+    pub producer_ids_lsn: Lsn,
+    /// Partitions changed by the frame being folded, once each.
+    pub touched: Vec<PartitionId>,
+    /// Producers by their indexed append time (`Producer::indexed_ms`). The real last append is never earlier.
+    pub producers_idle: BTreeSet<(u64, PartitionId, ProducerId)>,
+    pub producer_count: u64,
+    /// Dropped partitions, which the shard cleans up once the drop is durable.
+    pub dropped: Vec<Partition>,
+    /// Segments whose files may be deleted once the record is durable, and may be missing during replay.
+    pub segments_gone: Vec<u64>,
+    pub changes: Changes,
+}
+
+impl State {
+    pub fn new(catalog: Catalog, coordinators: Vec<Box<dyn Coordinator>>) -> State {
+        let coordinators =
+            coordinators.into_iter().map(|machine| (machine.which(), HostedCoordinator { machine, last_lsn: Lsn(0) }));
+        State {
+            applied: Lsn(0),
+            partitions: Partitions::new(),
+            hosted: BTreeMap::new(),
+            partition_next: PartitionId::first_of(catalog.shard()).0,
+            topics: Topics::new(catalog),
+            routes: Routes::default(),
+            producer_next: 0,
+            queue_ms: 0,
+            coordinators: coordinators.collect(),
+            queue_names: QueueNames::default(),
+            spread_bytes: 0,
+            ledgers: LedgerIndex::default(),
+            queue_settings: SettingsInterner::default(),
+            queue_tally: Tally::default(),
+            published_access: Arc::default(),
+            queue_logs: BTreeMap::new(),
+            no_topic: queues::no_topic(),
+            placement_lsn: Lsn(0),
+            producer_ids_lsn: Lsn(0),
+            touched: Vec::new(),
+            segments_gone: Vec::new(),
+            producers_idle: BTreeSet::new(),
+            producer_count: 0,
+            dropped: Vec::new(),
+            changes: Changes::default(),
+        }
+    }
+
+    /// Applies one record of frame `lsn`. Records must arrive in log order.
+    pub fn apply(&mut self, lsn: Lsn, record: &Entry) {
+        self.applied = lsn;
+        match record {
+            Entry::Append(append) => self.append(lsn, append),
+            Entry::Share(share) => share.appends().for_each(|append| self.append(lsn, &append)),
+            Entry::Trim { partition, before } => {
+                if let Some(partition) = self.change(*partition, lsn) {
+                    partition.start = partition.start.max((*before).min(partition.next));
+                    // Keep the epoch that contains the start, and all later epochs.
+                    let needed = partition.epochs.partition_point(|(_, first)| *first <= partition.start);
+                    if needed > 1 {
+                        partition.epochs = partition.epochs[needed - 1..].into();
+                    }
+                }
+                self.trim_ledgers(*partition);
+            }
+            Entry::TopicPut(topic) => {
+                // A salvaged topic can hold an id from another shard's range, which must not move this shard's counter.
+                let ids = topic.partitions.iter().map(|placement| placement.partition);
+                let next = ids.filter(|id| id.issuer() == self.topics.catalog.shard()).map(|id| id.0 + 1).max();
+                self.partition_next = self.partition_next.max(next.unwrap_or(0));
+                self.changes.topic(topic.id);
+                self.topics.put(lsn, topic.clone());
+                self.join(topic.namespace, &topic.name);
+            }
+            Entry::TopicDelete(topic) => {
+                self.changes.topic(*topic);
+                let gone = self.topics.get(*topic).cloned();
+                self.topics.delete(lsn, *topic);
+                if let Some(gone) = gone {
+                    // Bindings identify a topic by its first partition.
+                    if let Some(first) = gone.partitions.first() {
+                        self.routes.queue_gone(first.partition, &mut self.changes.routes);
+                    }
+                    self.join(gone.namespace, &gone.name);
+                }
+                for (which, coordinator) in &mut self.coordinators {
+                    for key in coordinator.machine.forget_topic(*topic) {
+                        coordinator.last_lsn = lsn;
+                        self.changes.note(*which, &key);
+                    }
+                }
+            }
+            Entry::PartitionPut { hosted, rows } => {
+                self.placement_lsn = lsn;
+                self.host(hosted, rows, lsn);
+            }
+            Entry::PartitionDrop { partitions } => {
+                self.placement_lsn = lsn;
+                partitions.iter().for_each(|partition| self.drop_partition(*partition));
+            }
+            Entry::SegmentsGone { numbers } => self.segments_gone.extend(numbers),
+            Entry::ProducerIds { next } => {
+                self.producer_ids_lsn = lsn;
+                self.producer_next = self.producer_next.max(*next);
+            }
+            Entry::ProducerForget { partition, producer } => {
+                let id = *partition;
+                if let Some(partition) = self.change(id, lsn)
+                    && let Some(known) = partition.producers.remove(*producer)
+                {
+                    self.producer_count -= 1;
+                    self.producers_idle.remove(&(known.indexed_ms, id, *producer));
+                }
+            }
+            Entry::Note { which, note } => {
+                if let Some(coordinator) = self.coordinators.get_mut(which) {
+                    coordinator.last_lsn = lsn;
+                    self.changes.note(*which, &note.key);
+                    coordinator.machine.apply(note);
+                    if let Some(access) = coordinator.machine.access() {
+                        self.topics.set_access(lsn, access);
+                    }
+                }
+            }
+            Entry::QueuePut { namespace, queue } => self.put_queue(lsn, *namespace, queue),
+            Entry::LedgerPut { partition, group, delta } => self.put_ledger(lsn, *partition, group, delta),
+            Entry::LedgerDelete { partition, group } => self.delete_ledger(lsn, *partition, group),
+            Entry::QueueDelete(id) => self.delete_queue(lsn, *id),
+            Entry::Outcome { queue, outcome } => self.fold_outcome(lsn, *queue, outcome),
+            Entry::Route(change) => {
+                self.routes.last_lsn = lsn;
+                self.change_routes(change);
+            }
+        }
+    }
+
+    /// One of the kernel's own coordinators. `None` in offline tools, which load notes without their machines.
+    pub(crate) fn machine<T: Coordinator>(&self, which: u8) -> Option<&T> {
+        let machine: &dyn std::any::Any = &*self.coordinators.get(&which)?.machine;
+        machine.downcast_ref()
+    }
+
+    /// Applies a routing change. Volatile changes have no record and call this directly.
+    pub fn change_routes(&mut self, change: &RouteChange) {
+        self.routes.apply(change, &mut self.changes.routes);
+        if let RouteChange::Put(namespace, routed_topic) = change {
+            self.join(*namespace, &routed_topic.name);
+        }
+    }
+
+    /// Links the partitioned topic `name` to the routed topic and the queue of the same name. Its log then receives
+    /// their records too.
+    fn join(&mut self, namespace: NamespaceId, name: &Arc<str>) {
+        let log = self.topics.catalog.routed_log(namespace, name);
+        if let Some(queue) = self.queue_named(namespace, name) {
+            self.join_queue(queue, log);
+        }
+        if let Some(routed_topic) = self.routes.named(namespace, name).map(|routed_topic| routed_topic.id) {
+            self.routes.set_log(routed_topic, log);
+        }
+    }
+
+    /// Selects the partitions whose topics have a term index.
+    pub fn indexed(&self, ids: impl Iterator<Item = PartitionId>) -> BTreeSet<PartitionId> {
+        ids.filter(|id| self.partitions.get(*id).is_some_and(|partition| partition.hosted.is_indexed)).collect()
+    }
+
+    /// Removes the bindings of a deleted queue.
+    pub(crate) fn queue_unbound(&mut self, id: PartitionId) {
+        self.routes.queue_gone(id, &mut self.changes.routes);
+    }
+
+    fn append(&mut self, lsn: Lsn, append: &Append) {
+        let Some(partition) = self.change(append.partition, lsn) else { return };
+        let header = &append.header;
+        let last_delta = header.last_offset_delta.max(0) as u32;
+        let entry = TailEntry::new(header.base_offset, last_delta, lsn, append.pos, header.bytes as u32);
+        partition.tail.push_back(entry);
+        partition.tail_bytes += u64::from(entry.bytes);
+        partition.next = entry.end();
+        if let Some(live) = &mut partition.queue {
+            let (first, count, bytes) = (entry.base.0, last_delta + 1, u64::from(append.value_bytes));
+            live.expires |= append.expires;
+            // Queues need neither leader epochs nor producer windows.
+            live.ledger.apply(&Outcome::Appended { lane: append.lane, first, count, bytes });
+            self.queue_ms = self.queue_ms.max(append.appended_ms);
+            self.spread_bytes += u64::from(entry.bytes);
+            return;
+        }
+        if partition.epochs.last().is_none_or(|(epoch, _)| *epoch < header.leader_epoch) {
+            let surplus = (partition.epochs.len() + 1).saturating_sub(EPOCHS_MAX);
+            let known = partition.epochs[surplus..].iter().copied();
+            partition.epochs = known.chain([(header.leader_epoch, header.base_offset)]).collect();
+        }
+        let is_new = producers::record(&mut partition.producers, header, append.appended_ms);
+        self.spread_bytes += u64::from(entry.bytes);
+        if is_new {
+            self.producer_count += 1;
+            self.producers_idle.insert((append.appended_ms, append.partition, header.producer_id));
+        }
+    }
+
+    /// A partition about to be changed by frame `lsn`.
+    fn change(&mut self, id: PartitionId, lsn: Lsn) -> Option<&mut Partition> {
+        let partition = self.partitions.by_id.get_mut(&id)?;
+        self.changes.before_change(partition);
+        if partition.last_lsn != lsn {
+            partition.last_lsn = lsn;
+            self.touched.push(id);
+        }
+        Some(partition)
+    }
+
+    fn host(&mut self, hosted: &Arc<Hosted>, rows: &[HostedRow], lsn: Lsn) {
+        self.changes.hosted(hosted.topic);
+        let topic = self
+            .hosted
+            .entry(hosted.topic)
+            .or_insert_with(|| HostedTopic { hosted: hosted.clone(), partitions: BTreeSet::new() });
+        topic.hosted = hosted.clone();
+        for row in rows {
+            topic.partitions.insert(row.partition);
+            match self.partitions.get_mut(row.partition) {
+                Some(partition) => {
+                    self.changes.before_change(partition);
+                    (partition.index, partition.epoch_base) = (row.index, row.epoch_base);
+                }
+                None => {
+                    let mut partition = Partition::new(hosted.clone(), *row);
+                    partition.last_lsn = lsn;
+                    // Appends in this same frame must become visible with the frame.
+                    self.touched.push(row.partition);
+                    self.changes.made(&mut partition);
+                    self.partitions.insert(partition);
+                }
+            }
+        }
+        // Settings are shared by all of the topic's partitions here.
+        for id in &topic.partitions {
+            if let Some(partition) = self.partitions.by_id.get_mut(id) {
+                partition.hosted = hosted.clone();
+            }
+        }
+    }
+
+    fn drop_partition(&mut self, id: PartitionId) {
+        let Some(mut partition) = self.partitions.remove(id) else { return };
+        self.changes.dropped(&mut partition);
+        self.ledgers.forget(&mut partition);
+        self.spread_bytes -= partition.tail_bytes;
+        self.producer_count -= partition.producers.len() as u64;
+        for (producer, known) in partition.producers.iter() {
+            self.producers_idle.remove(&(known.indexed_ms, id, producer));
+        }
+        let topic = partition.hosted.topic;
+        if let Some(hosted) = self.hosted.get_mut(&topic) {
+            hosted.partitions.remove(&id);
+            if hosted.partitions.is_empty() {
+                self.changes.hosted(topic);
+                self.hosted.remove(&topic);
+            }
+        }
+        self.dropped.push(*partition);
+    }
+
+    /// Checks that a replayed record fits the current state. Bytes with a valid checksum can still come from another
+    /// WAL.
+    pub fn check(&self, record: &Entry) -> Result<(), FormatError> {
+        match record {
+            Entry::Append(Append { partition: id, header, pos, .. }) => {
+                let damaged = |why: String| FormatError::damaged(u64::from(*pos), why);
+                let partition = self.partitions.get(*id);
+                let partition = partition.ok_or_else(|| damaged(format!("append to unknown partition {id}")))?;
+                let (base, next) = (header.base_offset, partition.next);
+                if base != next {
+                    return Err(damaged(format!("append to partition {id} at offset {base}, where {next} comes next")));
+                }
+                Ok(())
+            }
+            Entry::Share(share) => share.appends().try_for_each(|append| {
+                self.check_queue(append.partition)?;
+                self.check(&Entry::Append(append))
+            }),
+            Entry::LedgerPut { partition, .. } if self.partitions.get(*partition).is_none() => {
+                Err(FormatError::damaged(0, format!("ledger on unknown partition {partition}")))
+            }
+            Entry::Note { which, .. } => self.check_coordinator(*which),
+            Entry::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
+                Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
+            }
+            Entry::QueueDelete(id) | Entry::Outcome { queue: id, .. } => self.check_queue(*id),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_queue(&self, id: PartitionId) -> Result<(), FormatError> {
+        let is_queue = self.partitions.get(id).is_some_and(|partition| partition.queue.is_some());
+        let why = || format!("outcome for unknown queue {id}");
+        if is_queue { Ok(()) } else { Err(FormatError::damaged(0, why())) }
+    }
+
+    fn check_coordinator(&self, which: u8) -> Result<(), FormatError> {
+        match self.coordinators.contains_key(&which) {
+            true => Ok(()),
+            false => Err(FormatError::Newer { feature: format!("coordinator {which}") }),
+        }
+    }
+
+    /// Loads one checkpoint object. Call before applying any record.
+    pub fn load(&mut self, object: Object) -> Result<(), FormatError> {
+        match object {
+            Object::Meta { partition_next, producer_next, queue_ms } => {
+                (self.partition_next, self.producer_next) = (partition_next, producer_next);
+                self.queue_ms = queue_ms;
+            }
+            Object::Topic(topic) => self.topics.put(Lsn(0), Arc::new(topic)),
+            Object::Hosted(hosted) => {
+                let hosted = HostedTopic { hosted: Arc::new(hosted), partitions: BTreeSet::new() };
+                self.hosted.insert(hosted.hosted.topic, hosted);
+            }
+            Object::Partition(object) => self.load_partition(object)?,
+            Object::Spill { .. } | Object::Compacted(..) => {}
+            Object::Note { which, key, value } => {
+                self.check_coordinator(which)?;
+                if let Some(coordinator) = self.coordinators.get_mut(&which) {
+                    coordinator.machine.apply(&Note { key: key.into(), value: Some(value.into()) });
+                    if let Some(access) = coordinator.machine.access() {
+                        self.topics.set_access(Lsn(0), access);
+                    }
+                }
+            }
+            Object::RoutedTopic(namespace, routed_topic) => {
+                self.load_route(RouteChange::Put(namespace, Arc::new(routed_topic)))
+            }
+            // Both ends are already loaded, because objects are sorted by kind.
+            Object::Binding(binding) => self.load_route(RouteChange::Bind(Arc::new(binding))),
+        }
+        Ok(())
+    }
+
+    /// Reserves capacity for a checkpoint's partitions and queues, to avoid rehashing during the load.
+    pub(crate) fn make_room(&mut self, objects: &BTreeMap<ObjectKey, Vec<u8>>) {
+        let partitions = objects.iter().filter(|(key, _)| key.kind == object::PARTITION);
+        let (count, queues) = partitions.fold((0, 0), |(count, queues), (_, value)| {
+            (count + 1, queues + usize::from(value.starts_with(&TopicId::NONE.0)))
+        });
+        self.partitions.by_id.reserve(count);
+        self.queue_names.make_room(queues);
+    }
+
+    fn load_route(&mut self, change: RouteChange) {
+        self.routes.apply(&change, &mut RoutesChanged::default());
+        if let RouteChange::Put(namespace, routed_topic) = change {
+            self.join(namespace, &routed_topic.name);
+        }
+    }
+
+    fn load_partition(&mut self, object: PartitionObject) -> Result<(), FormatError> {
+        let (id, topic) = (object.row.partition, object.topic);
+        if let Some(queue) = object.queue {
+            let mut partition = Partition::new(self.no_topic.clone(), object.row);
+            (partition.start, partition.next) = (object.start, object.next);
+            self.ledgers.load(&mut partition, &object.ledgers);
+            return self.load_queue(queue, partition);
+        }
+        let not_there = || FormatError::damaged(0, format!("partition {id} belongs to unknown topic {topic}"));
+        let topic = self.hosted.get_mut(&topic).ok_or_else(not_there)?;
+        topic.partitions.insert(id);
+        let mut partition = Partition::new(topic.hosted.clone(), object.row);
+        (partition.start, partition.next) = (object.start, object.next);
+        self.ledgers.load(&mut partition, &object.ledgers);
+        (partition.epochs, partition.producers) = (object.epochs.into(), object.producers);
+        self.producer_count += partition.producers.len() as u64;
+        let idle = &mut self.producers_idle;
+        partition.producers.each_mut(|producer, known| {
+            known.indexed_ms = known.last_ms;
+            idle.insert((known.last_ms, id, producer));
+        });
+        self.partitions.insert(partition);
+        Ok(())
+    }
+
+    /// Hashes all durable state in a canonical order that is independent of the state's history.
+    pub fn hash(&self) -> u64 {
+        let mut hasher = FixedState::with_seed(1).build_hasher();
+        self.each_object(&mut |key, value| {
+            hasher.write_u8(key.kind);
+            hasher.write_usize(key.key.len());
+            hasher.write(&key.key);
+            hasher.write_usize(value.len());
+            hasher.write(&value);
+        });
+        hasher.write_u64(self.applied.0);
+        hasher.finish()
+    }
+
+    /// Every object, as a base checkpoint would hold it, by kind and key.
+    pub fn objects(&self) -> Vec<(ObjectKey, Vec<u8>)> {
+        let mut objects = Vec::new();
+        self.each_object(&mut |key, value| objects.push((key, value)));
+        objects.sort();
+        objects
+    }
+
+    fn each_object(&self, take: &mut dyn FnMut(ObjectKey, Vec<u8>)) {
+        take(object::key_meta(), object::encode_meta(self.partition_next, self.producer_next, self.queue_ms));
+        for topic in self.topics.all() {
+            take(object::key_topic(topic.id), object::encode_topic(topic));
+        }
+        for (id, topic) in &self.hosted {
+            take(object::key_hosted(*id), object::encode_hosted(&topic.hosted));
+        }
+        for partition in self.partitions.iter() {
+            take(object::key_partition(partition.id), object::encode_partition(partition, true));
+        }
+        RoutesWalk::of(&self.routes).next(usize::MAX, &mut |survivor| {
+            let (key, value) = capture::written_route(&survivor);
+            take(key, value);
+        });
+        for (which, coordinator) in &self.coordinators {
+            for (key, value) in capture::notes_of(&*coordinator.machine) {
+                take(object::key_note(*which, &key), value.to_vec());
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Queues replies, wakeups and records from the shards until a connection's task takes them.
+//!
+//! Owns: the ordered queue between a shard's drain (on any thread) and the connection's task.
+//! Must not know: the content of a reply.
+//!
+//! The session bounds the queue, so nothing is ever dropped. A Kafka connection has at most
+//! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
+//! their credit.
+
+use crate::net::loops::{LoopId, Sleeper};
+use contract::users::EditError;
+use contract::view::ConnectionView;
+use kernel::Reply;
+use kernel::queue::{self, Notice};
+use model::{ShardId, Ticket};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use tokio::sync::mpsc::UnboundedSender;
+
+/// One event for a connection.
+#[derive(Debug)]
+pub enum ConnectionMail {
+    Reply(Ticket, Reply),
+    Wake(u64),
+    /// Queue records for the connection's consumers.
+    Records(Vec<queue::Delivery>),
+    Notice(Notice),
+    /// The shard has forgotten the holder. The router keeps the error replies until the holder takes them.
+    Lost(ShardId),
+    /// The result of a login question that took time.
+    Checked(Checked),
+    /// Users or permissions changed. Wakes idle connections, so they check their access again.
+    Access,
+    /// An operator requests a snapshot of the connection.
+    Describe(UnboundedSender<ConnectionView>),
+    /// An operator closes the connection with this reason.
+    Close(Arc<str>),
+}
+
+/// The result of the slow part of a login question.
+#[derive(Debug)]
+pub enum Checked {
+    RightPassword,
+    Refused,
+    Edited(Result<(), EditError>),
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    mail: Vec<ConnectionMail>,
+    /// Set while the task waits.
+    waker: Option<Sleeper>,
+    close_asked: bool,
+    finish_asked: bool,
+}
+
+/// One connection's event queue and admission flags.
+#[derive(Debug, Default)]
+pub struct ConnectionMailbox {
+    inner: Mutex<Inner>,
+    /// The session is established, which protects the connection from eviction.
+    established: AtomicBool,
+    /// The connection is no longer counted by `admission.rs`.
+    released: AtomicBool,
+}
+
+/// The mailbox state that `take` returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pending {
+    pub mail: bool,
+    /// Close immediately.
+    pub close_asked: bool,
+    /// Finish pending requests, then close.
+    pub finish_asked: bool,
+}
+
+impl ConnectionMailbox {
+    /// Adds a delivery. The caller wakes the returned task after releasing all locks.
+    pub fn push(&self, delivery: ConnectionMail) -> Option<Sleeper> {
+        let mut inner = self.inner.lock();
+        inner.mail.push(delivery);
+        inner.waker.take()
+    }
+
+    /// Adds a delivery and wakes the task. The caller must hold no lock.
+    pub fn tell(&self, delivery: ConnectionMail) {
+        if let Some(sleeper) = self.push(delivery) {
+            sleeper.waker.wake();
+        }
+    }
+
+    /// Asks the connection to close immediately.
+    pub fn ask_close(&self) {
+        self.ask(|inner| inner.close_asked = true);
+    }
+
+    /// Asks the connection to finish pending requests and then close.
+    pub fn ask_finish(&self) {
+        self.ask(|inner| inner.finish_asked = true);
+    }
+
+    fn ask(&self, set: impl FnOnce(&mut Inner)) {
+        let sleeper = {
+            let mut inner = self.inner.lock();
+            set(&mut inner);
+            inner.waker.take()
+        };
+        if let Some(sleeper) = sleeper {
+            sleeper.waker.wake();
+        }
+    }
+
+    /// Moves all deliveries into the empty `into`, and clears the waker until the task polls again. The task drains
+    /// shards itself, so most replies would otherwise cause a needless wakeup.
+    pub fn take(&self, into: &mut Vec<ConnectionMail>) -> Pending {
+        let mut inner = self.inner.lock();
+        inner.waker = None;
+        std::mem::swap(&mut inner.mail, into);
+        Pending { mail: !into.is_empty(), close_asked: inner.close_asked, finish_asked: inner.finish_asked }
+    }
+
+    /// Ready if a delivery, a close request or an unseen finish request is pending.
+    pub fn poll(&self, context: &Context<'_>, seen_finish: bool) -> Poll<()> {
+        let mut inner = self.inner.lock();
+        if !inner.mail.is_empty() || inner.close_asked || (inner.finish_asked && !seen_finish) {
+            return Poll::Ready(());
+        }
+        match &inner.waker {
+            Some(sleeper) if sleeper.waker.will_wake(context.waker()) => {}
+            _ => inner.waker = Some(Sleeper { place: LoopId::here(), waker: context.waker().clone() }),
+        }
+        Poll::Pending
+    }
+
+    /// Records that `Session::is_established` has turned true.
+    pub fn set_established(&self) {
+        if !self.established.load(Ordering::Relaxed) {
+            self.established.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the session is established.
+    pub fn is_established(&self) -> bool {
+        self.established.load(Ordering::Relaxed)
+    }
+
+    /// Returns `true` only to the first caller, which must remove the connection from the admission counts.
+    pub fn release(&self) -> bool {
+        !self.released.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether `release` has been called.
+    pub fn is_released(&self) -> bool {
+        self.released.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Waker;
+
+    #[test]
+    fn a_running_task_gets_deliveries_without_a_wakeup() {
+        let mailbox = ConnectionMailbox::default();
+        let context = Context::from_waker(Waker::noop());
+        assert!(mailbox.poll(&context, false).is_pending());
+        let mut taken = Vec::new();
+        mailbox.take(&mut taken);
+        assert!(mailbox.push(ConnectionMail::Wake(1)).is_none(), "the task is running");
+        assert!(mailbox.poll(&context, false).is_ready(), "the task polls before waiting");
+        mailbox.take(&mut taken);
+        assert!(mailbox.poll(&context, false).is_pending());
+        assert!(mailbox.push(ConnectionMail::Wake(2)).is_some(), "the task is waiting");
+    }
+}

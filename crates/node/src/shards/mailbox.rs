@@ -1,0 +1,728 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Shares a shard between threads through a mailbox and a token.
+//!
+//! Owns: the mailbox, the token, the routing of effects.
+//! Must not know: the meaning of commands.
+//!
+//! A sender adds mail and tries to take the token. On success the sender drains the mailbox on its own thread, so an
+//! uncontended message needs no thread switch. On failure the sender returns immediately, because the token holder
+//! checks the mailbox again after unlocking.
+//!
+//! ```text
+//! push mail -> try_lock(token)
+//!           -> { take up to MAIL_MAX -> handle each -> finish -> route effects } until empty or DRAIN_US_MAX
+//!           -> unlock -> wake connections and WAL thread -> more mail? repeat (as a task if over time)
+//! ```
+//!
+//! Effects are routed under the token, which preserves their order. Wakeups follow after the unlock.
+//!
+//! With `storage = "bucket"`, shards come and go. An empty cell drops its mail, because the router answers every open
+//! command. A cell without a valid lease stands still: the mail waits, and no effect leaves the shard.
+//!
+//! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
+//! reading while the mailbox exceeds `MAILBOX_BYTES_MAX` or `STILL_MAIL_MAX`.
+
+use crate::bucket::store;
+use crate::net::loops::Sleeper;
+use crate::net::mailbox::ConnectionMail;
+use crate::node::Node;
+use crate::shards::jobs::Job;
+use kernel::auth::Access;
+use kernel::log::read::VerifiedBlocks;
+use kernel::segments::{Work, WorkDone};
+use kernel::shard::ShardMessage;
+use kernel::{Command, Ctx, Effect, Shard};
+use model::storage::{BlobDone, BlobOp, BlobTag, ShardImage, WalDone};
+use model::{ShardId, Ticket};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use storage::tiered::Tier;
+use tokio::sync::mpsc::UnboundedSender;
+
+/// Time budget of one drain. A task takes over the remaining mail.
+const DRAIN_US_MAX: u64 = 200;
+/// Most mail handled between two clock checks, and in one call of `finish`.
+const MAIL_MAX: usize = 256;
+/// Creating, changing or removing this many partitions costs about one publish. A request for 100 topics of 100
+/// partitions thus splits into turns of about a millisecond.
+const PARTITIONS_PER_MAIL: usize = 8;
+/// Connections stop reading while one mailbox holds more batch bytes than this.
+const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The same for the items of a shard that stands still, where the commands of closed connections pile up.
+const STILL_MAIL_MAX: usize = 65_536;
+
+/// An input for a shard.
+#[derive(Debug)]
+pub enum Mail {
+    Command {
+        ctx: Arc<Ctx>,
+        ticket: Ticket,
+        command: Command,
+    },
+    Message {
+        from: ShardId,
+        message: ShardMessage,
+    },
+    /// The meta shard has published new access tables.
+    Access(Arc<Access>),
+    Wal(WalDone),
+    Blob(BlobTag, BlobDone),
+    Blocks(BlobTag, VerifiedBlocks),
+    Work(WorkDone),
+    /// The shard's timer fired.
+    Timeout,
+    /// Spill and checkpoint now, for a clean shutdown.
+    Checkpoint,
+    /// Only the bucket holds this segment from now on.
+    Evicted(u64),
+    /// Finish the commands that have started, for a hand-over.
+    Quiesce,
+}
+
+impl Mail {
+    fn bytes(&self) -> usize {
+        match self {
+            Mail::Command { command: Command::Publish(publish), .. } => publish.batch.bytes().len(),
+            Mail::Command { command: Command::PublishIf { publish, .. }, .. } => publish.batch.bytes().len(),
+            Mail::Command { command: Command::Route(route), .. } => route.batch.bytes().len(),
+            Mail::Command { command: Command::Atomic(atomic), .. } => atomic.batch_bytes(),
+            Mail::Command { command: Command::Coordinator { input, .. }, .. } => input.len(),
+            _ => 0,
+        }
+    }
+
+    /// The mail's cost against `MAIL_MAX`.
+    fn weight(&self) -> usize {
+        let partitions = match self {
+            Mail::Command { command: Command::DeclareTopic(declare), .. } => declare.partition_count as usize,
+            Mail::Command { command: Command::AlterTopic(alter), .. } => alter.partition_count as usize,
+            Mail::Message { message: ShardMessage::Place { topic, .. }, .. } => topic.partitions.len(),
+            Mail::Message { message: ShardMessage::Unplace { partitions }, .. } => partitions.len(),
+            _ => 0,
+        };
+        1 + partitions / PARTITIONS_PER_MAIL
+    }
+}
+
+/// Takes mail up to a total weight of `MAIL_MAX`, but always at least one item.
+fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
+    let mut left = MAIL_MAX;
+    while let Some(mail) = mailbox.front() {
+        let weight = mail.weight();
+        if weight > left && !mails.is_empty() {
+            break;
+        }
+        left = left.saturating_sub(weight);
+        mails.extend(mailbox.pop_front());
+        if left == 0 {
+            break;
+        }
+    }
+}
+
+/// The contents of a cell that is not empty.
+struct Occupant {
+    shard: Shard,
+    /// `None` for a shard that never leaves this node.
+    tenure: Option<Tenure>,
+}
+
+/// One epoch of a shard whose log is in a bucket.
+struct Tenure {
+    /// The shard stands still from this reading of [`store::now_us`] on.
+    lease_end_us: u64,
+    /// Takes the shard's storage operations and computations.
+    io: UnboundedSender<Effect>,
+}
+
+/// A shard with its mailbox and token.
+pub struct ShardMailbox {
+    id: ShardId,
+    mailbox: Mutex<VecDeque<Mail>>,
+    mailbox_bytes: AtomicUsize,
+    /// The shard stands still with more than `STILL_MAIL_MAX` items.
+    is_crowded: AtomicBool,
+    token: Mutex<Option<Occupant>>,
+    /// The reason why this node cannot serve a shard that the node should serve.
+    pub trouble: Mutex<Option<String>>,
+    /// A panic left the shard inconsistent, so it handles no more mail.
+    broken: AtomicBool,
+    /// A drain task is already scheduled.
+    handed_over: AtomicBool,
+    /// The shard's next deadline in monotonic microseconds, or `u64::MAX` for none.
+    timeout_us: AtomicU64,
+    /// Notified when `timeout_us` moves earlier.
+    pub timeout_earlier: tokio::sync::Notify,
+}
+
+/// Wakeups deferred until the token is released.
+#[derive(Default)]
+struct DeferredWakeups {
+    sleepers: Vec<Sleeper>,
+    wal: bool,
+    /// Other shards that received mail and need a drain.
+    peers: Vec<ShardId>,
+    timeout_earlier: bool,
+}
+
+/// Why a drain stopped.
+#[derive(PartialEq, Eq)]
+enum Stopped {
+    Empty,
+    OverTime,
+    NoLease,
+}
+
+impl ShardMailbox {
+    /// Wraps an opened shard after `hello`, or makes an empty cell.
+    pub fn new(id: ShardId, shard: Option<Shard>) -> ShardMailbox {
+        ShardMailbox {
+            id,
+            mailbox: Mutex::default(),
+            mailbox_bytes: AtomicUsize::new(0),
+            is_crowded: AtomicBool::new(false),
+            token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
+            trouble: Mutex::default(),
+            broken: AtomicBool::new(false),
+            handed_over: AtomicBool::new(false),
+            timeout_us: AtomicU64::new(u64::MAX),
+            timeout_earlier: tokio::sync::Notify::new(),
+        }
+    }
+
+    /// Puts a shard into the empty cell, and drops older mail. The shard stands still until `set_lease`.
+    pub fn occupy(&self, shard: Shard, io: UnboundedSender<Effect>) {
+        let mut token = self.token.lock();
+        assert!(token.is_none(), "shard {} is open twice", self.id);
+        self.drop_mail();
+        *token = Some(Occupant { shard, tenure: Some(Tenure { lease_end_us: 0, io }) });
+    }
+
+    /// Lets the shard run until [`store::now_us`] reaches `end_us`. Call `drain` afterwards.
+    pub fn set_lease(&self, end_us: u64) {
+        if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
+            tenure.lease_end_us = end_us;
+            self.is_crowded.store(false, Ordering::Relaxed);
+            // `with` drains only for mail, and a shard that stood still has effects to route and a timer to set.
+            self.put(Mail::Timeout);
+        }
+    }
+
+    /// Empties the cell. On return, no thread routes an effect of the shard any more. Call `drain` afterwards.
+    pub fn vacate(&self) -> Option<Shard> {
+        self.token.lock().take().map(|occupant| occupant.shard)
+    }
+
+    fn drop_mail(&self) {
+        self.is_crowded.store(false, Ordering::Relaxed);
+        let mails = std::mem::take(&mut *self.mailbox.lock());
+        self.mailbox_bytes.fetch_sub(mails.iter().map(Mail::bytes).sum(), Ordering::Relaxed);
+    }
+
+    /// Adds mail and drains, unless another thread holds the token.
+    pub fn send(&self, node: &Arc<Node>, mail: Mail) {
+        self.put(mail);
+        self.drain(node);
+    }
+
+    /// Adds mail without draining. Call `drain` after the last item.
+    pub fn put(&self, mail: Mail) {
+        self.mailbox_bytes.fetch_add(mail.bytes(), Ordering::Relaxed);
+        self.mailbox.lock().push_back(mail);
+    }
+
+    /// True while connections and peers should send no further commands.
+    pub fn is_full(&self) -> bool {
+        self.mailbox_bytes() > MAILBOX_BYTES_MAX || self.is_crowded.load(Ordering::Relaxed)
+    }
+
+    pub fn has_mail(&self) -> bool {
+        !self.mailbox.lock().is_empty()
+    }
+
+    /// Bytes of batches in the mailbox.
+    pub fn mailbox_bytes(&self) -> usize {
+        self.mailbox_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The time at which the shard needs `Mail::Timeout`.
+    pub fn timeout_us(&self) -> Option<u64> {
+        Some(self.timeout_us.load(Ordering::Acquire)).filter(|at| *at != u64::MAX)
+    }
+
+    /// Clears the deadline and sends `Mail::Timeout`.
+    pub fn send_timeout(&self, node: &Arc<Node>) {
+        self.timeout_us.store(u64::MAX, Ordering::Release);
+        self.send(node, Mail::Timeout);
+    }
+
+    /// Handles the mail, unless another thread holds the token.
+    pub fn drain(&self, node: &Arc<Node>) {
+        loop {
+            if self.broken.load(Ordering::Acquire) {
+                return;
+            }
+            let Some(token) = self.token.try_lock() else { return };
+            let mut after = DeferredWakeups::default();
+            let stopped = self.drain_held(node, token, &mut after);
+            self.finish_after(node, after);
+            match stopped {
+                Stopped::OverTime => return self.hand_over(node),
+                // A drain follows the next `set_lease`.
+                Stopped::NoLease => return,
+                // Senders that found the token taken rely on this check.
+                Stopped::Empty if self.mailbox.lock().is_empty() => return,
+                Stopped::Empty => {}
+            }
+        }
+    }
+
+    /// Runs a read-only closure on the shard between two drains. Returns `None` for an empty cell.
+    pub fn with<R>(&self, node: &Arc<Node>, look: impl FnOnce(&Shard) -> R) -> Option<R> {
+        let result = self.token.lock().as_ref().map(|occupant| look(&occupant.shard));
+        // Senders that found the token taken rely on this check.
+        if !self.mailbox.lock().is_empty() {
+            self.drain(node);
+        }
+        result
+    }
+
+    /// Takes the images of all shards at one instant. No other code waits for a token while it holds a token.
+    pub fn images(node: &Arc<Node>) -> Vec<ShardImage> {
+        let tokens: Vec<_> = node.shards.iter().map(|cell| cell.token.lock()).collect();
+        assert!(node.shards.iter().all(|cell| !cell.broken.load(Ordering::Acquire)), "a broken shard has no image");
+        let images = tokens.into_iter().filter_map(|token| Some(token.as_ref()?.shard.image())).collect();
+        // Senders that found a token taken rely on these drains.
+        node.shards.iter().for_each(|cell| cell.drain(node));
+        images
+    }
+
+    /// Completes the shard's first drain. On return, the catalog holds the shard's recovered topics.
+    pub fn start(&self, node: &Arc<Node>) {
+        self.drain(node);
+        // `drain` returns at once while another thread drains, so wait for that thread.
+        drop(self.token.lock());
+        // Senders that found the token taken rely on this drain.
+        self.drain(node);
+    }
+
+    fn drain_held(
+        &self,
+        node: &Arc<Node>,
+        mut token: MutexGuard<'_, Option<Occupant>>,
+        after: &mut DeferredWakeups,
+    ) -> Stopped {
+        let Some(Occupant { shard, tenure }) = &mut *token else {
+            self.drop_mail();
+            return Stopped::Empty;
+        };
+        let panic_is_fatal = PanicIsFatal { node, cell: self };
+        let started = node.clock.mono_us();
+        let mut spent_us = 0;
+        let mut mails: Vec<Mail> = Vec::new();
+        let stopped = loop {
+            let mut mailbox = self.mailbox.lock();
+            // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
+            if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= store::now_us()) {
+                self.is_crowded.store(mailbox.len() > STILL_MAIL_MAX, Ordering::Relaxed);
+                break Stopped::NoLease;
+            }
+            take_turn(&mut mailbox, &mut mails);
+            drop(mailbox);
+            // A time from before a command's arrival would end that command's delay or lease early.
+            let now = node.clock.now();
+            let was_empty = mails.is_empty();
+            let mut bytes = 0;
+            for mail in mails.drain(..) {
+                bytes += mail.bytes();
+                match mail {
+                    Mail::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
+                    Mail::Message { from, message } => shard.handle_message(now, from, message),
+                    Mail::Access(access) => shard.set_access(access),
+                    Mail::Wal(done) => shard.handle_wal(now, done),
+                    Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
+                    Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
+                    Mail::Work(done) => shard.handle_work(now, done),
+                    Mail::Timeout => shard.handle_timeout(now),
+                    Mail::Checkpoint => shard.request_checkpoint(now),
+                    Mail::Evicted(segment) => shard.mark_evicted(segment),
+                    Mail::Quiesce => shard.quiesce(),
+                }
+            }
+            self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            shard.finish(now);
+            let effects = std::iter::from_fn(|| shard.poll_effect());
+            match tenure {
+                None => effects.for_each(|effect| self.route(node, effect, after)),
+                Some(tenure) => self.route_in_cluster(node, tenure, effects, after),
+            }
+            if was_empty {
+                break Stopped::Empty;
+            }
+            spent_us = node.clock.mono_us() - started;
+            if spent_us > DRAIN_US_MAX {
+                break if self.mailbox.lock().is_empty() { Stopped::Empty } else { Stopped::OverTime };
+            }
+        };
+        let timeout_us = shard.poll_timeout().filter(|_| stopped != Stopped::NoLease).unwrap_or(u64::MAX);
+        after.timeout_earlier = timeout_us < self.timeout_us.swap(timeout_us, Ordering::AcqRel);
+        drop(token);
+        node.metrics.shard_drain.add_us(spent_us);
+        std::mem::forget(panic_is_fatal);
+        stopped
+    }
+
+    fn route_in_cluster(
+        &self,
+        node: &Arc<Node>,
+        tenure: &Tenure,
+        effects: impl Iterator<Item = Effect>,
+        after: &mut DeferredWakeups,
+    ) {
+        let mut for_router = Vec::new();
+        for effect in effects {
+            match effect {
+                Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) => {
+                    // The receiving task outlives the occupant, unless the process is exiting.
+                    let _ = tenure.io.send(effect);
+                }
+                Effect::Fatal(_) => self.route(node, effect, after),
+                _ => for_router.push(effect),
+            }
+        }
+        if !for_router.is_empty() {
+            node.router().effects(node, self.id, for_router);
+        }
+    }
+
+    fn route(&self, node: &Arc<Node>, effect: Effect, after: &mut DeferredWakeups) {
+        match effect {
+            Effect::Reply { holder, ticket, reply } => {
+                if let Some(mailbox) = node.holders.mailbox(holder) {
+                    after.sleepers.extend(mailbox.push(ConnectionMail::Reply(ticket, reply)));
+                }
+            }
+            Effect::Wake { holder, watch } => {
+                if let Some(mailbox) = node.holders.mailbox(holder) {
+                    after.sleepers.extend(mailbox.push(ConnectionMail::Wake(watch)));
+                }
+            }
+            Effect::Deliver { holder, deliveries } => {
+                if let Some(mailbox) = node.holders.mailbox(holder) {
+                    after.sleepers.extend(mailbox.push(ConnectionMail::Records(deliveries)));
+                }
+            }
+            Effect::Notice { holder, notice } => {
+                if let Some(mailbox) = node.holders.mailbox(holder) {
+                    after.sleepers.extend(mailbox.push(ConnectionMail::Notice(notice)));
+                }
+            }
+            // Cells publish from different threads; `rcu` repeats a merge that lost the race.
+            Effect::Catalog(part) => {
+                let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
+                    // A shard needs the tables only for its next command, and that command drains the mailbox.
+                    node.shards.iter().for_each(|cell| cell.put(Mail::Access(part.access.clone())));
+                }
+            }
+            Effect::Wal(op) => {
+                node.wal.put(self.id, op, node.clock.mono_us());
+                after.wal = true;
+            }
+            Effect::Blob(tag, op @ BlobOp::Get { .. }) => node.cold_reads.put(Job::Blob { shard: self.id, tag, op }),
+            Effect::Blob(tag, op) => match node.tiering.get().filter(|_| Tier::handles(&op)) {
+                Some(tiering) => tiering.submit(self.id, tag, op),
+                None => node.background.put(Job::Blob { shard: self.id, tag, op }),
+            },
+            Effect::Blocks(tag, read) => node.cold_reads.put(Job::Blocks { shard: self.id, tag, read }),
+            Effect::Work(work @ Work::Scan(_)) => node.scans.put(Job::Work { shard: self.id, work }),
+            Effect::Work(work) => node.background.put(Job::Work { shard: self.id, work }),
+            Effect::Send { shard, message } => {
+                if let Some(peer) = node.shard(shard) {
+                    peer.put(Mail::Message { from: self.id, message });
+                    if !after.peers.contains(&shard) {
+                        after.peers.push(shard);
+                    }
+                }
+            }
+            Effect::Fatal(error) => node.failure.report(format!("the WAL of shard {} failed: {error}", self.id)),
+        }
+    }
+
+    fn finish_after(&self, node: &Arc<Node>, after: DeferredWakeups) {
+        if after.wal {
+            node.wal.wake();
+        }
+        node.loops.wake(after.sleepers);
+        if after.timeout_earlier {
+            self.timeout_earlier.notify_one();
+        }
+        for peer in after.peers {
+            // Use a task, so two shards that message each other cannot recurse.
+            if let Some(cell) = node.shard(peer) {
+                cell.drain_soon(node);
+            }
+        }
+    }
+
+    /// Schedules a drain task.
+    pub fn drain_soon(&self, node: &Arc<Node>) {
+        self.start_task(node);
+    }
+
+    fn hand_over(&self, node: &Arc<Node>) {
+        node.metrics.shard_handovers.add(1);
+        self.start_task(node);
+    }
+
+    fn start_task(&self, node: &Arc<Node>) {
+        if self.handed_over.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let (id, for_task) = (self.id, node.clone());
+        node.runtime.spawn(async move {
+            if let Some(cell) = for_task.shard(id) {
+                cell.handed_over.store(false, Ordering::Release);
+                cell.drain(&for_task);
+            }
+        });
+    }
+}
+
+/// Makes a panic inside a shard fatal, because the state may be inconsistent. Recovery then restores the durable state.
+struct PanicIsFatal<'a> {
+    node: &'a Arc<Node>,
+    cell: &'a ShardMailbox,
+}
+
+impl Drop for PanicIsFatal<'_> {
+    fn drop(&mut self) {
+        self.cell.broken.store(true, Ordering::Release);
+        self.node.failure.report(format!("a bug in shard {}: see the panic above", self.cell.id));
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use crate::net::loops::Loops;
+    use crate::net::mailbox::ConnectionMailbox;
+    use crate::node::Parts;
+    use crate::process::clock::Clock;
+    use crate::process::failure::Failure;
+    use kernel::Reply;
+    use kernel::auth::Principal;
+    use kernel::command::{DeclareTopic, Origin, TopicSettings};
+    use kernel::error::DeclareError;
+    use kernel::queue::{Atomic, Route};
+    use kernel::shard::{Loaded, ShardConfig};
+    use model::batch::{NewRecord, Numbering, build};
+    use model::storage::StorageError;
+    use model::{HolderId, Lsn, NamespaceId, ShardEpoch, TopicId};
+    use ops::health::Phase;
+    use ops::{Health, Metrics};
+    use storage::memory::{MemoryStorage, MemoryWal};
+
+    #[test]
+    fn records_on_their_way_to_queues_are_counted_as_others_are() {
+        let record = NewRecord { value: Some(vec![7; 1000].into()), ..NewRecord::default() };
+        let route = Route::plain("".into(), vec!["q".into()], build(&[record], Numbering::NONE), Origin::of_head(2));
+        let bytes = |command| {
+            let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+            Mail::Command { ctx: Arc::new(ctx), ticket: Ticket(1), command }.bytes()
+        };
+        let atomic = Atomic { routes: vec![route.clone(), route.clone()], settles: Vec::new() };
+        let one = bytes(Command::Route(Box::new(route)));
+        assert!(one > 1000);
+        assert_eq!(bytes(Command::Atomic(Box::new(atomic))), 2 * one);
+    }
+
+    pub struct Rig {
+        pub runtime: tokio::runtime::Runtime,
+        pub node: Arc<Node>,
+    }
+
+    /// A node without dedicated threads. The test plays the WAL.
+    pub fn rig() -> Rig {
+        rig_with(Loops::default())
+    }
+
+    /// Like `rig`, with socket threads.
+    pub fn rig_with(loops: Loops) -> Rig {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let storage = MemoryStorage::new();
+        let config = ShardConfig::default();
+        let loaded = Loaded::load(&config, &mut storage.blobs()).unwrap();
+        let (_wal, opened) = MemoryWal::open(&storage, ShardId::META, Lsn(1), ShardEpoch(0)).unwrap();
+        let clock = Clock::start();
+        let mut shard = Shard::open(config, loaded, opened, Vec::new(), clock.now()).unwrap();
+        let epochs: Arc<[ShardEpoch]> = Arc::from([shard.epoch()]);
+        shard.hello(clock.now(), epochs);
+        let health = Arc::new(Health::default());
+        let parts = Parts {
+            clock,
+            metrics: Arc::new(Metrics::default()),
+            failure: Failure::new(health.clone()),
+            health,
+            runtime: runtime.handle().clone(),
+            loops,
+        };
+        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults());
+        settings.storage = "memory".to_owned();
+        let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![Some(shard)]);
+        node.health.ready();
+        Rig { runtime, node }
+    }
+
+    fn declare(node: &Arc<Node>, name: &str) -> (Arc<ConnectionMailbox>, Mail) {
+        let (holder, mailbox) = node.holders.join();
+        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
+        let command = Command::DeclareTopic(DeclareTopic {
+            topic: TopicId::from_random(crate::process::random::bytes()),
+            name: Arc::from(name),
+            partition_count: 1,
+            settings: TopicSettings::default(),
+            validate_only: false,
+        });
+        (mailbox, Mail::Command { ctx: Arc::new(ctx), ticket: Ticket(1), command })
+    }
+
+    fn replies(mailbox: &ConnectionMailbox) -> Vec<ConnectionMail> {
+        let mut deliveries = Vec::new();
+        mailbox.take(&mut deliveries);
+        deliveries
+    }
+
+    #[test]
+    fn a_start_waits_for_a_busy_shard_to_publish_its_catalog() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (sender, started) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let token = node.shards[0].token.lock();
+            scope.spawn(|| {
+                node.shards[0].start(&node);
+                sender.send(node.catalog.load().shard_count()).unwrap();
+            });
+            assert!(started.recv_timeout(std::time::Duration::from_millis(50)).is_err(), "the start did not wait");
+            drop(token);
+        });
+        assert_eq!(started.recv(), Ok(1));
+    }
+
+    #[test]
+    fn a_shard_without_a_lease_handles_no_mail_until_the_renewal() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        cell.start(&node);
+        cell.occupy(cell.vacate().unwrap(), io);
+        cell.set_lease(store::now_us());
+        cell.send(&node, declare(&node, "t").1);
+        assert_eq!((cell.has_mail(), cell.timeout_us(), effects.len()), (true, None, 0));
+        cell.set_lease(u64::MAX);
+        cell.drain(&node);
+        assert!(matches!(effects.try_recv(), Ok(Effect::Wal(_))));
+    }
+
+    #[test]
+    fn small_mail_fills_the_mailbox_of_a_shard_that_stands_still() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        cell.occupy(cell.vacate().unwrap(), io);
+        (0..STILL_MAIL_MAX).for_each(|_| cell.send(&node, Mail::Timeout));
+        assert!(!cell.is_full());
+        cell.send(&node, Mail::Timeout);
+        assert!(cell.is_full());
+        cell.vacate();
+        cell.drain(&node);
+        assert!(!cell.is_full() && !cell.has_mail());
+    }
+
+    #[test]
+    fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        cell.start(&node);
+        let shard = cell.vacate().unwrap();
+        assert_eq!(cell.with(&node, Shard::epoch), None);
+        cell.put(Mail::Wal(WalDone::Failed(StorageError::Closed)));
+        cell.occupy(shard, io);
+        cell.set_lease(u64::MAX);
+        cell.drain(&node);
+        assert!(!node.failure.happened());
+    }
+
+    #[test]
+    fn a_failed_log_fails_what_is_in_flight_and_the_node() {
+        let Rig { node, .. } = rig();
+        let (mailbox, mail) = declare(&node, "t");
+        node.shards[0].send(&node, mail);
+        assert!(replies(&mailbox).is_empty(), "nothing is answered before it is durable");
+        let error = StorageError::Io { name: "wal/00/0000".to_owned(), why: "sync failed".to_owned() };
+        node.shards[0].send(&node, Mail::Wal(WalDone::Failed(error)));
+        assert!(node.failure.happened());
+        assert!(matches!(node.health.phase(), Phase::Failed { why } if why.contains("wal/00/0000: sync failed")));
+        let replies = replies(&mailbox);
+        assert!(
+            matches!(
+                replies.as_slice(),
+                [ConnectionMail::Reply(Ticket(1), Reply::Declared(Err(DeclareError::LogFailed)))]
+            ),
+            "{replies:?}"
+        );
+    }
+
+    #[test]
+    fn topics_of_many_partitions_are_made_in_turns_of_few() {
+        let Rig { node, .. } = rig();
+        let of = |partition_count: u32, count: usize| {
+            let mail = |_| match declare(&node, "t").1 {
+                Mail::Command { ctx, ticket, command: Command::DeclareTopic(declare) } => {
+                    let command = Command::DeclareTopic(DeclareTopic { partition_count, ..declare });
+                    Mail::Command { ctx, ticket, command }
+                }
+                other => other,
+            };
+            (0..count).map(mail).collect::<VecDeque<Mail>>()
+        };
+        let turns = |mut mailbox: VecDeque<Mail>| {
+            let mut turns = Vec::new();
+            while !mailbox.is_empty() {
+                let mut mails = Vec::new();
+                take_turn(&mut mailbox, &mut mails);
+                turns.push(mails.len());
+            }
+            turns
+        };
+        assert_eq!(turns(of(1, 300)), [256, 44], "small items fill a whole turn");
+        assert_eq!(turns(of(100, 40)), [19, 19, 2]);
+        assert_eq!(turns(of(100_000, 2)), [1, 1], "a turn takes at least one item");
+    }
+
+    #[test]
+    fn mail_sent_while_another_thread_holds_the_token_is_not_left_lying() {
+        const THREADS: usize = 4;
+        const EACH: usize = 500;
+        let Rig { node, runtime } = rig();
+        std::thread::scope(|scope| {
+            for thread in 0..THREADS {
+                let node = &node;
+                scope.spawn(move || {
+                    for number in 0..EACH {
+                        // An invalid name is rejected immediately, without the WAL.
+                        let (mailbox, mail) = declare(node, &format!("invalid\n{thread} {number}"));
+                        node.shards[0].send(node, mail);
+                        let sent = std::time::Instant::now();
+                        while replies(&mailbox).is_empty() {
+                            assert!(sent.elapsed().as_secs() < 30, "the mail got no reply");
+                            std::thread::yield_now();
+                        }
+                    }
+                });
+            }
+        });
+        assert_eq!(node.shards[0].mailbox_bytes(), 0);
+        drop(runtime);
+    }
+}

@@ -1,0 +1,267 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads blobs from the bucket in large pieces, and keeps the most recently used pieces in memory.
+//!
+//! Owns: the size of a piece, and the bound on held and arriving pieces together.
+//! Must not know: the contents of blobs. The reader checks the bytes, and calls `forget` after damage.
+//!
+//! A request costs the same money and nearly the same time for 64 KiB as for 4 MiB. The cache avoids the disk, so that
+//! old records never compete with the WAL's syncs. An answer is a copy, because a slice would pin its whole piece.
+
+use super::names;
+use super::retry::Retrier;
+use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use bytes::Bytes;
+use model::Corrupt;
+use model::storage::{BlobDone, BlobName, BlobTag, StorageError};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+const PIECE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A small cache gets smaller pieces, so that this many readers do not evict each other's pieces.
+const PIECE_COUNT_MIN: u64 = 64;
+/// Further downloads wait. The shards bound the number of waiting reads.
+const DOWNLOADS_MAX: usize = 16;
+/// A read fails after this long an outage, well before a client's own timeout.
+const PATIENCE_US: u64 = 3_000_000;
+
+/// A node's reads from the bucket.
+#[derive(Debug)]
+pub struct ReadCache {
+    piece_bytes: u64,
+    bytes_max: u64,
+    /// Each piece with the number of its last use.
+    held: BTreeMap<Piece, (u64, Bytes)>,
+    by_use: BTreeMap<u64, Piece>,
+    use_count: u64,
+    /// The reads that wait for each queued or arriving piece.
+    wanted: BTreeMap<Piece, Vec<u64>>,
+    queue: VecDeque<Piece>,
+    downloads: Retrier<Piece>,
+    reads: BTreeMap<u64, Read>,
+    read_count: u64,
+    done: VecDeque<(BlobTag, BlobDone)>,
+    figures: CacheFigures,
+}
+
+/// Statistics for metrics. Hits and misses count pieces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheFigures {
+    pub held_bytes: u64,
+    pub hits: u64,
+    pub misses: u64,
+}
+
+/// A blob, and the position at which the piece starts.
+type Piece = (BlobName, u64);
+
+#[derive(Debug)]
+struct Read {
+    tag: BlobTag,
+    at: u64,
+    buffer: Vec<u8>,
+    missing_bytes: usize,
+}
+
+impl ReadCache {
+    pub fn new(seed: u64, bytes_max: u64) -> ReadCache {
+        ReadCache {
+            piece_bytes: (bytes_max / PIECE_COUNT_MIN).clamp(1, PIECE_BYTES_MAX),
+            bytes_max,
+            held: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            use_count: 0,
+            wanted: BTreeMap::new(),
+            queue: VecDeque::new(),
+            downloads: Retrier::new(seed, PATIENCE_US),
+            reads: BTreeMap::new(),
+            read_count: 0,
+            done: VecDeque::new(),
+            figures: CacheFigures::default(),
+        }
+    }
+
+    /// Reads exactly `len` bytes at `at`, like `BlobOp::Get`. An outage of the bucket gives `StorageError::Io`.
+    pub fn get(&mut self, tag: BlobTag, name: BlobName, at: u64, len: u32) {
+        if len == 0 {
+            return self.done.push_back((tag, BlobDone::Got(Ok(Bytes::new()))));
+        }
+        self.read_count += 1;
+        let read = self.read_count;
+        self.reads.insert(read, Read { tag, at, buffer: vec![0; len as usize], missing_bytes: len as usize });
+        for piece in self.pieces(name, at..at + u64::from(len)) {
+            if let Some(bytes) = self.remove(piece) {
+                self.figures.hits += 1;
+                self.fill(read, piece, &bytes);
+                self.hold(piece, bytes);
+            } else {
+                self.figures.misses += 1;
+                if !self.wanted.contains_key(&piece) {
+                    self.queue.push_back(piece);
+                }
+                self.wanted.entry(piece).or_default().push(read);
+            }
+        }
+    }
+
+    /// Drops the pieces that hold these positions.
+    pub fn forget(&mut self, name: BlobName, range: Range<u64>) {
+        for piece in self.pieces(name, range) {
+            self.remove(piece);
+        }
+    }
+
+    pub fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+        self.done.pop_front()
+    }
+
+    pub fn figures(&self) -> CacheFigures {
+        self.figures
+    }
+
+    fn pieces(&self, name: BlobName, range: Range<u64>) -> impl Iterator<Item = Piece> + use<> {
+        let first = range.start - range.start % self.piece_bytes;
+        (first..range.end).step_by(self.piece_bytes as usize).map(move |at| (name, at))
+    }
+
+    fn hold(&mut self, piece: Piece, bytes: Bytes) {
+        self.use_count += 1;
+        self.figures.held_bytes += bytes.len() as u64;
+        self.by_use.insert(self.use_count, piece);
+        self.held.insert(piece, (self.use_count, bytes));
+    }
+
+    fn remove(&mut self, piece: Piece) -> Option<Bytes> {
+        let (last_use, bytes) = self.held.remove(&piece)?;
+        self.by_use.remove(&last_use);
+        self.figures.held_bytes -= bytes.len() as u64;
+        Some(bytes)
+    }
+
+    /// Copies a piece's share into a read, and answers the read once it is complete.
+    fn fill(&mut self, number: u64, (name, piece_at): Piece, bytes: &[u8]) {
+        let Some(read) = self.reads.get_mut(&number) else { return };
+        let (from, to) = (read.at.max(piece_at), (read.at + read.buffer.len() as u64).min(piece_at + self.piece_bytes));
+        let Some(share) = bytes.get((from - piece_at) as usize..(to - piece_at) as usize) else {
+            let (at, why) = (piece_at + bytes.len() as u64, "the object ends inside a read".to_owned());
+            return self.answer(number, Err(StorageError::Corrupt(Corrupt { name: names::blob(name), at, why })));
+        };
+        read.buffer[(from - read.at) as usize..][..share.len()].copy_from_slice(share);
+        read.missing_bytes -= share.len();
+        if read.missing_bytes == 0 {
+            self.answer(number, Ok(()));
+        }
+    }
+
+    fn answer(&mut self, number: u64, outcome: Result<(), StorageError>) {
+        if let Some(Read { tag, buffer, .. }) = self.reads.remove(&number) {
+            self.done.push_back((tag, BlobDone::Got(outcome.map(|()| buffer.into()))));
+        }
+    }
+
+    fn start_downloads(&mut self) {
+        while self.downloads.len() < DOWNLOADS_MAX
+            && let Some((name, at)) = self.queue.pop_front()
+        {
+            let span = Span::Range { at, len: self.piece_bytes as u32 };
+            self.downloads.send((name, at), Request::Get { key: names::blob(name), span });
+        }
+        while self.figures.held_bytes + self.downloads.len() as u64 * self.piece_bytes > self.bytes_max
+            && let Some((_, oldest)) = self.by_use.first_key_value()
+        {
+            self.remove(*oldest);
+        }
+    }
+}
+
+impl StoreClient for ReadCache {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        self.start_downloads();
+        self.downloads.poll_request(now_us)
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        let Some(settled) = self.downloads.handle_outcome(now_us, id, outcome) else { return };
+        let (piece, name) = (settled.tag, settled.request.key().to_owned());
+        let reads = self.wanted.remove(&piece).unwrap_or_default();
+        let error = match settled.outcome {
+            Ok(Answer::Object { bytes, .. }) => {
+                reads.into_iter().for_each(|read| self.fill(read, piece, &bytes));
+                return self.hold(piece, bytes);
+            }
+            Ok(_) => StorageError::Missing { name },
+            Err(error) => StorageError::Io { name, why: error.to_string() },
+        };
+        reads.into_iter().for_each(|read| self.answer(read, Err(error.clone())));
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        self.downloads.poll_timeout()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bucket::memory::{MemoryStore, run};
+    use crate::bucket::store::StoreError;
+    use crate::suite::blobs::segment;
+    use proptest::prelude::*;
+
+    /// Gives pieces of 10 bytes.
+    const BYTES_MAX: u64 = 640;
+
+    fn store_of(object: &[u8]) -> MemoryStore {
+        let mut store = MemoryStore::new();
+        store.objects.insert(names::blob(segment(1)), Bytes::copy_from_slice(object));
+        store
+    }
+
+    fn read(cache: &mut ReadCache, store: &mut MemoryStore, at: u64, len: u32) -> BlobDone {
+        cache.get(BlobTag(0), segment(1), at, len);
+        store.serve(0, cache);
+        cache.poll_done().unwrap().1
+    }
+
+    proptest! {
+        #[test]
+        fn reads_of_any_size_return_the_stored_bytes_within_the_bound(
+            reads in prop::collection::vec((0..2_000usize, 1..900usize), 1..20),
+        ) {
+            let object: Vec<u8> = (0..1_995u32).map(|at| (at % 251) as u8).collect();
+            let (mut cache, mut store) = (ReadCache::new(1, BYTES_MAX), store_of(&object));
+            for (at, len) in reads {
+                let BlobDone::Got(got) = read(&mut cache, &mut store, at as u64, len as u32) else { panic!() };
+                prop_assert_eq!(got.as_deref().ok(), object.get(at..at + len));
+                prop_assert!(cache.figures().held_bytes <= BYTES_MAX);
+            }
+        }
+    }
+
+    #[test]
+    fn readers_of_one_piece_share_one_request() {
+        let mut cache = ReadCache::new(1, BYTES_MAX);
+        (0..5).for_each(|at| cache.get(BlobTag(at), segment(1), at, 2));
+        assert_eq!(std::iter::from_fn(|| cache.poll_request(0)).count(), 1);
+    }
+
+    #[test]
+    fn a_damaged_piece_stays_only_until_the_reader_reports_the_damage() {
+        let mut cache = ReadCache::new(1, BYTES_MAX);
+        read(&mut cache, &mut store_of(b"evil"), 0, 4);
+        assert_eq!(read(&mut cache, &mut store_of(b"good"), 0, 4), BlobDone::Got(Ok("evil".into())));
+        cache.forget(segment(1), 2..3);
+        assert_eq!(read(&mut cache, &mut store_of(b"good"), 0, 4), BlobDone::Got(Ok("good".into())));
+    }
+
+    #[test]
+    fn an_outage_and_a_missing_object_give_different_errors() {
+        let mut cache = ReadCache::new(1, BYTES_MAX);
+        assert!(matches!(
+            read(&mut cache, &mut MemoryStore::new(), 0, 4),
+            BlobDone::Got(Err(StorageError::Missing { .. }))
+        ));
+        cache.get(BlobTag(0), segment(1), 0, 25);
+        let (_, done) = run(&mut cache, &mut 0, |_| Err(StoreError::Unavailable("503".into())), ReadCache::poll_done);
+        assert!(matches!(done, BlobDone::Got(Err(StorageError::Io { .. }))));
+    }
+}

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One node's ownership of one shard, from the claim to the release: the shard's log, blobs and lease in a bucket.
+//!
+//! Owns: the order of the phases, and the time in which the shard may answer.
+//! Must not know: other nodes, or what frames and blobs hold.
+//! Source: rules R1 to R8 of `docs/internals/bucket.md`, which `specs/` checks.
+//!
+//! ```text
+//! claiming --Claimed--> taking over --Opened--> writing --release()--> Ended(Released)
+//!    |                       |                     |
+//!    Overtaken, Refused      +---- Lost, Damaged --+
+//! ```
+//! Invariants:
+//! - Every delete waits for a fresh look that finds no later claim (R6), and so does every report of damage (R8).
+//! - The answer windows of two owners of a shard never overlap.
+
+mod canary;
+mod claim;
+mod lease;
+mod requests;
+mod take_over;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use terms::{End, Event, OwnerConfig, Tuning};
+
+use super::blobs::BucketBlobs;
+use super::retry::FOREVER;
+use super::store::{Outcome, Request, RequestId, StoreClient, StoreError};
+use canary::Canary;
+use claim::Claiming;
+use lease::Lease;
+use model::planted::{Bug, planted};
+use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp};
+use model::{Lsn, ShardEpoch};
+use requests::{Job, Place, Reply, Requests};
+use std::collections::VecDeque;
+use std::ops::Range;
+use take_over::{Resume, TakeOver};
+use writer::Writer;
+
+/// Marks the ids of blob requests.
+const BLOB_BIT: u64 = 1 << 63;
+/// The claim's round trip is the first estimate of a put's time, unless the claim stalled for longer than this.
+const FIRST_PUT_US_MAX: u64 = 200_000;
+
+/// The machine for one epoch of one shard. After any input, the driver drains the requests and then the events.
+pub struct Owner {
+    config: OwnerConfig,
+    phase: Phase,
+    requests: Requests,
+    blobs: BucketBlobs,
+    lease: Lease<Guarded>,
+    canary: Canary,
+    resume: Option<Result<Resume, String>>,
+    claim_took_us: u64,
+    /// Every earlier owner's lease has expired by this time.
+    answers_from_us: u64,
+    is_releasing: bool,
+    events: VecDeque<Event>,
+}
+
+#[expect(clippy::large_enum_variant, reason = "a shard has only one phase")]
+enum Phase {
+    Claiming(Claiming),
+    TakingOver(TakeOver),
+    Writing(Box<Writer>),
+    /// A look will tell whether the take-over met damage or a successor's deletes.
+    Doubting,
+    Ended,
+}
+
+/// An action that only the newest claimant may take.
+enum Guarded {
+    DeleteLog(Vec<Place>),
+    DeleteBlob(BlobTag, BlobName),
+    ReportDamage(String),
+}
+
+impl Owner {
+    /// Starts to claim the epoch after `config.after`. Store errors never end the attempt; see [`Owner::trouble`].
+    pub fn claim(config: OwnerConfig) -> Owner {
+        let mut requests = Requests::new(config);
+        Owner {
+            config,
+            phase: Phase::Claiming(Claiming::begin(&config, &mut requests)),
+            requests,
+            blobs: BucketBlobs::new(!config.nonce, FOREVER).with_part_bytes(config.tuning.part_bytes),
+            lease: Lease::new(&config),
+            canary: Canary::default(),
+            resume: None,
+            claim_took_us: 0,
+            answers_from_us: 0,
+            is_releasing: false,
+            events: planted(Bug::CheckpointListedBeforeClaim).then_some(Event::Claimed).into_iter().collect(),
+        }
+    }
+
+    /// The epoch that this owner claims.
+    pub fn epoch(&self) -> ShardEpoch {
+        self.config.epoch()
+    }
+
+    /// Takes the newest checkpoint's epoch and the first frame to replay, or the reason why loading failed.
+    pub fn loaded(&mut self, resume: Result<(ShardEpoch, Lsn), String>) {
+        self.resume = Some(resume);
+    }
+
+    /// Takes an operation between [`Event::Opened`] and [`Owner::release`]. Later operations are dropped.
+    pub fn submit_wal(&mut self, op: WalOp) {
+        let (Phase::Writing(writer), false) = (&mut self.phase, self.is_releasing) else { return };
+        match op {
+            WalOp::Append { lsn, body } => writer.append(lsn, body),
+            WalOp::Trim { below } => self.lease.guard(Guarded::DeleteLog(writer.trim(below))),
+            WalOp::Lend { .. } => self.events.push_back(Event::Wal(WalDone::Lent { slots: Vec::new() })),
+            WalOp::Settle | WalOp::GiveBack { .. } | WalOp::Shrink => {}
+        }
+    }
+
+    /// Takes an operation on a segment or checkpoint. No result follows [`Event::Ended`].
+    pub fn submit_blob(&mut self, tag: BlobTag, op: BlobOp) {
+        match op {
+            BlobOp::Delete { name } => self.lease.guard(Guarded::DeleteBlob(tag, name)),
+            op => self.blobs.submit(tag, op),
+        }
+    }
+
+    /// Whether trimmed log objects may still exist. A successor would read those objects, so a hand-over should wait.
+    pub fn is_trimming(&self) -> bool {
+        self.lease.has_waiting_actions() || self.requests.is_deleting()
+    }
+
+    /// Closes the answer window, completes the appends, and tells the successor not to wait. Legal in every phase.
+    ///
+    /// The driver must have stopped answering before its next call of `poll_request`.
+    pub fn release(&mut self) {
+        self.is_releasing = true;
+    }
+
+    /// The times at which no other owner answers. The driver reads the clock after taking a command, and lets the
+    /// command wait outside this window.
+    pub fn answer_window(&self) -> Range<u64> {
+        let is_open = matches!(&self.phase, Phase::Writing(writer) if writer.is_open());
+        let until_us = self.lease.until_us().min(self.canary.trusted_until_us);
+        if is_open && !self.is_releasing { self.answers_from_us..until_us } else { 0..0 }
+    }
+
+    /// The start and the last error of the longest failure among the requests for claims and log objects.
+    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
+        self.canary.trouble.as_ref().or(self.requests.trouble())
+    }
+
+    pub fn poll_event(&mut self) -> Option<Event> {
+        self.collect_events();
+        self.events.pop_front()
+    }
+
+    fn collect_events(&mut self) {
+        if let Phase::Writing(writer) = &mut self.phase {
+            self.events.extend(std::iter::from_fn(|| writer.poll_event()));
+        }
+        if !self.has_ended() {
+            self.events.extend(std::iter::from_fn(|| self.blobs.poll_done()).map(|(tag, done)| Event::Blob(tag, done)));
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.phase, Phase::Ended)
+    }
+
+    fn end(&mut self, end: End) {
+        self.collect_events();
+        self.phase = Phase::Ended;
+        self.events.push_back(Event::Ended(end));
+    }
+
+    fn doubt(&mut self, why: String) {
+        self.phase = Phase::Doubting;
+        self.lease.guard(Guarded::ReportDamage(why));
+    }
+
+    /// Queues the requests that are due.
+    fn step(&mut self, now_us: u64) -> Result<(), End> {
+        match &mut self.phase {
+            // A release waits for the claim's outcome, so that the driver knows which epoch is current.
+            Phase::Claiming(_) | Phase::Ended => return Ok(()),
+            Phase::TakingOver(_) if self.is_releasing => return Err(End::Released),
+            Phase::TakingOver(_) => self.take_over(now_us).unwrap_or_else(|why| self.doubt(why)),
+            Phase::Writing(writer) => {
+                writer.step(now_us, &mut self.requests);
+                self.canary.step(now_us, writer.newest, &mut self.requests);
+                // A release also vouches for the leases of all earlier owners.
+                if self.is_releasing && now_us >= self.answers_from_us {
+                    writer.try_release(now_us, &mut self.requests);
+                }
+            }
+            Phase::Doubting => {}
+        }
+        while let Some(action) = self.lease.poll_permitted() {
+            match action {
+                Guarded::DeleteLog(places) => self.requests.delete(&places),
+                Guarded::DeleteBlob(tag, name) => self.blobs.submit(tag, BlobOp::Delete { name }),
+                Guarded::ReportDamage(why) => return Err(End::Damaged(why)),
+            }
+        }
+        self.lease.step(now_us, &mut self.requests);
+        Ok(())
+    }
+
+    fn take_over(&mut self, now_us: u64) -> Result<(), String> {
+        if let Phase::TakingOver(take_over) = &mut self.phase
+            && let Some(log) = take_over.step(self.resume.clone().transpose()?, &mut self.requests)?
+        {
+            if !log.may_have_lease || planted(Bug::SuccessorAnswersEarly) {
+                self.answers_from_us = 0;
+            }
+            let writer = Writer::open(now_us, self.config, log, self.claim_took_us, &mut self.requests);
+            self.phase = Phase::Writing(Box::new(writer));
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, now_us: u64, reply: Reply) -> Result<(), End> {
+        match (&mut self.phase, reply.job) {
+            (Phase::Ended, _) => {}
+            (_, Job::Look(look)) => self.lease.handle(now_us, look, &reply)?,
+            (_, Job::Canary) => self.canary.handle(self.config.shard, reply),
+            (Phase::Claiming(claiming), _) => {
+                let sent_us = reply.sent_us;
+                self.claim_took_us = now_us.saturating_sub(sent_us).min(FIRST_PUT_US_MAX);
+                if let Some(claim) = claiming.handle(reply, &mut self.requests)? {
+                    self.canary.trust(sent_us);
+                    self.answers_from_us = now_us + self.config.tuning.successor_wait_us;
+                    self.phase =
+                        Phase::TakingOver(TakeOver::begin(self.config, claim.tiered_epoch, &mut self.requests));
+                    self.events.extend((!planted(Bug::CheckpointListedBeforeClaim)).then_some(Event::Claimed));
+                }
+            }
+            (Phase::TakingOver(take_over), _) => take_over.handle(reply).unwrap_or_else(|why| self.doubt(why)),
+            (Phase::Writing(writer), _) => writer.handle(now_us, reply, &mut self.requests)?,
+            (Phase::Doubting, _) => {}
+        }
+        Ok(())
+    }
+}
+
+impl StoreClient for Owner {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        self.step(now_us).unwrap_or_else(|end| self.end(end));
+        self.collect_events();
+        if self.has_ended() {
+            return None;
+        }
+        let blob = || self.blobs.poll_request(now_us).map(|(id, request)| (RequestId(id.0 | BLOB_BIT), request));
+        self.requests.poll_request(now_us).or_else(blob)
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        if id.0 & BLOB_BIT != 0 {
+            self.blobs.handle_outcome(now_us, RequestId(id.0 & !BLOB_BIT), outcome);
+        } else if let Some(reply) = self.requests.handle_outcome(now_us, id, outcome) {
+            self.handle(now_us, reply).unwrap_or_else(|end| self.end(end));
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        let look_us = Some(self.lease.look_due_us());
+        let own = match &self.phase {
+            // `poll_request` makes events too, and a driver must not sleep on those events.
+            _ if !self.events.is_empty() => return Some(0),
+            Phase::Ended => return None,
+            Phase::Claiming(_) => [None, None],
+            Phase::TakingOver(_) | Phase::Doubting => [look_us, None],
+            Phase::Writing(writer) if self.is_releasing && writer.is_flushed() => [look_us, Some(self.answers_from_us)],
+            Phase::Writing(writer) => [look_us, writer.due_us()],
+        };
+        own.into_iter().chain([self.requests.poll_timeout(), self.blobs.poll_timeout()]).flatten().min()
+    }
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Rehearses a take-over, so that a check finds exactly the log and the damage that the next owner would find.
+//!
+//! Must not know: the rules of a take-over, which stay in `owner`.
+//! Invariant: only reads reach the store. The rehearsal itself answers every write with success.
+
+use super::owner::{End, Event, Owner, OwnerConfig};
+use super::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
+use model::storage::WalOpened;
+use model::{Lsn, ShardEpoch};
+
+/// A take-over without any effect.
+pub struct Rehearsal {
+    owner: Owner,
+    resume: (ShardEpoch, Lsn),
+    done: Option<Result<WalOpened, End>>,
+}
+
+impl Rehearsal {
+    /// `resume` holds the newest checkpoint's epoch and the first frame that the checkpoint lacks.
+    pub fn new(config: OwnerConfig, resume: (ShardEpoch, Lsn)) -> Rehearsal {
+        Rehearsal { owner: Owner::claim(config), resume, done: None }
+    }
+
+    /// Yields the log, or the reason why a take-over would fail.
+    pub fn poll_done(&mut self) -> Option<Result<WalOpened, End>> {
+        self.done.take()
+    }
+
+    /// A rehearsal retries without end, so the caller watches the longest failure, as with [`Owner::trouble`].
+    pub fn trouble(&self) -> Option<&(u64, StoreError)> {
+        self.owner.trouble()
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Claimed => self.owner.loaded(Ok(self.resume)),
+            Event::Ended(end) => self.done = Some(Err(end)),
+            Event::Opened(log) => self.done = Some(Ok(log)),
+            Event::Wal(_) | Event::Blob(..) => {}
+        }
+    }
+}
+
+impl StoreClient for Rehearsal {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        while self.done.is_none() {
+            match self.owner.poll_request(now_us) {
+                Some(read @ (_, Request::Get { .. } | Request::List { .. })) => return Some(read),
+                Some((id, _write)) => self.owner.handle_outcome(now_us, id, Ok(Answer::Done)),
+                None => {
+                    let event = self.owner.poll_event()?;
+                    self.handle(event);
+                }
+            }
+        }
+        None
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        self.owner.handle_outcome(now_us, id, outcome);
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        self.owner.poll_timeout()
+    }
+}

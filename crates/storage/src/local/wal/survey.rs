@@ -1,0 +1,599 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads a shard's slots and determines the contents of its WAL, without changing anything.
+//!
+//! Owns: the rules below, which docs/internals/wal.md illustrates.
+//! Must not know: how the WAL resumes (`recovery.rs`), or what bodies mean.
+//!
+//! - Slots are ordered by life. A slot holds the frames from its base up to the next newer slot's base; its later
+//!   frames are superseded.
+//! - A slot of copies counts only once the copies are known to be synced: a frame or a newer slot follows them. Their
+//!   own marks describe only the old locations, which a counted slot frees.
+//! - A power loss after a failed open can erase that evidence when the old locations are already reused. If the WAL is
+//!   otherwise incomplete, unproven copies therefore count, and are copied again before any slot is freed.
+//! - A frame continues the WAL if it directly follows its predecessor in the same life, repeats that checksum, and has
+//!   the next number.
+//! - A frame is proven durable by a valid frame's durable mark, by a valid slot header's base, or by the checkpoint.
+//! - A WAL that ends before the proven frames is corrupt, and the survey fails with file and position. Anything after a
+//!   later end was never acknowledged, and is truncated as torn.
+
+use super::WalOpenError;
+use super::frame::{self, Frame, FrameFault, FrameKind, FrameLocation, Life, PAGE};
+use super::slot::{self, SlotHeader, SlotPage};
+use crate::disk::{DirName, Disk, FileName, list, read_all};
+use bytes::Bytes;
+use model::planted::{Bug, planted};
+use model::{Corrupt, Lsn, ShardEpoch, ShardId};
+use std::collections::BTreeSet;
+
+/// A recovered frame and its slot.
+#[derive(Clone, Debug)]
+pub struct RecoveredFrame {
+    pub lsn: Lsn,
+    pub body: Bytes,
+    pub crc: u32,
+    pub slot: u32,
+}
+
+/// The state of one slot on disk.
+#[derive(Clone, Debug)]
+pub struct SlotFound {
+    pub slot: u32,
+    /// Size of the file, in whole pages.
+    pub bytes: u64,
+    /// `None` for a lent slot, because reading thousands of headers would delay startup.
+    pub page: Option<SlotPage>,
+    /// The range of needed frames in the slot. The slot must be kept until they are trimmed or copied.
+    pub holds: Option<(Lsn, Lsn)>,
+}
+
+/// The contents of a WAL.
+#[derive(Debug)]
+pub struct Survey {
+    pub slots: Vec<SlotFound>,
+    /// From `from` to `end`, without holes.
+    pub frames: Vec<RecoveredFrame>,
+    pub end: Lsn,
+    /// Everything up to here was proven durable.
+    pub proven: Lsn,
+    /// Frames from here on may exist only as unsynced copies. No used slot may be reused until they are copied again.
+    pub seen_from: Option<Lsn>,
+    pub epoch_max: ShardEpoch,
+    pub torn_at: Option<(FileName, u64)>,
+}
+
+/// The parameters of a survey.
+#[derive(Clone, Copy, Debug)]
+pub struct SurveyRequest<'a> {
+    pub shard: ShardId,
+    pub cluster_id: [u8; 16],
+    pub from: Lsn,
+    /// An empty directory is a new log, not a lost one.
+    pub may_be_new: bool,
+    /// The lent slots. All their frames are below `from`, and a newer, unlent slot follows them.
+    pub lent: &'a BTreeSet<u32>,
+}
+
+/// A valid frame in a slot.
+#[derive(Clone, Debug)]
+pub(super) struct ScannedFrame {
+    pub at: u64,
+    pub frame: Frame,
+    pub body: Bytes,
+}
+
+impl ScannedFrame {
+    pub(super) fn end(&self) -> u64 {
+        self.at + self.frame.bytes()
+    }
+
+    fn lsn(&self) -> Lsn {
+        self.frame.header.lsn
+    }
+
+    fn is_data(&self) -> bool {
+        self.frame.header.kind == FrameKind::Data
+    }
+}
+
+/// The state of a slot's copied frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Copies {
+    /// Some copies are missing.
+    Missing,
+    /// All copies are readable but may be unsynced.
+    Seen,
+    /// The copies are synced, or there are none.
+    Synced,
+}
+
+/// A slot's frames, with its life taken from the header or else from the first frame.
+struct Read {
+    slot: u32,
+    header: Option<(SlotHeader, u32)>,
+    items: Vec<ScannedFrame>,
+    /// Set if a torn frame of this life starts where the valid frames end.
+    begun_at: Option<u64>,
+    /// For a planted bug only: stale bodies after the last frame.
+    stale: Vec<Bytes>,
+}
+
+impl Read {
+    /// True if `items[index]` continues its predecessor or the header.
+    fn chained(&self, index: usize) -> bool {
+        let Some(item) = self.items.get(index) else { return false };
+        let (expected_at, expected_crc) =
+            match (index.checked_sub(1).and_then(|before| self.items.get(before)), self.header) {
+                (Some(before), _) => (before.end(), before.frame.crc),
+                (None, Some((_, crc))) => (PAGE, crc),
+                (None, None) => (PAGE, item.frame.header.previous_crc),
+            };
+        item.at == expected_at && item.frame.header.previous_crc == expected_crc
+    }
+
+    /// Length of the chained prefix of `items`.
+    fn run(&self) -> usize {
+        (0..self.items.len()).take_while(|index| self.chained(*index)).count()
+    }
+
+    /// Classifies the copies that the header announces. Copies below `from` no longer matter and count as synced.
+    /// Others are synced if a later frame follows them, or if `younger_base`, the highest newer base, is beyond them.
+    fn copies(&self, younger_base: Lsn, from: u64) -> Copies {
+        let Some((header, _)) = self.header else { return Copies::Missing };
+        if header.copies_through.0 < from {
+            return Copies::Synced;
+        }
+        let run = &self.items[..self.run()];
+        match run.iter().position(|item| item.is_data() && item.lsn() >= header.copies_through) {
+            None => Copies::Missing,
+            Some(last) if last + 1 < run.len() || younger_base > header.copies_through => Copies::Synced,
+            Some(_) => Copies::Seen,
+        }
+    }
+
+    /// The expected position of frame `lsn`.
+    fn place_of(&self, lsn: Lsn) -> u64 {
+        self.items.iter().take_while(|item| item.lsn() < lsn).last().map_or(PAGE, ScannedFrame::end)
+    }
+}
+
+/// Reads the WAL from `question.from` on. Falls back to unproven copies if the WAL is incomplete without them.
+pub fn survey(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Survey, WalOpenError> {
+    let mut passed_over = false;
+    match survey_slots(disk, question, Copies::Synced, &mut passed_over) {
+        Err(WalOpenError::Corrupt(_)) if passed_over => survey_slots(disk, question, Copies::Seen, &mut passed_over),
+        answer => answer,
+    }
+}
+
+/// One survey pass, counting the slots whose copies are at least `wanted`. Sets `passed_over` if any slot has unproven
+/// copies.
+fn survey_slots(
+    disk: &mut dyn Disk,
+    question: SurveyRequest<'_>,
+    wanted: Copies,
+    passed_over: &mut bool,
+) -> Result<Survey, WalOpenError> {
+    let mut slots = find_slots(disk, question)?;
+    let from = question.from.0.max(1);
+    let mut evidence = Evidence { used: used_slots(question, &slots)?, proven: Lsn(from - 1), ..Evidence::default() };
+    evidence.read_covers(disk, question, &slots, wanted, passed_over)?;
+    evidence.read_witnesses(disk, question, &slots)?;
+    let Evidence { ref used, ref witnesses, proven, seen_from, epoch_max, .. } = evidence;
+    if used.is_empty() && witnesses.iter().all(|read| read.items.is_empty()) && !question.may_be_new {
+        let why = "the log is missing: no slot was ever used".into();
+        return Err(WalOpenError::Corrupt(Corrupt { name: DirName::Wal(question.shard).to_string(), at: 0, why }));
+    }
+
+    let Walk { frames, end, anchored, torn_at, .. } = Walk::over(question, &evidence)?;
+    if end < proven.0 || !anchored {
+        let missing = if anchored { Lsn(end + 1) } else { Lsn(from) };
+        let (slot, at) = evidence.place_of(missing);
+        let why = if proven >= missing {
+            format!("frame {missing} was durable and is damaged or missing (durable through {proven})")
+        } else {
+            format!("the log does not reach frame {}, where the checkpoint ends", from - 1)
+        };
+        return Err(corrupt(question.shard, slot, at, why));
+    }
+
+    for found in &frames {
+        let holds = &mut slots[found.slot as usize].holds;
+        *holds = Some((holds.map_or(found.lsn, |(first, _)| first), found.lsn));
+    }
+    Ok(Survey { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
+}
+
+/// The good headers of used slots, each with its checksum, youngest first.
+fn used_slots(question: SurveyRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
+    let mut used: Vec<(SlotHeader, u32)> = slots
+        .iter()
+        .filter_map(|found| match found.page {
+            Some(SlotPage::Header(header, crc)) if header.life != Life::NONE => Some((header, crc)),
+            _ => None,
+        })
+        .collect();
+    used.sort_by_key(|(header, _)| std::cmp::Reverse(header.life));
+    for pair in used.windows(2) {
+        let ((younger, _), (older, _)) = (pair[0], pair[1]);
+        if (younger.life.epoch, younger.life.turn) == (older.life.epoch, older.life.turn) {
+            let why = format!("the slot has the same epoch and turn as slot {}", older.slot);
+            return Err(corrupt(question.shard, younger.slot, 0, why));
+        }
+    }
+    Ok(used)
+}
+
+/// The slots as read, and the facts that they prove together.
+#[derive(Default)]
+struct Evidence {
+    used: Vec<(SlotHeader, u32)>,
+    /// The slots that count, oldest first, each with the frame at which the next slot takes over.
+    covers: Vec<(Read, Lsn)>,
+    /// Slots that do not count, because their copies are incomplete or not known to be synced.
+    excluded: Vec<Read>,
+    /// Slots whose header cannot be trusted. Their frames still prove how far the log was durable.
+    witnesses: Vec<Read>,
+    proven: Lsn,
+    seen_from: Option<Lsn>,
+    epoch_max: ShardEpoch,
+}
+
+impl Evidence {
+    /// Reads the used slots, youngest first. Each slot covers the frames from its base to the next younger slot's base.
+    fn read_covers(
+        &mut self,
+        disk: &mut dyn Disk,
+        question: SurveyRequest<'_>,
+        slots: &[SlotFound],
+        wanted: Copies,
+        passed_over: &mut bool,
+    ) -> Result<(), WalOpenError> {
+        let from = question.from.0.max(1);
+        let mut limit = u64::MAX;
+        let mut farthest_base = Lsn(0);
+        for (header, crc) in &self.used {
+            let younger_base = farthest_base;
+            farthest_base = farthest_base.max(header.base);
+            self.epoch_max = self.epoch_max.max(header.life.epoch);
+            self.proven = self.proven.max(Lsn(header.base.0.saturating_sub(1)));
+            if limit <= from {
+                continue;
+            }
+            let read = read_slot(
+                disk,
+                question,
+                &slots[header.slot as usize],
+                Some((*header, *crc)),
+                &[header.life],
+                limit == u64::MAX,
+            )?;
+            self.proven = self.proven.max(mark(&read.items));
+            let copies = read.copies(younger_base, from);
+            *passed_over |= copies == Copies::Seen;
+            if copies == Copies::Synced || copies == wanted {
+                if copies == Copies::Seen {
+                    self.seen_from = Some(header.base);
+                }
+                // A newer slot of copies may have superseded this slot entirely.
+                if header.base.0 < limit {
+                    self.covers.push((read, Lsn(limit)));
+                    limit = header.base.0;
+                }
+            } else {
+                self.excluded.push(read);
+            }
+        }
+        self.covers.reverse();
+        Ok(())
+    }
+
+    fn read_witnesses(
+        &mut self,
+        disk: &mut dyn Disk,
+        question: SurveyRequest<'_>,
+        slots: &[SlotFound],
+    ) -> Result<(), WalOpenError> {
+        for found in slots {
+            let header_life = match &found.page {
+                Some(SlotPage::Header(header, _)) => header.life,
+                _ => Life::NONE,
+            };
+            let testifies = match &found.page {
+                Some(SlotPage::Bad(_) | SlotPage::Blank) => found.bytes > PAGE,
+                Some(SlotPage::Header(..)) => first_life(disk, question, found)?.is_some_and(|life| life > header_life),
+                // All frames of a lent slot are below `from`.
+                Some(SlotPage::Newer(_)) | None => false,
+            };
+            if !testifies {
+                continue;
+            }
+            // The first page after the header always starts a frame and never holds client bytes, so it gives the
+            // slot's life.
+            let first = first_life(disk, question, found)?;
+            let all = read_slot(disk, question, found, None, &[], false)?;
+            let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
+            let items: Vec<ScannedFrame> = match life {
+                Some(life) if all.items.iter().any(|item| item.frame.header.life == life) => {
+                    all.items.into_iter().filter(|item| item.frame.header.life == life).collect()
+                }
+                _ if header_life != Life::NONE => Vec::new(),
+                _ => all.items,
+            };
+            let items: Vec<ScannedFrame> =
+                items.into_iter().filter(|item| item.frame.header.life > header_life).collect();
+            for item in &items {
+                self.epoch_max = self.epoch_max.max(item.frame.header.life.epoch);
+            }
+            self.proven = self.proven.max(mark(&items));
+            self.witnesses.push(Read { items, ..all });
+        }
+        Ok(())
+    }
+
+    /// The slot and byte to report for a missing frame.
+    fn place_of(&self, lsn: Lsn) -> (u32, u64) {
+        if let Some(read) = self.witnesses.iter().find(|read| read.items.iter().any(|item| item.lsn() >= lsn)) {
+            return (read.slot, 0);
+        }
+        let owner = self
+            .covers
+            .iter()
+            .map(|(read, _)| read)
+            .chain(&self.excluded)
+            .filter(|read| read.header.is_some_and(|(header, _)| header.base <= lsn))
+            .max_by_key(|read| read.header.map(|(header, _)| header.life));
+        match owner {
+            // For incomplete copies, report the first missing frame.
+            Some(read) if self.excluded.iter().any(|other| other.slot == read.slot) => {
+                (read.slot, read.items[..read.run()].last().map_or(PAGE, ScannedFrame::end))
+            }
+            Some(read) => (read.slot, read.place_of(lsn)),
+            None => (self.used.last().map_or(0, |(header, _)| header.slot), 0),
+        }
+    }
+}
+
+/// The walk along the chain of frames, from the first frame wanted to the end of the log.
+#[derive(Default)]
+struct Walk {
+    frames: Vec<RecoveredFrame>,
+    /// The number of the last frame taken.
+    end: u64,
+    /// True once the WAL is known to reach `from`.
+    anchored: bool,
+    torn_at: Option<(FileName, u64)>,
+    /// The checksum of frame `end`; 0 until a frame is taken.
+    before_crc: u32,
+}
+
+impl Walk {
+    fn over(question: SurveyRequest<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
+        let (from, covers) = (question.from.0.max(1), &evidence.covers);
+        let mut walk = Walk { end: from - 1, anchored: evidence.used.is_empty(), ..Walk::default() };
+        let start = covers
+            .iter()
+            .position(|(read, limit)| read.header.is_some_and(|(header, _)| header.base.0 <= from) && from < limit.0);
+        let walked = start.map_or(&[] as &[_], |start| &covers[start..]);
+        for (read, limit) in walked {
+            let Some((header, _)) = read.header else { break };
+            if header.base.0 > walk.end + 1 {
+                break;
+            }
+            walk.take_slot(question, read, header, *limit)?;
+            if planted(Bug::StaleFrameAccepted) && *limit == Lsn(u64::MAX) {
+                for body in &read.stale {
+                    walk.end += 1;
+                    walk.frames.push(RecoveredFrame {
+                        lsn: Lsn(walk.end),
+                        body: body.clone(),
+                        crc: 0,
+                        slot: read.slot,
+                    });
+                }
+            }
+            if walk.end + 1 < limit.0 {
+                break;
+            }
+        }
+        Ok(walk)
+    }
+
+    /// Takes the frames of one slot that continue the chain and lie below `limit`.
+    fn take_slot(
+        &mut self,
+        question: SurveyRequest<'_>,
+        read: &Read,
+        header: SlotHeader,
+        limit: Lsn,
+    ) -> Result<(), WalOpenError> {
+        let from = question.from.0.max(1);
+        if header.base.0 == self.end + 1 {
+            self.anchored = true;
+            if self.before_crc != 0 && header.previous_crc != 0 && header.previous_crc != self.before_crc {
+                let why = format!("it does not follow frame {}: another frame stood there when it was begun", self.end);
+                return Err(corrupt(question.shard, read.slot, 0, why));
+            }
+        }
+        // Frames before `from` may be damaged.
+        let begin = read.items.iter().position(|item| item.is_data() && item.lsn().0 == self.end + 1);
+        let begin = begin.unwrap_or_else(|| {
+            let before = read.items.iter().rposition(|item| item.lsn().0 == self.end);
+            self.anchored |= before.is_some();
+            before.map_or(0, |before| before + 1)
+        });
+        let mut last_end = begin.checked_sub(1).map_or(PAGE, |before| read.items[before].end());
+        let mut broken = false;
+        for index in begin..read.items.len() {
+            let item = &read.items[index];
+            if item.lsn() >= limit {
+                break;
+            }
+            let first_after_gap = index == begin && self.frames.is_empty() && index > 0 && item.lsn().0 == from;
+            let expected = if item.is_data() { self.end + 1 } else { self.end };
+            if !(first_after_gap || read.chained(index)) || item.lsn().0 != expected {
+                // No number is missing, so the damaged frame was a proof, which is synced before any later write.
+                if item.is_data() && item.lsn().0 == self.end + 1 {
+                    let why = "a durable proof frame is damaged (it held no records)".into();
+                    return Err(corrupt(question.shard, read.slot, last_end, why));
+                }
+                broken = true;
+                break;
+            }
+            last_end = item.end();
+            if item.is_data() {
+                self.anchored = true;
+                self.end += 1;
+                self.before_crc = item.frame.crc;
+                self.frames.push(RecoveredFrame {
+                    lsn: Lsn(self.end),
+                    body: item.body.clone(),
+                    crc: item.frame.crc,
+                    slot: read.slot,
+                });
+            }
+        }
+        let file = FileName::WalSlot { shard: question.shard, slot: read.slot };
+        self.torn_at = (broken || read.begun_at == Some(last_end)).then_some((file, last_end));
+        Ok(())
+    }
+}
+
+/// The highest durable mark among the frames.
+fn mark(items: &[ScannedFrame]) -> Lsn {
+    items.iter().map(|item| item.frame.header.durable).max().unwrap_or(Lsn(0))
+}
+
+/// Lists the slots and reads the headers of those that are not lent. `slots[n]` is slot n.
+pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
+    let dir = DirName::Wal(question.shard);
+    let files = list(disk, dir).map_err(|error| WalOpenError::Storage(error.on(dir)))?;
+    let mut slots = Vec::new();
+    // Empty files after a gap come from an interrupted preparation: no file gets a byte before all lower names are
+    // durable (`preparation.rs`).
+    let is_slot = |file: &FileName| matches!(file, FileName::WalSlot { .. });
+    let filled = files.iter().rposition(|(file, bytes)| is_slot(file) && *bytes > 0);
+    for (index, (file, bytes)) in files.into_iter().enumerate() {
+        let FileName::WalSlot { slot, .. } = file else { continue };
+        if slot as usize != slots.len() {
+            if filled.is_none_or(|filled| filled < index) {
+                break;
+            }
+            let missing = FileName::WalSlot { shard: question.shard, slot: slots.len() as u32 };
+            let why = "the file is missing, though later ones exist".into();
+            return Err(WalOpenError::Corrupt(Corrupt { name: missing.to_string(), at: 0, why }));
+        }
+        if question.lent.contains(&slot) {
+            slots.push(SlotFound { slot, bytes: bytes / PAGE * PAGE, page: None, holds: None });
+            continue;
+        }
+        let page = read_all(disk, file, 0, PAGE).map_err(|error| WalOpenError::Storage(error.on(file)))?;
+        let page = slot::decode(&page);
+        match &page {
+            SlotPage::Newer(feature) => {
+                return Err(WalOpenError::Newer { name: file.to_string(), feature: feature.clone() });
+            }
+            SlotPage::Header(header, _) => {
+                if header.cluster_id != question.cluster_id {
+                    let why = format!("it belongs to cluster {}", model::ids::base64_url(&header.cluster_id));
+                    return Err(WalOpenError::Foreign { name: file.to_string(), why });
+                }
+                if header.shard != question.shard || header.slot != slot {
+                    let why = format!("the header belongs to slot {} of shard {}", header.slot, header.shard);
+                    return Err(corrupt(question.shard, slot, 0, why));
+                }
+                if header.slot_bytes > bytes {
+                    let why = format!("the file ends here, its header says {} bytes", header.slot_bytes);
+                    return Err(corrupt(question.shard, slot, bytes, why));
+                }
+            }
+            SlotPage::Blank | SlotPage::Bad(_) => {}
+        }
+        slots.push(SlotFound { slot, bytes: bytes / PAGE * PAGE, page: Some(page), holds: None });
+    }
+    Ok(slots)
+}
+
+/// The life that the first frame's header claims.
+fn first_life(
+    disk: &mut dyn Disk,
+    question: SurveyRequest<'_>,
+    found: &SlotFound,
+) -> Result<Option<Life>, WalOpenError> {
+    let file = FileName::WalSlot { shard: question.shard, slot: found.slot };
+    let bytes = read_all(disk, file, PAGE, frame::HEADER_BYTES as u64)
+        .map_err(|error| WalOpenError::Storage(error.on(file)))?;
+    Ok(frame::claimed_life(&bytes))
+}
+
+/// All bytes of a slot's file.
+pub(super) fn slot_bytes(disk: &mut dyn Disk, file: FileName, length: u64) -> Result<Vec<u8>, WalOpenError> {
+    read_all(disk, file, 0, length).map_err(|error| WalOpenError::Storage(error.on(file)))
+}
+
+/// Finds a slot's valid frames that belong to one of `lives`, or to any life if `lives` is empty.
+pub(super) fn scan(
+    bytes: &[u8],
+    question: SurveyRequest<'_>,
+    slot: u32,
+    lives: &[Life],
+    with_bodies: bool,
+) -> Result<Vec<ScannedFrame>, WalOpenError> {
+    let mut items = Vec::new();
+    let mut at = PAGE;
+    while let Some(rest) = bytes.get(at as usize..).filter(|rest| !rest.is_empty()) {
+        let place = FrameLocation { cluster_id: &question.cluster_id, slot, at };
+        match frame::decode(place, question.shard, rest) {
+            Ok(frame) if lives.is_empty() || lives.contains(&frame.header.life) => {
+                let wanted = with_bodies && frame.header.lsn >= question.from;
+                let body = if wanted { Bytes::copy_from_slice(frame.body(rest)) } else { Bytes::new() };
+                items.push(ScannedFrame { at, frame, body });
+                at += frame.bytes();
+            }
+            // Only a frame of this life proves a newer version; other bytes may come from a client.
+            Err(FrameFault::Newer(feature)) if frame::claimed_life(rest).is_some_and(|life| lives.contains(&life)) => {
+                let name = FileName::WalSlot { shard: question.shard, slot }.to_string();
+                return Err(WalOpenError::Newer { name, feature });
+            }
+            // Advance by one page, because a stale frame's length cannot be trusted.
+            _ => at += PAGE,
+        }
+    }
+    Ok(items)
+}
+
+fn read_slot(
+    disk: &mut dyn Disk,
+    question: SurveyRequest<'_>,
+    found: &SlotFound,
+    header: Option<(SlotHeader, u32)>,
+    lives: &[Life],
+    youngest: bool,
+) -> Result<Read, WalOpenError> {
+    let file = FileName::WalSlot { shard: question.shard, slot: found.slot };
+    let length = header.map_or(found.bytes, |(header, _)| header.slot_bytes.min(found.bytes));
+    let bytes = slot_bytes(disk, file, length)?;
+    let items = scan(&bytes, question, found.slot, lives, true)?;
+    let mut read = Read { slot: found.slot, header, items, begun_at: None, stale: Vec::new() };
+    let run = read.run();
+    let run_end = read.items[..run].last().map_or(PAGE, ScannedFrame::end);
+    let after = bytes.get(run_end as usize..).unwrap_or_default();
+    if header.is_some_and(|(header, _)| frame::claimed_life(after) == Some(header.life)) {
+        read.begun_at = Some(run_end);
+    }
+    if planted(Bug::StaleFrameAccepted) && youngest {
+        let mut at = run_end;
+        while let Some(rest) = bytes.get(at as usize..) {
+            let place = FrameLocation { cluster_id: &question.cluster_id, slot: found.slot, at };
+            let Ok(frame) = frame::decode(place, question.shard, rest) else { break };
+            if frame.header.kind == FrameKind::Data {
+                read.stale.push(Bytes::copy_from_slice(frame.body(rest)));
+            }
+            at += frame.bytes();
+        }
+    }
+    Ok(read)
+}
+
+pub(super) fn corrupt(shard: ShardId, slot: u32, at: u64, why: String) -> WalOpenError {
+    WalOpenError::Corrupt(Corrupt { name: FileName::WalSlot { shard, slot }.to_string(), at, why })
+}
