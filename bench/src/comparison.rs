@@ -13,8 +13,8 @@ use crate::floors::Floors;
 use crate::goals::{Bound, Figures, GoalResult, Medians};
 use crate::meter::DISTURBED_PART_MAX;
 use crate::outcome::Times;
-use crate::page;
 use crate::results::{self, BoundFigure, Line, Machine, RunFigures, StartFigures};
+use rig::report::page;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
@@ -135,7 +135,7 @@ impl Comparison {
             if !name.starts_with(self.bench) || !name.ends_with(".jsonl") {
                 continue;
             }
-            let mut lines = results::read(&path).map_err(|error| said(&path, error))?;
+            let mut lines: Vec<Line> = results::read(&path).map_err(|error| said(&path, error))?;
             if let Some(Line::Machine(machine)) = lines.first().cloned() {
                 lines.remove(0);
                 recorded.push(Recorded { machine, lines });

@@ -6,14 +6,15 @@
 //! The light user publishes 1 KB messages and waits for their confirms, so any added latency lowers that user's rate.
 //! Each pairing also runs with `fairness = false`, which shows the harm and the price of preventing the harm.
 
-use crate::amqp::connection::Connection as AmqpConnection;
-use crate::amqp::frames::{self, Arguments, Properties};
-use crate::amqp::unconfirmed::Unconfirmed;
-use crate::broker::{Broker, BrokerPlan};
-use crate::http;
-use crate::kill::shared::Endpoints;
-use crate::wire::{Code, Connection as KafkaConnection, now_ms};
 use model::batch::{self, NewRecord, Numbering};
+use rig::amqp::connection::Connection as AmqpConnection;
+use rig::amqp::frames::{self, Arguments, Properties};
+use rig::amqp::unconfirmed::Unconfirmed;
+use rig::broker::Endpoints;
+use rig::broker::{Broker, BrokerPlan};
+use rig::http;
+use rig::kafka::{Code, Connection as KafkaConnection};
+use rig::now_ms;
 use std::error::Error;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

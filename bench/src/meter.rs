@@ -5,8 +5,8 @@
 //! Must not know: the workload.
 
 use crate::outcome::ClientOutcome;
-use crate::process::{self, MachineCpu};
 use crate::results::RunFigures;
+use rig::process::{self, MachineCpu};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;

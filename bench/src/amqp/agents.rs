@@ -10,10 +10,10 @@
 //! delay no call.
 
 use super::calls::consume;
-use super::connection::{Connection, LinkError, Sockets};
-use super::frames::{self, Arguments, Frame, Properties};
-use super::queue::Queue;
 use crate::outcome::{LoadOutcome, histogram};
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::Queue;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};

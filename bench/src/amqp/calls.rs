@@ -5,10 +5,10 @@
 //! Owns: the pending calls.
 //! Must not know: the broker under test, result storage.
 
-use super::connection::{Connection, LinkError, Sockets};
-use super::frames::{self, Arguments, Frame, Properties};
-use super::queue::Queue;
 use crate::outcome::{LoadOutcome, histogram};
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::Queue;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

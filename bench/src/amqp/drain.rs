@@ -4,11 +4,11 @@
 //! Owns: filling the queue, counting deliveries.
 //! Must not know: the broker under test, result storage.
 
-use super::connection::{Connection, LinkError, Sockets};
-use super::frames::{self, Arguments, Frame, Properties};
-use super::queue::Queue;
-use super::unconfirmed::Unconfirmed;
 use crate::outcome::{LoadOutcome, histogram};
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::Queue;
+use rig::amqp::unconfirmed::Unconfirmed;
 use std::net::SocketAddr;
 use std::time::Instant;
 

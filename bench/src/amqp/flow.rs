@@ -7,11 +7,11 @@
 //!
 //! The run fails unless every message is confirmed (if confirms are on) and delivered once to each of its queues.
 
-use super::connection::{Connection, LinkError, Sockets};
-use super::frames::{self, Arguments, Frame, Properties};
-use super::queue::Queue;
-use super::unconfirmed::Unconfirmed;
 use crate::outcome::{LoadOutcome, histogram};
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::Queue;
+use rig::amqp::unconfirmed::Unconfirmed;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

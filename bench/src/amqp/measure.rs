@@ -6,18 +6,19 @@
 
 use super::agents::Agents;
 use super::calls::Calls;
-use super::connection::{Connection, LinkError};
+use super::declare;
 use super::drain::Drain;
 use super::flow::Flow;
 use super::paced::Paced;
-use super::queue::{self, Queue};
 use super::workload::{Load, Workload};
 use super::{POLYLOG, RABBITMQ};
 use crate::bare::{self, Pace};
 use crate::meter::Meter;
 use crate::outcome::{ClientOutcome, LoadOutcome};
-use crate::process;
 use crate::results::{RunFigures, Stall};
+use rig::amqp::connection::{Connection, LinkError};
+use rig::amqp::queue::Queue;
+use rig::process;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
@@ -105,12 +106,12 @@ pub fn run(
         }
         Load::DeclareOneByOne => {
             let mut connection = Connection::open(address).map_err(said)?;
-            measured(&mut || queue::declare_one_by_one(&mut connection, name, time).map(Outcome::from).map_err(said))?
+            measured(&mut || declare::one_by_one(&mut connection, name, time).map(Outcome::from).map_err(said))?
         }
         Load::DeclareAtOnce(mine, theirs) => {
             let mut connection = Connection::open(address).map_err(said)?;
             let count = if peer.name == POLYLOG { mine } else { theirs };
-            measured(&mut || queue::declare_at_once(&mut connection, name, count).map(Outcome::from).map_err(said))?
+            measured(&mut || declare::at_once(&mut connection, name, count).map(Outcome::from).map_err(said))?
         }
     };
     let client = ClientOutcome { client_cpu_s: spent.own_cpu_s, ..outcome.client };

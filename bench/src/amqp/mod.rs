@@ -10,26 +10,23 @@
 
 mod agents;
 mod calls;
-pub mod connection;
+pub mod declare;
 pub mod drain;
 mod flow;
-pub mod frames;
 mod measure;
 mod paced;
-pub mod queue;
 mod rabbitmq;
-pub mod unconfirmed;
 mod workload;
 
-use crate::broker::{Broker, BrokerPlan};
 use crate::comparison::{Comparison, POLYLOG, Row, Shows, StartRow};
 use crate::journal::Journal;
-use crate::process;
 use crate::results::{Line, StartFigures};
-use connection::Connection;
 use measure::Peer;
-use queue::Queue;
 use rabbitmq::RabbitMq;
+use rig::amqp::connection::{self, Connection};
+use rig::amqp::queue::{self, Queue};
+use rig::broker::{Broker, BrokerPlan};
+use rig::process;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

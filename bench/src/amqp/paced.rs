@@ -7,11 +7,11 @@
 //!
 //! The load can alternate time slices with the bare disk loop (`bare`). One thread drives all connections.
 
-use super::connection::{Connection, LinkError, Sockets};
-use super::frames::{self, Arguments, Frame, Properties};
-use super::queue::Queue;
-use super::unconfirmed::Unconfirmed;
 use crate::outcome::{LatencyRecorder, LatencySummary};
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::Queue;
+use rig::amqp::unconfirmed::Unconfirmed;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ impl Paced {
         let mut connections = Vec::new();
         for member in 0..load.members {
             let mut consumer = Connection::open(address)?;
-            let queue = super::queue::name(name, member.into());
+            let queue = rig::amqp::queue::name(name, member.into());
             load.queue.declare(&mut consumer, &queue)?;
             let qos = Arguments::default().u32(0).u16(PREFETCH).u8(0);
             consumer.call(frames::BASIC_QOS, &qos, frames::BASIC_QOS_OK)?;
@@ -126,7 +126,7 @@ impl Paced {
     fn message(&self, member: u32) -> (Vec<u8>, usize) {
         let mut message = Vec::new();
         let properties = Properties { persistent: self.load.queue.durable(), ..Properties::default() };
-        let queue = super::queue::name(&self.name, member.into());
+        let queue = rig::amqp::queue::name(&self.name, member.into());
         frames::put_message(&mut message, b"", queue.as_bytes(), properties, &super::body(self.load.body_bytes));
         let body_at = message.len() - 1 - self.load.body_bytes;
         (message, body_at)
@@ -135,7 +135,7 @@ impl Paced {
     /// Deletes the queues, which must be empty.
     pub fn close(mut self) -> Result<(), LinkError> {
         for member in 0..self.load.members {
-            let queue = super::queue::name(&self.name, member.into());
+            let queue = rig::amqp::queue::name(&self.name, member.into());
             if Queue::delete(&mut self.connections[member as usize], &queue)? > 0 {
                 return Err(LinkError::Unexpected("messages left in a drained queue"));
             }

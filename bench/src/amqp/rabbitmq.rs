@@ -4,7 +4,7 @@
 //! Owns: start, stop.
 //! Must not know: the workloads.
 
-use crate::process;
+use rig::process;
 use serde::Deserialize;
 use std::fs;
 use std::io::{self, BufRead, BufReader};

@@ -9,8 +9,8 @@ use super::calls::CallLoad;
 use super::drain::DrainLoad;
 use super::flow::{Acks, FlowLoad};
 use super::paced::PacedLoad;
-use super::queue::Queue;
 use crate::goals::Bound;
+use rig::amqp::queue::Queue;
 use std::time::Duration;
 
 /// One row of the table.

@@ -3,10 +3,10 @@
 //!
 //! Must not know: why the broker sends a request.
 
-use super::Outcome;
-use super::nodes::Nodes;
-use super::partition;
-use super::trial::{Trial, beside, lasting};
+use rig::bucket::Outcome;
+use rig::bucket::nodes::Nodes;
+use rig::bucket::partition;
+use rig::bucket::trial::{Trial, beside, lasting};
 use std::time::{Duration, Instant};
 
 const SHARDS: i32 = 4;

@@ -3,13 +3,14 @@
 //!
 //! Must not know: how the broker copies or evicts.
 
-use super::nodes::{CLOUD_LATENCY, Nodes};
-use super::partition::{self, Partition, RECORD_BYTES};
-use super::trial::{Trial, beside, eventually, in_parallel};
-use super::{Outcome, faults};
 use crate::outcome::{Times, histogram};
-use crate::process;
 use hdrhistogram::Histogram;
+use rig::bucket::Outcome;
+use rig::bucket::nodes::{CLOUD_LATENCY, Nodes};
+use rig::bucket::partition::{self, Partition, RECORD_BYTES};
+use rig::bucket::takeover::kill_owner;
+use rig::bucket::trial::{Trial, beside, in_parallel};
+use rig::process;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -43,7 +44,7 @@ pub fn run(trial: &mut Trial) -> Outcome {
     nodes.set(&[("STORAGE", "bucket"), CLOUD_LATENCY]);
     (1..=2).try_for_each(|id| nodes.start(id))?;
     live[0].append(1, 1)?;
-    let kills = (0..trial.scaled(10)).map(|_| faults::kill_owner(trial, &nodes, &mut live, 5, Duration::from_secs(2)));
+    let kills = (0..trial.scaled(10)).map(|_| kill_owner(trial, &nodes, &mut live, 5, Duration::from_secs(2)));
     let gaps = kills.collect::<Outcome<_>>()?;
     trial.spread("a producer's wait during a take-over", gaps, 5.0);
     partition::verify(&mut live)?;
@@ -99,16 +100,8 @@ fn latency_beside_cold_reads(trial: &mut Trial, old: &mut Partition<'_>, live: &
 }
 
 fn stop_when_copied(nodes: &Nodes) -> Outcome {
-    wait_copied(nodes)?;
+    nodes.wait_copied()?;
     nodes.stop(0)
-}
-
-/// Waits until the bucket has every segment.
-pub fn wait_copied(nodes: &Nodes) -> Outcome {
-    eventually(|| match nodes.metric("polylog_tier_backlog_bytes")? {
-        0.0 => Ok(()),
-        bytes => Err(format!("{bytes} bytes are not in the bucket").into()),
-    })
 }
 
 fn restore(trial: &mut Trial, nodes: &Nodes) -> Outcome {

@@ -3,13 +3,13 @@
 //!
 //! Must not know: faults.
 
-use super::Outcome;
-use super::nodes::Nodes;
-use super::partition::{self, RECORD_BYTES};
-use super::sessions::Publisher;
-use super::trial::{Trial, beside, lasting};
 use crate::outcome::{Times, histogram};
 use hdrhistogram::Histogram;
+use rig::bucket::Outcome;
+use rig::bucket::nodes::Nodes;
+use rig::bucket::partition::{self, RECORD_BYTES};
+use rig::bucket::publisher::Publisher;
+use rig::bucket::trial::{Trial, beside, lasting};
 use std::time::{Duration, Instant};
 
 fn timed(times: &mut Histogram<u64>, work: impl FnOnce() -> Outcome) -> Outcome {

@@ -6,8 +6,8 @@
 //!
 //! The node uses Kafka's defaults, except as a single node requires. The heap is fixed, so no run measures its growth.
 
-use crate::process;
-use crate::wire::Connection;
+use rig::kafka::Connection;
+use rig::process;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -7,9 +7,9 @@
 
 use super::generator::{ProduceLoad, Template, producer_id, together};
 use crate::outcome::{LoadOutcome, histogram};
-use crate::wire::{Api, Code, Connection, WireError};
 use hdrhistogram::Histogram;
 use model::batch;
+use rig::kafka::{Api, Code, Connection, WireError};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::VecDeque;
 use std::io;

@@ -6,10 +6,10 @@
 //! Must not know: the broker under test, result storage.
 
 use crate::outcome::{LoadOutcome, histogram};
-use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use model::batch::{self, NewRecord, Numbering};
+use rig::kafka::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,7 +61,7 @@ impl Template {
                 state as u8
             })
             .collect();
-        let record = NewRecord { timestamp_ms: wire::now_ms(), value: Some(value), ..NewRecord::default() };
+        let record = NewRecord { timestamp_ms: rig::now_ms(), value: Some(value), ..NewRecord::default() };
         let batch = batch::build(&vec![record; records as usize], Numbering::NONE);
         Template { bytes: batch.bytes().to_vec() }
     }
@@ -147,10 +147,10 @@ fn produce_on(
             answer_us.saturating_record(at.elapsed().as_micros() as u64);
         }
         match produced.iter().find(|part| part.error != Code::NONE) {
-            Some(part) => Err(WireError::Refused { api: wire::Api::Produce, code: part.error }),
+            Some(part) => Err(WireError::Refused { api: kafka::Api::Produce, code: part.error }),
             None if produced.len() == together as usize => Ok(()),
             None => Err(WireError::Malformed {
-                api: wire::Api::Produce,
+                api: kafka::Api::Produce,
                 why: "the partition count differs from the request",
             }),
         }
@@ -194,13 +194,13 @@ pub fn read_until(address: SocketAddr, topic: &str, partitions: i32, ended: &Ato
         connection.send_fetch(topic, &positions, FetchBounds::default())?;
         for part in connection.receive_fetch()? {
             if part.error != Code::NONE {
-                return Err(WireError::Refused { api: wire::Api::Fetch, code: part.error });
+                return Err(WireError::Refused { api: kafka::Api::Fetch, code: part.error });
             }
-            for (header, batch) in wire::batches(part.records) {
+            for (header, batch) in kafka::batches(part.records) {
                 bytes += batch.len() as u64;
                 let position = positions.iter_mut().find(|(partition, _)| *partition == part.partition);
                 let Some((_, next)) = position else {
-                    return Err(WireError::Malformed { api: wire::Api::Fetch, why: "an unrequested partition" });
+                    return Err(WireError::Malformed { api: kafka::Api::Fetch, why: "an unrequested partition" });
                 };
                 *next = header.next_offset().0 as i64;
             }
@@ -255,13 +255,13 @@ fn replay_on(address: SocketAddr, topic: &str, partitions: &[i32]) -> Result<(u6
         connection.send_fetch(topic, &wanted, FetchBounds::default())?;
         for part in connection.receive_fetch()? {
             if part.error != Code::NONE {
-                return Err(WireError::Refused { api: wire::Api::Fetch, code: part.error });
+                return Err(WireError::Refused { api: kafka::Api::Fetch, code: part.error });
             }
             let position = positions.iter_mut().find(|(partition, ..)| *partition == part.partition);
             let Some((_, next, _)) = position else {
-                return Err(WireError::Malformed { api: wire::Api::Fetch, why: "an unrequested partition" });
+                return Err(WireError::Malformed { api: kafka::Api::Fetch, why: "an unrequested partition" });
             };
-            for (header, _) in wire::batches(part.records) {
+            for (header, _) in kafka::batches(part.records) {
                 records += u64::from(header.record_count as u32);
                 *next = header.next_offset().0 as i64;
             }

@@ -15,15 +15,15 @@ pub mod measure;
 pub mod native_client;
 pub mod workload;
 
-use crate::broker::{Broker, BrokerPlan};
 use crate::comparison::{Comparison, POLYLOG, Row, Shows, StartRow};
 use crate::journal::Journal;
-use crate::process;
 use crate::results::{Line, RunFigures, StartFigures};
-use crate::wire::{Connection, LATEST, WireError};
 use apache::ApacheKafka;
 use measure::Peer;
 use native_client::NativeClient;
+use rig::broker::{Broker, BrokerPlan};
+use rig::kafka::{Connection, LATEST, WireError};
+use rig::process;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 //! counted separately.
 
 use crate::outcome::ClientOutcome;
-use crate::process;
+use rig::process;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -5,9 +5,7 @@
 //!
 //! Every run has a fresh broker and a time limit, so a failed workload does not affect the other workloads.
 
-pub mod fleet;
 mod mosquitto;
-pub mod packets;
 mod size;
 mod speed;
 mod telemetry;
@@ -70,7 +68,7 @@ struct Bench {
 /// # Errors
 /// A workload failed. The tables then hold the other workloads.
 pub fn run(plan: MqttPlan) -> Result<(), String> {
-    crate::amqp::connection::allow_many().map_err(|error| error.to_string())?;
+    rig::amqp::connection::allow_many().map_err(|error| error.to_string())?;
     let mut journal = Journal::begin(comparison(), &plan.root, plan.quick, !plan.alone && !plan.unrecorded)?;
     let has_peer = !plan.alone && Mosquitto::find().is_some();
     if !plan.alone && !has_peer {

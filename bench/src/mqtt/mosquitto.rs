@@ -3,7 +3,7 @@
 //!
 //! Owns: the settings, start and stop. Must not know: the workloads.
 
-use crate::process;
+use rig::process;
 use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};

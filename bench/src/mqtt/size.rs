@@ -5,14 +5,14 @@
 //!
 //! A setup stops when its part of the time limit is over. The load then goes on with the size that the setup reached.
 
-use super::fleet::{Fleet, Progress, ensure};
-use super::packets::{Connect, Output, Packet, Publish, id_of};
 use super::speed::{self, PAYLOAD_BYTES, Paced};
 use super::trial::Trial;
 use crate::comparison::POLYLOG;
 use crate::outcome::ClientOutcome;
 use crate::results::StartFigures;
-use crate::{http, process};
+use rig::mqtt::fleet::{Fleet, Progress, ensure};
+use rig::mqtt::packets::{Connect, Output, Packet, Publish, id_of};
+use rig::{http, process};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};

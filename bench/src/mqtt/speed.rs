@@ -4,10 +4,10 @@
 //! Owns: the windows and the pace. Must not know: which broker serves the load.
 //! Invariant: a load succeeds only if every subscriber has got every message once, in order.
 
-use super::fleet::{Fleet, Progress, ensure};
-use super::packets::{Ack, Connect, Output, Packet, Publish, id_of};
 use super::trial::Trial;
 use crate::outcome::{ClientOutcome, Times, histogram};
+use rig::mqtt::fleet::{Fleet, Progress, ensure};
+use rig::mqtt::packets::{Ack, Connect, Output, Packet, Publish, id_of};
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -4,12 +4,12 @@
 //! Owns: both sides of this load. Each payload carries its scheduled time, in microseconds since the start.
 //! Invariant: the load succeeds only if the group has read as many records as the devices have sent.
 
-use super::fleet::{Fleet, ensure};
 use super::speed::{self, PAYLOAD_BYTES};
 use super::trial::Trial;
 use crate::outcome::{ClientOutcome, Times, histogram};
-use crate::wire::groups::Membership;
-use crate::wire::{self, Code, Connection, FetchBounds, WireError};
+use rig::kafka::groups::Membership;
+use rig::kafka::{self, Code, Connection, FetchBounds, WireError};
+use rig::mqtt::fleet::{Fleet, ensure};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -98,7 +98,7 @@ impl Member {
             for part in self.connection.receive_fetch().map_err(io::Error::other)? {
                 ensure(part.error == Code::NONE, "the broker refused a fetch")?;
                 let (now_us, (_, offset)) = (begin.elapsed().as_micros(), &mut self.positions[part.partition as usize]);
-                let next = wire::records(part.records, *offset, |_, value| {
+                let next = kafka::records(part.records, *offset, |_, value| {
                     if let Some(due_us) = value.and_then(speed::number_of) {
                         took_us.saturating_record((now_us as u64).saturating_sub(due_us));
                     }

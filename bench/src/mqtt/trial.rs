@@ -4,15 +4,15 @@
 //! Owns: the broker's process, the run's size and time limits, and its figures. Must not know: the load.
 //! Invariant: the figures of a run below its full size name the real size.
 
-use super::fleet::Fleet;
 use super::mosquitto::Mosquitto;
 use super::workload::Workload;
 use super::{MOSQUITTO, MqttPlan};
-use crate::broker::{Broker, BrokerPlan};
 use crate::meter::Meter;
 use crate::outcome::ClientOutcome;
-use crate::process;
 use crate::results::{BoundFigure, RunFigures, StartFigures};
+use rig::broker::{Broker, BrokerPlan};
+use rig::mqtt::fleet::Fleet;
+use rig::process;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -103,7 +103,7 @@ impl Trial {
         let outcome = load()?;
         let (seconds, rss_mb) = (begin.elapsed().as_secs_f64(), self.resident_bytes()? / 1e6);
         let spent = meter.end(0.0)?;
-        super::fleet::ensure(outcome.records > 0, "the load did nothing")?;
+        rig::mqtt::fleet::ensure(outcome.records > 0, "the load did nothing")?;
         let outcome = ClientOutcome { seconds, client_cpu_s: spent.own_cpu_s, ..outcome };
         let is_durable = self.workload.is_durable && matches!(self.server, Server::Polylog(_));
         Ok(self.run.insert(RunFigures {

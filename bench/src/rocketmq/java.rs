@@ -5,10 +5,10 @@
 //! Must not know: the workloads.
 
 use super::APACHE;
-use super::link::{Result, ensure, wrong};
 use super::measure::{Peer, until};
 use crate::outcome::ClientOutcome;
-use crate::process;
+use rig::process;
+use rig::rocketmq::link::{Result, ensure, wrong};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};

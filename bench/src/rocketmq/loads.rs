@@ -3,15 +3,15 @@
 //!
 //! Must not know: the broker under test, result storage.
 
-use super::grpc::{Grpc, RECEIVE_COUNT_MAX};
-use super::link::{Fault, Result, TIMEOUT, ensure, wrong};
-use super::remoting::{Message, Remoting, Timing};
 use super::workload::{BODY_BYTES, PACED_MEAN_MS_MAX, QUEUES, Size};
 use crate::bare::{self, Pace};
 use crate::outcome::{self, ClientOutcome, LatencyRecorder, LoadOutcome, STALL, Times};
 use crate::results::{BoundFigure, Stall};
-use crate::wire::now_ms;
 use checker::value;
+use rig::now_ms;
+use rig::rocketmq::grpc::{Grpc, RECEIVE_COUNT_MAX};
+use rig::rocketmq::link::{Fault, Result, TIMEOUT, ensure, wrong};
+use rig::rocketmq::remoting::{Message, Remoting, Timing};
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
 use std::path::Path;

@@ -4,16 +4,16 @@
 //! Owns: the topics and groups of a run, the measurement window, the check that acknowledged messages are stored.
 //! Must not know: how brokers start.
 
-use super::grpc::Grpc;
 use super::java::{Java, Jvm};
-use super::link::{Result, TIMEOUT, ensure};
 use super::loads::{self, Outcome, numbers_for};
-use super::remoting::{self, Remoting};
 use super::workload::{BODY_BYTES, Load, QUEUES, Size};
 use crate::comparison::{POLYLOG, Shows};
 use crate::meter::Meter;
-use crate::process;
 use crate::results::{BoundFigure, RunFigures};
+use rig::process;
+use rig::rocketmq::grpc::Grpc;
+use rig::rocketmq::link::{Result, TIMEOUT, ensure};
+use rig::rocketmq::remoting::{self, Remoting};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -6,23 +6,19 @@
 //!
 //! Invariant: a failed run costs only that broker's cells in that row.
 
-pub mod grpc;
-mod http2;
 mod java;
-pub mod link;
 mod loads;
 mod measure;
-pub mod remoting;
 mod workload;
 
-use crate::broker::{Broker, BrokerPlan};
 use crate::comparison::{Comparison, POLYLOG, StartRow};
 use crate::journal::Journal;
-use crate::process;
 use crate::results::{BoundFigure, Line, RunFigures, StartFigures};
 use java::Java;
-use link::{Result, TIMEOUT, ensure, wrong};
 use measure::{Clients, Peer};
+use rig::broker::{Broker, BrokerPlan};
+use rig::process;
+use rig::rocketmq::link::{Result, TIMEOUT, ensure, wrong};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;

@@ -5,12 +5,12 @@
 //! Must not know: which figures are recorded.
 
 use super::{Shape, TIMEOUT, connect};
-use crate::broker::Broker;
 use crate::kafka::generator::Template;
 use crate::outcome::histogram;
-use crate::wire::{self, Code, Connection, LATEST, WireError};
 use hdrhistogram::Histogram;
 use model::batch;
+use rig::broker::Broker;
+use rig::kafka::{self, Code, Connection, LATEST, WireError};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,9 +56,9 @@ pub fn spread(broker: &Broker, topics: &[String], partitions: i32, each: i32) ->
     Ok(count)
 }
 
-fn refused(produced: &[wire::Produced]) -> Option<WireError> {
+fn refused(produced: &[kafka::Produced]) -> Option<WireError> {
     let part = produced.iter().find(|part| part.error != Code::NONE)?;
-    Some(WireError::Refused { api: wire::Api::Produce, code: part.error })
+    Some(WireError::Refused { api: kafka::Api::Produce, code: part.error })
 }
 
 /// A latency probe: a connection that repeatedly queries one partition's end offset.

@@ -15,10 +15,10 @@ mod scrape;
 mod starts;
 pub mod table;
 
-use crate::broker::{Broker, BrokerPlan};
-use crate::process;
 use crate::results::{self, BoundFigure, Line, Results};
-use crate::wire::Connection;
+use rig::broker::{Broker, BrokerPlan};
+use rig::kafka::Connection;
+use rig::process;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

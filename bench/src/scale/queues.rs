@@ -5,14 +5,15 @@
 //! Must not know: how results are recorded.
 
 use super::{Bench, TIMEOUT, stop};
-use crate::amqp::connection::{Connection, LinkError, Sockets};
+use crate::amqp::declare;
 use crate::amqp::drain::{Drain, DrainLoad};
-use crate::amqp::frames::{self, Arguments, Frame, Properties};
-use crate::amqp::queue::{self, Queue};
-use crate::amqp::unconfirmed::Unconfirmed;
-use crate::broker::{Broker, BrokerPlan};
-use crate::process;
-use crate::wire::now_ms;
+use rig::amqp::connection::{Connection, LinkError, Sockets};
+use rig::amqp::frames::{self, Arguments, Frame, Properties};
+use rig::amqp::queue::{self, Queue};
+use rig::amqp::unconfirmed::Unconfirmed;
+use rig::broker::{Broker, BrokerPlan};
+use rig::now_ms;
+use rig::process;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -93,7 +94,7 @@ impl Bench {
         let plan = self.fresh(folder, "queues").with_amqp();
         let broker = Broker::start(&plan, TIMEOUT).map_err(words)?;
         let mut connection = Connection::open(amqp(&broker)?).map_err(words)?;
-        let declared = queue::declare_at_once(&mut connection, "many", QUEUES).map_err(words)?;
+        let declared = declare::at_once(&mut connection, "many", QUEUES).map_err(words)?;
         self.figure("declared", declared.seconds, "s")?;
         let rss_bytes = process::resident_bytes(broker.pid()).map_err(words)?;
         self.bound("memory then", rss_bytes as f64 / 1e6, "MB", QUEUES_MB_MAX)?;

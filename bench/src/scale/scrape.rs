@@ -4,8 +4,8 @@
 //! Owns: the HTTP request and its parsing.
 //! Must not know: limits.
 
-use crate::broker::Broker;
-use crate::http;
+use rig::broker::Broker;
+use rig::http;
 use std::time::Instant;
 
 const DRAINS: &str = "polylog_shard_drain_seconds_bucket{le=\"";

@@ -5,9 +5,9 @@
 //! Must not know: limits.
 
 use super::{TIMEOUT, connect, load};
-use crate::broker::{Broker, BrokerPlan};
-use crate::process;
-use crate::wire::{FetchBounds, LATEST};
+use rig::broker::{Broker, BrokerPlan};
+use rig::kafka::{FetchBounds, LATEST};
+use rig::process;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

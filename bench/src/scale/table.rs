@@ -3,8 +3,9 @@
 //!
 //! Owns: the table's layout.
 
-use crate::page;
-use crate::results::{self, BoundFigure, Line};
+use crate::results::Line;
+use rig::report::page;
+use rig::report::results;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -45,29 +46,11 @@ fn newest(root: &Path) -> Result<String, String> {
     Ok(out)
 }
 
-/// Renders one table for each group of figures.
-pub fn tables(lines: &[Line]) -> String {
-    let mut out = String::new();
-    let figures: Vec<&BoundFigure> =
-        lines.iter().filter_map(|line| if let Line::Bound(figure) = line { Some(figure) } else { None }).collect();
-    for line in lines {
-        if let Line::Machine(machine) = line {
-            let _ = writeln!(
-                out,
-                "Run `{}` of {} at commit `{}` on {}; initial load average {}.",
-                machine.bench, machine.date, machine.commit, machine.machine, machine.load
-            );
-        }
-    }
-    for group in figures.chunk_by(|a, b| a.group == b.group) {
-        let _ = writeln!(out, "\n| {} | value | limit | met |\n|---|---|---|---|", group[0].group);
-        for figure in group {
-            let bound =
-                figure.max.map_or(String::new(), |max| format!("<= {max} {}", figure.unit).trim_end().to_owned());
-            let kept = figure.kept().map_or("", |kept| if kept { "yes" } else { "**no**" });
-            let _ = writeln!(out, "| {} | {} | {bound} | {kept} |", figure.what, figure.shown());
-        }
-    }
+/// Renders the figures of one run, and then its floors.
+fn tables(lines: &[Line]) -> String {
+    let machine = lines.iter().find_map(|line| if let Line::Machine(machine) = line { Some(machine) } else { None });
+    let figures = lines.iter().filter_map(|line| if let Line::Bound(figure) = line { Some(figure) } else { None });
+    let mut out = results::tables(machine, &figures.collect::<Vec<_>>());
     for line in lines {
         if let Line::Floors(floors) = line {
             out.push_str("\n| machine limits in the same run | |\n|---|---|\n");
@@ -82,6 +65,7 @@ pub fn tables(lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::BoundFigure;
 
     #[test]
     fn the_page_matches_the_results() {

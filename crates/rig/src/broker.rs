@@ -248,6 +248,21 @@ impl Drop for Broker {
     }
 }
 
+/// A broker's listener addresses.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoints {
+    pub kafka: SocketAddr,
+    /// Without it, AMQP clients keep waiting.
+    pub amqp: Option<SocketAddr>,
+    pub http: Option<SocketAddr>,
+}
+
+impl From<&Broker> for Endpoints {
+    fn from(broker: &Broker) -> Endpoints {
+        Endpoints { kafka: broker.address, amqp: broker.amqp, http: broker.http }
+    }
+}
+
 /// Builds the command. With a cgroup, a shell joins it before `exec`, so the broker sees its limit.
 fn program(plan: &BrokerPlan) -> Command {
     match &plan.memory_group {
@@ -285,7 +300,7 @@ mod tests {
 
     fn script(name: &str, body: &str) -> (PathBuf, BrokerPlan) {
         use std::os::unix::fs::PermissionsExt;
-        let folder = std::env::temp_dir().join(format!("polylog-bench-{}-{name}", std::process::id()));
+        let folder = std::env::temp_dir().join(format!("polylog-rig-{}-{name}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
         let program = folder.join("broker.sh");
         fs::write(&program, format!("#!/bin/sh\n{body}\n")).unwrap();

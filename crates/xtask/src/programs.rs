@@ -22,7 +22,9 @@ pub struct Build {
 
 /// The broker as a user builds it.
 pub static BROKER: Build = Build::new("broker", "build --release --package node");
-/// The load generator and the torture rigs.
+/// The fault rigs.
+pub static TORTURE: Build = Build::new("torture", "build --release --package torture");
+/// The benchmarks.
 pub static BENCH: Build = Build::new("bench", "build --release --package bench");
 /// The simulator with its planted bugs. Debug assertions are on in our crates only, so libraries need no rebuild.
 pub static SIM: Build = Build::new(
@@ -91,12 +93,13 @@ pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String
 /// free of planted bugs.
 pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
-    // `polylog-bench` has one list of commands, where the name `bucket` belongs to the benchmark.
-    let mut arguments = arguments.to_vec();
-    if let Some(rig) = arguments.first_mut().filter(|rig| *rig == "bucket") {
-        rig.insert_str(0, "torture-");
+    if !process::pass_through(&mut TORTURE.command(workspace))? {
+        return Ok(false);
     }
-    with_bench(workspace, &arguments, || if planted { planted_broker(workspace) } else { clean_broker(workspace) })
+    let Some(broker) = (if planted { planted_broker(workspace) } else { clean_broker(workspace) })? else {
+        return Ok(false);
+    };
+    process::pass_through(&mut torture_command(workspace, &broker, arguments))
 }
 
 fn with_bench(
@@ -123,7 +126,16 @@ pub fn peer(workspace: &Workspace, arguments: &[String]) -> Result<bool, String>
 
 /// A `polylog-bench` command for the given broker binary.
 pub fn bench_command(workspace: &Workspace, broker: &Path, arguments: &[String]) -> Command {
-    let mut command = Command::new(bench_program(workspace));
+    rig_command(workspace, &bench_program(workspace), broker, arguments)
+}
+
+/// A `polylog-torture` command for the given broker binary.
+pub fn torture_command(workspace: &Workspace, broker: &Path, arguments: &[String]) -> Command {
+    rig_command(workspace, &workspace.program("release", "polylog-torture"), broker, arguments)
+}
+
+fn rig_command(workspace: &Workspace, program: &Path, broker: &Path, arguments: &[String]) -> Command {
+    let mut command = Command::new(program);
     command.args(arguments).arg("--polylog").arg(broker).current_dir(&workspace.root);
     if arguments.first().is_some_and(|word| word.contains("bucket")) {
         MINIO.offer(workspace, &mut command);

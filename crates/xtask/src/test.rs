@@ -151,7 +151,7 @@ fn changed_files(workspace: &Workspace) -> Result<String, String> {
 /// Cargo's arguments for the crates that contain `files`. A change outside every crate selects the whole workspace.
 fn packages_of(files: &str) -> Vec<String> {
     let package = |file: &str| match file.split('/').collect::<Vec<_>>()[..] {
-        ["crates", name, _, ..] | [name @ ("bench" | "specs"), ..] => Some(format!("--package={name}")),
+        ["crates", name, _, ..] | [name @ ("bench" | "specs" | "torture"), ..] => Some(format!("--package={name}")),
         _ => None,
     };
     let packages: BTreeSet<String> = files.lines().filter_map(package).collect();
@@ -164,7 +164,7 @@ fn format(Run { workspace, .. }: &Run, report: &mut Report) {
 }
 
 fn build(run: &Run, report: &mut Report) {
-    for build in [&programs::TESTS, &programs::BENCH] {
+    for build in [&programs::TESTS, &programs::TORTURE] {
         report.check("build", build.ensure(run.workspace));
     }
 }
@@ -307,19 +307,19 @@ const TORTURE_ROUNDS: &str = "10";
 const TORTURE_PIECES: &str = "60";
 
 fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
-    if let Err(why) = programs::BROKER.ensure(workspace).and_then(|()| programs::BENCH.ensure(workspace)) {
+    if let Err(why) = programs::BROKER.ensure(workspace).and_then(|()| programs::TORTURE.ensure(workspace)) {
         return report.fail("torture build", &why);
     }
     let rigs = [
         ("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]),
         ("torture kill-rocketmq", ["kill-rocketmq", "--rounds", "8"]),
         ("torture kill-mqtt", ["kill-mqtt", "--rounds", "8"]),
-        ("torture bucket", ["torture-bucket", "--percent=2", "--unrecorded"]),
+        ("torture bucket", ["bucket", "--percent=2", "--unrecorded"]),
         ("torture rot", ["rot", "--count", TORTURE_PIECES]),
     ];
     for (name, arguments) in rigs {
         let arguments = arguments.map(str::to_string);
-        let mut command = programs::bench_command(workspace, &programs::broker(workspace), &arguments);
+        let mut command = programs::torture_command(workspace, &programs::broker(workspace), &arguments);
         if name == "torture bucket" && !provide(workspace, &MINIO, &mut command, report) {
             continue;
         }

@@ -3,14 +3,14 @@
 //!
 //! Must not know: how a shard changes hands. Only clients measure the waits.
 
-use super::nodes::{CLOUD_LATENCY, Nodes};
-use super::partition::{self, Partition};
 use super::sessions::{Amqp, Interruptions, Mqtt, Rocketmq, Session};
-use super::trial::{Trial, beside, eventually, lasting};
-use super::{Outcome, history};
+use rig::bucket::Outcome;
+use rig::bucket::nodes::{CLOUD_LATENCY, Nodes};
+use rig::bucket::partition;
+use rig::bucket::takeover::{PACE, kill_owner};
+use rig::bucket::trial::{Trial, beside, eventually, lasting};
 use std::time::{Duration, Instant};
 
-const PACE: Duration = Duration::from_millis(50);
 /// Makes spills, checkpoints and deletions frequent.
 const SMALL_TAIL: (&str, &str) = ("MEMORY_TAIL_BYTES_MAX", "8MiB");
 const VERIFIED: &str = "Kafka records acknowledged, and read back once and in order";
@@ -38,7 +38,7 @@ pub fn outage(trial: &mut Trial) -> Outcome {
 
     trial.store.restart()?;
     let began = Instant::now();
-    history::wait_copied(&nodes)?;
+    nodes.wait_copied()?;
     eventually(|| match nodes.metric("polylog_tier_local_bytes")? {
         ..=BUDGET_BYTES => Ok(()),
         bytes => Err(format!("the node keeps {bytes} bytes").into()),
@@ -59,32 +59,6 @@ pub fn standby(trial: &mut Trial) -> Outcome {
     trial.spread("a producer's wait during a take-over", gaps, 5.0);
     trial.row(VERIFIED, partition::verify(&mut partitions)?, "", None);
     Ok(())
-}
-
-/// Kills the owner of a random shard under load, and starts the node again once other nodes serve its shards.
-///
-/// Batches have `records` records, and the round lasts at least `period`. Returns the longest append in seconds.
-pub fn kill_owner(
-    trial: &mut Trial,
-    nodes: &Nodes,
-    partitions: &mut [Partition<'_>],
-    records: i64,
-    period: Duration,
-) -> Outcome<f64> {
-    partition::take_longest(partitions);
-    let append = |partition: &mut Partition<'_>| partition.append(4, records);
-    beside(partitions, PACE, append, || {
-        let began = Instant::now();
-        let victim = trial.rng.pick(&nodes.wait_balanced()?);
-        // The pause varies the phase of heartbeats and spills at the kill.
-        std::thread::sleep(Duration::from_millis(trial.rng.within(500..1_500)));
-        nodes.kill(victim)?;
-        nodes.wait_balanced()?;
-        nodes.start(victim)?;
-        nodes.wait_balanced()?;
-        lasting(period.saturating_sub(began.elapsed()))()
-    })?;
-    Ok(partition::take_longest(partitions))
 }
 
 /// Three nodes under the load of all four protocols.

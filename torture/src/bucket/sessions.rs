@@ -3,21 +3,17 @@
 //!
 //! Must not know: the faults, or the owner of a shard.
 
-use super::nodes::Nodes;
-use super::partition::RECORD_BYTES;
-use super::trial::eventually;
-use super::{Outcome, TIMEOUT};
-use crate::amqp::connection::{Connection, LinkError};
-use crate::amqp::frames::{self, Arguments, Frame, Properties};
-use crate::amqp::unconfirmed::Unconfirmed;
-use crate::rocketmq::remoting::{Message, Remoting, Timing};
 use checker::value;
+use rig::amqp::connection::{Connection, LinkError};
+use rig::amqp::frames::{self, Arguments, Frame};
+use rig::bucket::nodes::Nodes;
+use rig::bucket::publisher::{Publisher, QUEUE};
+use rig::bucket::trial::eventually;
+use rig::bucket::{Outcome, TIMEOUT};
+use rig::rocketmq::remoting::{Message, Remoting, Timing};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::ops::Range;
-use std::time::Instant;
+use std::net::TcpStream;
 
-const QUEUE: &str = "queue";
 const ROCKETMQ_TOPIC: &str = "rocketmq";
 const CONNECTION_FORCED: u16 = 320;
 /// The attempts of RocketMQ's Java producer.
@@ -35,36 +31,6 @@ pub struct Interruptions {
 pub trait Session: Send {
     /// Sends a few messages, on a new connection if necessary.
     fn step(&mut self, nodes: &Nodes, ends: &mut Interruptions) -> Outcome;
-}
-
-/// One AMQP channel in confirm mode.
-pub struct Publisher {
-    connection: Connection,
-    unconfirmed: Unconfirmed,
-    is_durable: bool,
-}
-
-impl Publisher {
-    /// Declares the queue. A transient queue keeps only its newest 1,000 messages.
-    pub fn open(address: SocketAddr, is_durable: bool) -> Result<Publisher, LinkError> {
-        let mut connection = Connection::open(address)?;
-        let limit = if is_durable { &[][..] } else { &[("x-max-length", 1_000)] };
-        let queue = Arguments::default().u16(0).short(QUEUE).u8(u8::from(is_durable) << 1).table_with(&[], limit);
-        connection.call(frames::QUEUE_DECLARE, &queue, frames::QUEUE_DECLARE_OK)?;
-        connection.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
-        Ok(Publisher { connection, unconfirmed: Unconfirmed::default(), is_durable })
-    }
-
-    /// Publishes one message for each number, and waits for all confirms.
-    pub fn publish(&mut self, numbers: Range<u64>) -> Result<(), LinkError> {
-        let Publisher { connection, unconfirmed, is_durable } = self;
-        let properties = Properties { persistent: *is_durable, ..Properties::default() };
-        unconfirmed.sent(numbers.end - numbers.start, Instant::now());
-        for body in numbers.map(|number| value::payload(number, RECORD_BYTES)) {
-            frames::put_message(&mut connection.out, b"", QUEUE.as_bytes(), properties, &body);
-        }
-        connection.until(|frame| unconfirmed.take(frame, drop).map(|()| (unconfirmed.count() == 0).then_some(())))
-    }
 }
 
 /// Publishes numbered messages, and repeats unconfirmed messages on the next connection.
@@ -162,7 +128,7 @@ pub struct Rocketmq {
 
 impl Rocketmq {
     pub fn new(nodes: &Nodes, queues: i32) -> Outcome<Rocketmq> {
-        super::partition::create(nodes, ROCKETMQ_TOPIC, queues)?;
+        rig::bucket::partition::create(nodes, ROCKETMQ_TOPIC, queues)?;
         Ok(Rocketmq { remoting: None, queues: queues as u64, sent: 0 })
     }
 

@@ -6,11 +6,11 @@
 
 use super::DiskPlan;
 use super::full::{tool, words};
-use crate::amqp::connection::{Connection, LinkError};
-use crate::amqp::frames;
-use crate::broker::{Broker, BrokerPlan};
 use crate::kill::keep::channel::{Channel, NACKED, queue_arguments};
-use crate::process;
+use rig::amqp::connection::{Connection, LinkError};
+use rig::amqp::frames;
+use rig::broker::{Broker, BrokerPlan};
+use rig::process;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;

@@ -9,19 +9,20 @@
 //! stalled fsync exposes early acknowledgements.
 
 use super::DiskPlan;
-use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
 use crate::fuse::files::{Call, Errno, FileRole};
 use crate::fuse::{Disk, Fault, Mounted, Rule};
 use crate::kill::load;
 use crate::kill::reader;
 use crate::kill::shared::{PARTITIONS, Shared, TOPIC};
 use crate::kill::verdict::{Findings, tell};
-use crate::wire::{Code, Connection, EARLIEST, FetchBounds, WireError, now_ms};
 use bytes::Bytes;
 use checker::Report;
 use checker::history::{Event, History};
 use checker::rng::Rng;
 use model::batch::{self, NewRecord, Numbering};
+use rig::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
+use rig::kafka::{Code, Connection, EARLIEST, FetchBounds, WireError};
+use rig::now_ms;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -211,7 +212,7 @@ impl FaultRun {
             std::thread::sleep(Duration::from_millis(self.rng.within(LOAD_MS)));
             let before = mounted.hits();
             self.play(*scene, &mounted, broker, shared)
-                .map_err(|why| format!("{scene:?}: {why}\n{}", crate::process::tail_of(&self.broker.log)))?;
+                .map_err(|why| format!("{scene:?}: {why}\n{}", rig::process::tail_of(&self.broker.log)))?;
             self.figures.hits += mounted.hits() - before;
             let cut = match scene {
                 FaultCase::Kill => false,

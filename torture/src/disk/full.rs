@@ -8,16 +8,17 @@
 //! Publishes must resume without a restart after a file removal, a topic deletion or retention.
 
 use super::DiskPlan;
-use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
 use crate::kill::load;
 use crate::kill::reader;
 use crate::kill::shared::{PARTITIONS, Shared, TOPIC};
 use crate::kill::verdict::tell;
-use crate::process;
-use crate::wire::{Code, Connection, WireError, now_ms};
 use bytes::Bytes;
 use checker::history::{Event, History};
 use model::batch::{self, NewRecord, Numbering};
+use rig::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
+use rig::kafka::{Code, Connection, WireError};
+use rig::now_ms;
+use rig::process;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -6,9 +6,9 @@
 
 use super::raw::WaveContext;
 use super::words;
-use crate::amqp::connection::{Connection, LinkError};
-use crate::amqp::frames::{self, Arguments, Properties};
-use crate::amqp::queue::{self, Queue};
+use rig::amqp::connection::{Connection, LinkError};
+use rig::amqp::frames::{self, Arguments, Properties};
+use rig::amqp::queue::{self, Queue};
 use std::time::Duration;
 
 /// Last octet of the attackers' address.

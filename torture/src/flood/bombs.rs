@@ -9,11 +9,11 @@
 
 use super::raw::{self, WaveContext};
 use super::words;
-use crate::wire::codec::Encoder;
-use crate::wire::now_ms;
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
+use rig::kafka::codec::Encoder;
+use rig::now_ms;
 use std::io::Write;
 use std::time::Duration;
 

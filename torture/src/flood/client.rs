@@ -9,13 +9,14 @@
 use crate::kill::committer::{self, CommitterPlan};
 use crate::kill::reader::{self, ReaderPlan};
 use crate::kill::shared::{PARTITIONS, Shared, TOPIC};
-use crate::wire::{Code, Connection, WireError, now_ms};
 use bytes::Bytes;
 use checker::history::{Event, Producer};
 use checker::rng::Rng;
 use checker::value;
 use model::batch::{self, NewRecord, Numbering};
 use model::{ProducerEpoch, ProducerId};
+use rig::kafka::{Code, Connection, WireError};
+use rig::now_ms;
 use std::sync::{Mutex, PoisonError};
 use std::thread::Scope;
 use std::time::{Duration, Instant};

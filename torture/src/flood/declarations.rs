@@ -6,11 +6,11 @@
 
 use super::raw::WaveContext;
 use super::{TIMEOUT, words};
-use crate::amqp::connection::{self as amqp, LinkError};
-use crate::amqp::frames::{self, Arguments};
-use crate::amqp::queue::Queue;
-use crate::kill::shared::Endpoints;
-use crate::wire::{Code, Connection, WireError};
+use rig::amqp::connection::{self as amqp, LinkError};
+use rig::amqp::frames::{self, Arguments};
+use rig::amqp::queue::Queue;
+use rig::broker::Endpoints;
+use rig::kafka::{Code, Connection, WireError};
 use std::time::Duration;
 
 pub const WAVE: &str = "declarations";

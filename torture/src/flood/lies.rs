@@ -12,11 +12,12 @@
 use super::bombs;
 use super::raw::{self, WaveContext};
 use super::words;
-use crate::wire::codec::Encoder;
-use crate::wire::{Connection, now_ms};
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
+use rig::kafka::Connection;
+use rig::kafka::codec::Encoder;
+use rig::now_ms;
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;

@@ -4,9 +4,9 @@
 //! Owns: connecting, the request header.
 //! Must not know: the attacks.
 
-use crate::kill::shared::Endpoints;
-use crate::wire::codec::Encoder;
 use checker::rng::Rng;
+use rig::broker::Endpoints;
+use rig::kafka::codec::Encoder;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::cell::RefCell;
 use std::io::{self, Read, Write};

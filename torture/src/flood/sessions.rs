@@ -6,10 +6,10 @@
 
 use super::raw::{self, WaveContext};
 use super::{TIMEOUT, words};
-use crate::amqp::connection::Connection;
-use crate::amqp::frames::{self, Arguments};
-use crate::http;
-use crate::wire::codec::Encoder;
+use rig::amqp::connection::Connection;
+use rig::amqp::frames::{self, Arguments};
+use rig::http;
+use rig::kafka::codec::Encoder;
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -7,11 +7,12 @@
 use super::bombs::TopicPlan;
 use super::raw::{self, WaveContext};
 use super::{TIMEOUT, words};
-use crate::wire::codec::Encoder;
-use crate::wire::{Code, Connection, WireError, now_ms};
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering};
 use model::{ProducerEpoch, ProducerId};
+use rig::kafka::codec::Encoder;
+use rig::kafka::{Code, Connection, WireError};
+use rig::now_ms;
 use std::io::Write;
 use std::time::Duration;
 

@@ -9,10 +9,11 @@
 
 use super::raw::{self, WaveContext};
 use super::{TIMEOUT, amqp, bombs, declarations, lies, sessions, swarms, words};
-use crate::wire::codec::Encoder;
-use crate::wire::{Code, Connection, WireError, now_ms};
 use checker::rng::Rng;
 use model::batch::{self, NewRecord, Numbering};
+use rig::kafka::codec::Encoder;
+use rig::kafka::{Code, Connection, WireError};
+use rig::now_ms;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

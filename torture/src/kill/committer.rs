@@ -5,10 +5,10 @@
 //! must keep its generation across kills. Evicting a member with a live session is a failure.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
-use crate::wire::groups::Membership;
-use crate::wire::{Code, Connection, WireError};
 use checker::history::{Event, Op};
 use checker::rng::Rng;
+use rig::kafka::groups::Membership;
+use rig::kafka::{Code, Connection, WireError};
 use std::time::{Duration, Instant};
 
 const SESSION_MS: i32 = 15_000;

@@ -8,7 +8,7 @@
 //! because the build may lack the bug.
 
 use super::{GROUPS, KillPlan, TIMEOUT, Verdict, run_group};
-use crate::broker::{Broker, BrokerPlan};
+use rig::broker::{Broker, BrokerPlan};
 use std::fs;
 
 /// Bugs that a process kill exposes. Other rigs and the simulator cover power loss, disk damage and rebalances.

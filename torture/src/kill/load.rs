@@ -10,10 +10,10 @@ use super::keep;
 use super::reader::{self, ReaderPlan};
 use super::sender::{self, SenderPlan};
 use super::shared::{PARTITIONS, Shared, TOPIC};
-use crate::broker::Broker;
-use crate::wire::{Code, Connection, LATEST, WireError};
 use checker::rng::Rng;
 use checker::value;
+use rig::broker::Broker;
+use rig::kafka::{Code, Connection, LATEST, WireError};
 use std::thread::Scope;
 use std::time::Duration;
 

@@ -26,9 +26,6 @@ pub mod sender;
 pub mod shared;
 pub mod verdict;
 
-use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
-use crate::process;
-use crate::wire::{self, Code, Connection, WireError, now_ms};
 use bytes::Bytes;
 use checker::Report;
 use checker::history::{Event, History};
@@ -36,6 +33,10 @@ use checker::rng::Rng;
 use checker::value;
 use keep::channel;
 use model::batch::{self, NewRecord, Numbering};
+use rig::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
+use rig::kafka::{self, Code, Connection, WireError};
+use rig::now_ms;
+use rig::process;
 use shared::Shared;
 use std::collections::BTreeSet;
 use std::fs;
@@ -136,7 +137,7 @@ fn honest(plan: &KillPlan) -> Result<bool, String> {
 impl Verdict {
     /// Prints request counts and returns the advertised requests that were never sent.
     fn never_sent(&self, rounds: u64) -> Vec<String> {
-        let sent = wire::sent();
+        let sent = kafka::sent();
         let words: Vec<String> =
             sent.iter().filter(|(_, count)| *count > 0).map(|(api, count)| format!("{api:?} {count}")).collect();
         println!("sent: {}", words.join(", "));

@@ -2,11 +2,11 @@
 //! Concurrent readers and the final full read. Their observations go into the history and must never vanish or change.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
-use crate::wire::{self, Api, Code, Connection, EARLIEST, FetchBounds, FetchSession, Fetched, WireError};
 use checker::NOT_A_VALUE;
 use checker::history::{Event, Op};
 use checker::rng::Rng;
 use checker::value;
+use rig::kafka::{self, Api, Code, Connection, EARLIEST, FetchBounds, FetchSession, Fetched, WireError};
 
 /// Short waits keep the readers active when a fault hits.
 const BOUNDS: FetchBounds =
@@ -119,7 +119,7 @@ fn look(connection: &mut Connection, client: u32, shared: &Shared, partition: i3
     let op = shared.next_op();
     shared.record(|push| push(Event::Look { op, client, partition: partition as u64 }));
     let start = connection.list_offset(TOPIC, partition, EARLIEST);
-    let high = start.and_then(|(start, _)| Ok((start, connection.list_offset(TOPIC, partition, wire::LATEST)?.0)));
+    let high = start.and_then(|(start, _)| Ok((start, connection.list_offset(TOPIC, partition, kafka::LATEST)?.0)));
     shared.record(|push| {
         push(match &high {
             Ok((start, high)) => Event::LookOk { op, start: known(*start), high: known(*high) },
@@ -196,7 +196,7 @@ fn saw(events: &mut Vec<Event>, op: Op, part: &Fetched<'_>, next: &mut i64) -> u
     }
     let mut run: Option<(u64, u64, u32)> = None;
     let mut records = 0;
-    let walked = wire::records(part.records, *next, |offset, bytes| {
+    let walked = kafka::records(part.records, *next, |offset, bytes| {
         let (offset, number) = (offset as u64, bytes.and_then(value::number_of).unwrap_or(NOT_A_VALUE));
         records += 1;
         match &mut run {
@@ -237,7 +237,7 @@ pub fn drain(
     for partition in 0..partitions {
         let (begin, _) = connection.list_offset(topic, partition, EARLIEST)?;
         let mut position = [(partition, begin)];
-        let (mut end, _) = connection.list_offset(topic, partition, wire::LATEST)?;
+        let (mut end, _) = connection.list_offset(topic, partition, kafka::LATEST)?;
         // Fetch once more at the presumed end, so that the high watermark confirms it.
         end += 1;
         while position[0].1 < end {

@@ -9,7 +9,6 @@
 //! Must not know: whether the responses are correct. The checker decides that.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
-use crate::wire::{Code, Connection, Produced, WireError, now_ms};
 use bytes::Bytes;
 use checker::history::{Event, Op, Producer};
 use checker::rng::Rng;
@@ -17,6 +16,8 @@ use checker::value;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
+use rig::kafka::{Code, Connection, Produced, WireError};
+use rig::now_ms;
 use std::collections::VecDeque;
 use std::time::Duration;
 

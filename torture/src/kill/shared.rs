@@ -5,12 +5,11 @@
 //! a later incarnation instead of reconnecting to the dying one.
 
 use super::verdict::Findings;
-use crate::amqp::connection as amqp;
-use crate::broker::Broker;
-use crate::wire::Connection;
 use checker::history::{Event, History, Op};
+use rig::amqp::connection as amqp;
+use rig::broker::Endpoints;
+use rig::kafka::Connection;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,21 +24,6 @@ const RETURN_TIME_MAX: Duration = Duration::from_secs(60);
 /// The topic that is under load, and its partitions.
 pub const TOPIC: &str = "under-load";
 pub const PARTITIONS: u64 = 6;
-
-/// A broker's listener addresses.
-#[derive(Clone, Copy, Debug)]
-pub struct Endpoints {
-    pub kafka: SocketAddr,
-    /// Without it, AMQP clients keep waiting.
-    pub amqp: Option<SocketAddr>,
-    pub http: Option<SocketAddr>,
-}
-
-impl From<&Broker> for Endpoints {
-    fn from(broker: &Broker) -> Endpoints {
-        Endpoints { kafka: broker.address, amqp: broker.amqp, http: broker.http }
-    }
-}
 
 struct BrokerLocation {
     life: u64,

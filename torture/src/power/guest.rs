@@ -8,9 +8,9 @@
 //! when the spawning thread exits, so no process is left behind.
 
 use super::drive::{Aim, Cut, Drive, Pace, Trigger};
-use crate::kill::shared::Endpoints;
-use crate::process;
 use checker::rng::Rng;
+use rig::broker::Endpoints;
+use rig::process;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::{UnixListener, UnixStream};

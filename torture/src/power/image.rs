@@ -5,7 +5,7 @@
 //! loader is unaffected.
 //! Must not know: how the guest is used.
 
-use crate::process;
+use rig::process;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

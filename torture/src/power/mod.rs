@@ -19,16 +19,16 @@ mod drive;
 mod guest;
 mod image;
 
-use crate::broker::SMALL_SETTINGS;
 use crate::kill::load;
 use crate::kill::shared::{PARTITIONS, Shared, TOPIC};
 use crate::kill::verdict::{Findings, Tally, percentile, show, tell};
-use crate::wire::{Code, Connection, LATEST, WireError};
 use checker::Report;
 use checker::history::{Event, History};
 use checker::rng::Rng;
 use drive::{Aim, Cut, Pace};
 use guest::{Guest, GuestPlan};
+use rig::broker::SMALL_SETTINGS;
+use rig::kafka::{Code, Connection, LATEST, WireError};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

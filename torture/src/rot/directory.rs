@@ -7,12 +7,13 @@
 //! At the end the broker is killed, started and killed again. A start marks the recovered data as durable, so damage to
 //! it cannot be mistaken for a torn last write.
 
-use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
-use crate::wire::{Code, Connection, now_ms};
 use bytes::Bytes;
 use checker::rng::Rng;
 use checker::value;
 use model::batch::{self, NewRecord, Numbering};
+use rig::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
+use rig::kafka::{Code, Connection};
+use rig::now_ms;
 use std::path::Path;
 use std::time::Duration;
 

@@ -18,10 +18,10 @@ mod damage;
 mod directory;
 mod reading;
 
-use crate::broker::{Broker, BrokerPlan};
 use checker::rng::Rng;
 use damage::Damage;
 use directory::Written;
+use rig::broker::{Broker, BrokerPlan};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

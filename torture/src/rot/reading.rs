@@ -5,8 +5,8 @@
 //! Must not know: where the damage is.
 
 use super::directory::{Record, Written};
-use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
 use checker::value;
+use rig::kafka::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ fn partition_records(
         let Some(part) = fetched.first() else { return Ok(()) };
         match part.error {
             Code::NONE => {
-                let walked = wire::records(part.records, from, |offset, bytes| {
+                let walked = kafka::records(part.records, from, |offset, bytes| {
                     // The records in between were skipped.
                     seen.missing_records += (offset - next).max(0) as u64;
                     let number = bytes.and_then(value::number_of);

@@ -9,11 +9,12 @@
 //! value or a later one. The oldest records of the bulk topic must be gone.
 
 use super::{TIMEOUT, words};
-use crate::wire::groups::Membership;
-use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError, now_ms};
 use bytes::Bytes;
 use checker::rng::Rng;
 use model::batch::{self, NewRecord, Numbering};
+use rig::kafka::groups::Membership;
+use rig::kafka::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
+use rig::now_ms;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -120,7 +121,7 @@ impl Mixed {
             connection.send_fetch(COMPACTED, &[(0, next)], bounds).map_err(words)?;
             let fetched = connection.receive_fetch().map_err(words)?;
             let part = fetched.first().ok_or("no partition in the answer")?;
-            let after = wire::records(part.records, next, |_, value| {
+            let after = kafka::records(part.records, next, |_, value| {
                 if let Some((key, number)) = value.and_then(read_value) {
                     found.insert(key, number);
                 }
@@ -157,8 +158,8 @@ fn send(connection: &mut Connection, topic: &str, records: &[NewRecord]) -> Resu
     match produced.first().map(|answer| answer.error) {
         Some(Code::NONE) => Ok(true),
         Some(code) if code.retriable() => Ok(false),
-        Some(code) => Err(WireError::Refused { api: wire::Api::Produce, code }),
-        None => Err(WireError::Malformed { api: wire::Api::Produce, why: "no partition in the answer" }),
+        Some(code) => Err(WireError::Refused { api: kafka::Api::Produce, code }),
+        None => Err(WireError::Malformed { api: kafka::Api::Produce, why: "no partition in the answer" }),
     }
 }
 
@@ -185,8 +186,8 @@ fn cold(mixed: &Mixed, connection: &mut Connection, _: &mut Rng) -> Result<(), W
             let fetched = connection.receive_fetch()?;
             let Some(part) = fetched.first().filter(|part| part.error == Code::NONE) else { break };
             mixed.cold_bytes.fetch_add(part.records.len() as u64, Ordering::Relaxed);
-            let after = wire::records(part.records, next, |_, _| {})
-                .map_err(|why| WireError::Malformed { api: wire::Api::Fetch, why })?;
+            let after = kafka::records(part.records, next, |_, _| {})
+                .map_err(|why| WireError::Malformed { api: kafka::Api::Fetch, why })?;
             if after == next {
                 break;
             }

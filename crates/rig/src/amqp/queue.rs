@@ -6,8 +6,6 @@
 
 use super::connection::{Connection, LinkError};
 use super::frames::{self, Arguments};
-use crate::outcome::{LoadOutcome, histogram};
-use std::time::{Duration, Instant};
 
 const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
@@ -76,26 +74,11 @@ pub fn name(of: &str, number: u64) -> String {
     format!("{of}-{number}")
 }
 
-/// Declares durable queues sequentially for `time`.
-pub fn declare_one_by_one(connection: &mut Connection, names: &str, time: Duration) -> Result<LoadOutcome, LinkError> {
-    let (begin, mut answer_us, mut count) = (Instant::now(), histogram(), 0);
-    while begin.elapsed() < time {
-        let at = Instant::now();
-        Queue::Classic.declare(connection, &name(names, count))?;
-        answer_us.saturating_record(at.elapsed().as_micros() as u64);
-        count += 1;
-    }
-    Ok(LoadOutcome { records: count, seconds: begin.elapsed().as_secs_f64(), answer_us })
-}
-
 /// Pipelines durable declarations. The last reply proves that all queues exist.
-pub fn declare_at_once(connection: &mut Connection, names: &str, count: u64) -> Result<LoadOutcome, LinkError> {
-    let (begin, mut answer_us) = (Instant::now(), histogram());
+pub fn declare_at_once(connection: &mut Connection, names: &str, count: u64) -> Result<(), LinkError> {
     for number in 0..count.saturating_sub(1) {
         let arguments = Queue::Classic.arguments(&name(names, number), NO_WAIT);
         frames::put_method(&mut connection.out, frames::QUEUE_DECLARE, &arguments);
     }
-    Queue::Classic.declare(connection, &name(names, count - 1))?;
-    answer_us.saturating_record(begin.elapsed().as_micros() as u64);
-    Ok(LoadOutcome { records: count, seconds: begin.elapsed().as_secs_f64(), answer_us })
+    Queue::Classic.declare(connection, &name(names, count - 1)).map(drop)
 }

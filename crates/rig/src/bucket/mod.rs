@@ -1,56 +1,46 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Benchmarks and fault tests of tiered storage, the log in a bucket, and the cluster, against MinIO on loopback.
+//! Runs the parts of a benchmark or fault test of tiered storage, buckets and clusters, against MinIO on loopback.
 //!
-//! Owns: the list of parts, their results files and their tables. Must not know: how a part works.
+//! Owns: the command line of a suite, its results files and their tables. Must not know: how a part works.
 //!
 //! Each part has its own store and results file, so one part can run again alone. A lost, repeated or reordered record
 //! fails the run. A missed time limit only shows in the table, because times depend on the machine.
 
-mod costs;
-mod faults;
-mod history;
-mod nodes;
-mod partition;
-mod sessions;
-mod speed;
-mod store;
-mod trial;
+pub mod nodes;
+pub mod partition;
+pub mod publisher;
+pub mod store;
+pub mod takeover;
+pub mod trial;
 
-use crate::results::{self, Line, Results};
-use crate::{page, scale};
+use crate::report::page;
+use crate::report::results::{self, BoundFigure, Machine, Results};
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trial::Trial;
 
 /// The time limit of every single step, including its retries.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
-type Part = (&'static str, fn(&mut Trial) -> Outcome);
+pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+pub type Part = (&'static str, fn(&mut Trial) -> Outcome);
 
 /// The parts of one command, and the page that shows their results.
 pub struct Suite {
-    command: &'static str,
-    page: &'static str,
-    parts: &'static [Part],
+    /// The package, which is also the word after `cargo xtask` and the folder that holds `results/`.
+    pub package: &'static str,
+    pub page: &'static str,
+    pub parts: &'static [Part],
 }
 
-pub const BENCH: Suite = Suite {
-    command: "cargo xtask bench bucket",
-    page: page::BENCHMARKS,
-    parts: &[
-        ("history", history::run),
-        ("latency", speed::latency),
-        ("throughput", speed::throughput),
-        ("costs", costs::run),
-    ],
-};
-
-pub const TORTURE: Suite = Suite {
-    command: "cargo xtask torture bucket",
-    page: "docs/reliability.md",
-    parts: &[("outage", faults::outage), ("standby", faults::standby), ("cluster", faults::cluster)],
-};
+/// One line of a part's results file.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum Line {
+    Machine(Machine),
+    Bound(BoundFigure),
+}
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -79,7 +69,7 @@ impl Suite {
             return Err(format!("unknown part {unknown:?} ({})", names.join(", ")));
         }
         let Some(minio) = store::find_minio() else {
-            println!("skipped: {}, because MinIO is neither in POLYLOG_MINIO nor in PATH", self.command);
+            println!("skipped: {}, because MinIO is neither in POLYLOG_MINIO nor in PATH", self.command());
             return Ok(true);
         };
         let mut has_passed = true;
@@ -87,7 +77,7 @@ impl Suite {
             if !options.only.is_empty() && !options.only.iter().any(|only| only == name) {
                 continue;
             }
-            let folder = root.join("target").join("bench").join(format!("bucket-{name}"));
+            let folder = root.join("target").join(self.package).join(format!("bucket-{name}"));
             let machine = results::machine(&format!("bucket --only {name} --percent {}", options.percent), root);
             let outcome = Trial::begin(options, program, &minio, &folder).and_then(|mut trial| {
                 part(&mut trial)?;
@@ -103,7 +93,7 @@ impl Suite {
     }
 
     fn record(&self, root: &Path, part: &str, mut lines: impl Iterator<Item = Line>) -> Outcome {
-        let mut results = Results::create(&results_file(root, part))?;
+        let mut results = Results::create(&self.results_file(root, part))?;
         lines.try_for_each(|line| results.push(&line))?;
         Ok(self.write(root)?)
     }
@@ -113,32 +103,34 @@ impl Suite {
     /// # Errors
     /// A results file or the page cannot be read.
     pub fn write(&self, root: &Path) -> Result<(), String> {
-        page::write(&root.join(self.page), self.command, &self.tables(root)?)
+        page::write(&root.join(self.page), &self.command(), &self.tables(root)?)
+    }
+
+    /// Asserts, for a test, that the suite's page matches the recorded results.
+    pub fn assert_shown(&self, root: &Path) {
+        page::assert_shown(&root.join(self.page), &self.command(), &self.tables(root).unwrap());
+    }
+
+    fn command(&self) -> String {
+        format!("cargo xtask {} bucket", self.package)
+    }
+
+    fn results_file(&self, root: &Path, part: &str) -> PathBuf {
+        root.join(self.package).join("results").join(format!("bucket-{part}.jsonl"))
     }
 
     fn tables(&self, root: &Path) -> Result<String, String> {
-        let files = self.parts.iter().map(|(name, _)| results_file(root, name)).filter(|file| file.exists());
+        let files = self.parts.iter().map(|(name, _)| self.results_file(root, name)).filter(|file| file.exists());
         let tables = files.map(|file| match results::read(&file) {
-            Ok(lines) => Ok(scale::table::tables(&lines)),
+            Ok(lines) => Ok(tables(&lines)),
             Err(error) => Err(format!("{}: {error}", file.display())),
         });
         Ok(tables.collect::<Result<Vec<_>, _>>()?.join("\n"))
     }
 }
 
-fn results_file(root: &Path, part: &str) -> PathBuf {
-    root.join("bench").join("results").join(format!("bucket-{part}.jsonl"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pages_show_the_recorded_results() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        for suite in [BENCH, TORTURE] {
-            page::assert_shown(&root.join(suite.page), suite.command, &suite.tables(root).unwrap());
-        }
-    }
+fn tables(lines: &[Line]) -> String {
+    let machine = lines.iter().find_map(|line| if let Line::Machine(machine) = line { Some(machine) } else { None });
+    let figures = lines.iter().filter_map(|line| if let Line::Bound(figure) = line { Some(figure) } else { None });
+    results::tables(machine, &figures.collect::<Vec<_>>())
 }

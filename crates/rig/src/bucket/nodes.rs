@@ -109,6 +109,14 @@ impl Nodes {
         })
     }
 
+    /// Waits until the bucket has every segment.
+    pub fn wait_copied(&self) -> Outcome {
+        eventually(|| match self.metric("polylog_tier_backlog_bytes")? {
+            0.0 => Ok(()),
+            bytes => Err(format!("{bytes} bytes are not in the bucket").into()),
+        })
+    }
+
     /// Sums the samples that begin with `series` over all nodes.
     pub fn metric(&self, series: &str) -> Outcome<f64> {
         let addresses: Vec<_> = locked(&self.running).values().filter_map(|broker| broker.http).collect();

@@ -9,7 +9,7 @@
 use super::nodes::Nodes;
 use super::trial::{POLL, eventually, in_parallel};
 use super::{Outcome, TIMEOUT};
-use crate::wire::{self, Api, Code, Connection, FetchBounds, WireError};
+use crate::kafka::{self, Api, Code, Connection, FetchBounds, WireError};
 use checker::value;
 use model::batch::{self, Batch, NewRecord, Numbering};
 use model::{ProducerEpoch, ProducerId};
@@ -92,7 +92,7 @@ impl Partition<'_> {
     }
 
     fn batch(&self, first: i64, count: i64) -> Batch {
-        let timestamp_ms = wire::now_ms();
+        let timestamp_ms = crate::now_ms();
         let records: Vec<NewRecord> = (first..first + count)
             .map(|offset| value::payload(number(self.index, offset), RECORD_BYTES))
             .map(|payload| NewRecord { value: Some(payload.into()), timestamp_ms, ..NewRecord::default() })
@@ -161,7 +161,7 @@ fn wrong(api: Api, why: &'static str) -> WireError {
 
 fn check_records(records: &[u8], partition: i32, from: i64) -> Result<i64, &'static str> {
     let (mut next, mut is_intact) = (from, true);
-    wire::records(records, from, |offset, payload| {
+    kafka::records(records, from, |offset, payload| {
         is_intact &= offset == next && payload.and_then(value::number_of) == Some(number(partition, offset));
         next += 1;
     })?;

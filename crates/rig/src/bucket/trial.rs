@@ -5,7 +5,7 @@
 
 use super::store::Store;
 use super::{Options, Outcome, TIMEOUT};
-use crate::results::BoundFigure;
+use crate::report::results::BoundFigure;
 use checker::rng::Rng;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -22,7 +22,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A larger response length is treated as malformed.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -34,12 +34,6 @@ pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
 /// `timestamp` of [`Connection::list_offset`]: the record with the largest timestamp.
 pub const MAX_TIMESTAMP: i64 = -3;
-
-/// The current time as a record timestamp. A broker may expire records whose timestamps are old.
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
 
 macro_rules! apis {
     ($($name:ident = $number:literal, $version:literal, $layout:ident;)*) => {

@@ -22,11 +22,15 @@ pub fn write(page: &Path, command: &str, tables: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Asserts that the page matches the recorded results.
-#[cfg(test)]
+/// Asserts, for a test, that the page matches the recorded results.
 pub fn assert_shown(page: &Path, command: &str, tables: &str) {
     let text = read(page).unwrap();
-    assert!(replace(&text, command, tables).as_ref() == Some(&text), "run `cargo xtask bench table`");
+    assert!(replace(&text, command, tables).as_ref() == Some(&text), "run `{} table`", program_of(command));
+}
+
+/// `cargo xtask bench` for `cargo xtask bench scale`.
+fn program_of(command: &str) -> &str {
+    command.rsplit_once(' ').map_or(command, |(program, _)| program)
 }
 
 fn read(page: &Path) -> Result<String, String> {

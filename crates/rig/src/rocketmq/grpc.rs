@@ -7,7 +7,7 @@
 use super::http2::Http2;
 use super::link::{Fault, Result, big_endian, wrong};
 use super::remoting::message_id;
-use crate::wire::now_ms;
+use crate::now_ms;
 use model::varint;
 use std::net::SocketAddr;
 

@@ -7,7 +7,7 @@
 //! Must not know: the head's codec, so that a mistake there cannot hide itself.
 
 use super::link::{Fault, Link, Result, big_endian, wrong};
-use crate::wire::now_ms;
+use crate::now_ms;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -17,7 +17,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("node", &["model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
     ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
     ("checker", &["model"]),
-    ("bench", &["model", "checker"]),
+    ("rig", &["model", "checker"]),
+    ("bench", &["rig", "model", "checker"]),
+    ("torture", &["rig", "model", "checker"]),
     ("specs", &[]),
     ("xtask", &[]),
 ];

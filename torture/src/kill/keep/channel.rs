@@ -6,9 +6,9 @@
 
 use super::super::shared::Shared;
 use super::{Fault, Link};
-use crate::amqp::connection::{Connection, LinkError};
-use crate::amqp::frames::{self, Arguments, Frame, Method, Properties};
 use checker::value;
+use rig::amqp::connection::{Connection, LinkError};
+use rig::amqp::frames::{self, Arguments, Frame, Method, Properties};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const NOT_FOUND: u16 = 404;

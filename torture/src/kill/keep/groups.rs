@@ -10,9 +10,9 @@
 
 use super::super::shared::{PARTITIONS, Shared, TOPIC};
 use super::{ChangeOutcome, Keeper, told};
-use crate::wire::groups::Membership;
-use crate::wire::{Code, Connection, WireError};
 use checker::rng::Rng;
+use rig::kafka::groups::Membership;
+use rig::kafka::{Code, Connection, WireError};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -148,7 +148,7 @@ impl Group {
         let code = answer.map(|codes| codes.first().map_or(Code::NONE, |(_, code)| *code));
         let answer = match code {
             Ok(Code::NONE) => Ok(()),
-            Ok(code) => Err(WireError::Refused { api: crate::wire::Api::OffsetCommit, code }),
+            Ok(code) => Err(WireError::Refused { api: rig::kafka::Api::OffsetCommit, code }),
             Err(error) => Err(error),
         };
         if answer.is_ok() && self.state.member_id.is_some() {
@@ -250,7 +250,7 @@ impl Group {
         let mut offsets = BTreeMap::new();
         for committed in connection.committed_offsets(&self.name, TOPIC, &partitions)? {
             if committed.error != Code::NONE {
-                return Err(WireError::Refused { api: crate::wire::Api::OffsetFetch, code: committed.error });
+                return Err(WireError::Refused { api: rig::kafka::Api::OffsetFetch, code: committed.error });
             }
             if committed.offset >= 0 {
                 offsets.insert(committed.partition, committed.offset);

@@ -15,11 +15,12 @@
 use super::super::shared::Shared;
 use super::writer::{CODECS, Writer};
 use super::{Keeper, Read, read};
-use crate::wire::{Connection, LATEST, Produced, WireError, now_ms};
 use bytes::Bytes;
 use checker::rng::Rng;
 use checker::value;
 use model::batch::NewRecord;
+use rig::kafka::{Connection, LATEST, Produced, WireError};
+use rig::now_ms;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -12,9 +12,9 @@
 use super::super::shared::Shared;
 use super::Keeper;
 use super::channel::{Channel, Message, queue_arguments, tagged};
-use crate::amqp::connection::LinkError;
-use crate::amqp::frames::{self, Arguments};
 use checker::rng::Rng;
+use rig::amqp::connection::LinkError;
+use rig::amqp::frames::{self, Arguments};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

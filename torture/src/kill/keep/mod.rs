@@ -21,9 +21,9 @@ pub mod topics;
 pub mod writer;
 
 use super::shared::Shared;
-use crate::wire::{self, Code, Connection, FetchBounds, WireError};
 use bytes::Bytes;
 use checker::rng::Rng;
+use rig::kafka::{self, Code, Connection, FetchBounds, WireError};
 use std::fmt;
 use std::thread::Scope;
 use std::time::Duration;
@@ -212,12 +212,12 @@ fn read(connection: &mut Connection, topic: &str, partition: i32, from: i64, end
         let bounds = FetchBounds { wait_ms_max: 0, ..FetchBounds::default() };
         connection.send_fetch(topic, &[(partition, next)], bounds)?;
         let fetched = connection.receive_fetch()?;
-        let malformed = |why| WireError::Malformed { api: wire::Api::Fetch, why };
+        let malformed = |why| WireError::Malformed { api: kafka::Api::Fetch, why };
         let part = fetched.first().ok_or(malformed("the response lacks the partition"))?;
         if part.error != Code::NONE {
-            return Err(WireError::Refused { api: wire::Api::Fetch, code: part.error });
+            return Err(WireError::Refused { api: kafka::Api::Fetch, code: part.error });
         }
-        let after = wire::whole_records(part.records, next, |offset, record, header| {
+        let after = kafka::whole_records(part.records, next, |offset, record, header| {
             let copied = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
             read.push(Read {
                 offset,

@@ -9,9 +9,9 @@
 
 use super::super::shared::{Shared, TOPIC};
 use super::{ChangeOutcome, Keeper, told};
-use crate::wire::admin::{Change, DescribedCluster, Resource};
-use crate::wire::{Code, Connection, WireError};
 use checker::rng::Rng;
+use rig::kafka::admin::{Change, DescribedCluster, Resource};
+use rig::kafka::{Code, Connection, WireError};
 use std::collections::BTreeMap;
 
 /// Resource, setting and value range. None of these settings affects the other clients.

@@ -11,11 +11,12 @@
 use super::super::shared::Shared;
 use super::writer::{CODECS, Writer};
 use super::{Keeper, read};
-use crate::wire::{Connection, EARLIEST, LATEST, MAX_TIMESTAMP, Produced, WireError, now_ms};
 use bytes::Bytes;
 use checker::rng::Rng;
 use checker::value;
 use model::batch::NewRecord;
+use rig::kafka::{Connection, EARLIEST, LATEST, MAX_TIMESTAMP, Produced, WireError};
+use rig::now_ms;
 
 /// Each verification rereads this many recent batches, and as many from a moving position.
 const BATCHES_READ: usize = 40;

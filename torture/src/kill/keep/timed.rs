@@ -8,10 +8,10 @@
 use super::super::shared::Shared;
 use super::Keeper;
 use super::channel::{Channel, queue_arguments};
-use crate::amqp::connection::LinkError;
-use crate::amqp::frames::{self, Arguments};
-use crate::wire::now_ms;
 use checker::rng::Rng;
+use rig::amqp::connection::LinkError;
+use rig::amqp::frames::{self, Arguments};
+use rig::now_ms;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

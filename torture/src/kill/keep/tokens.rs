@@ -10,9 +10,9 @@
 use super::super::shared::Shared;
 use super::Keeper;
 use super::channel::{Channel, messages_in, queue_arguments};
-use crate::amqp::connection::LinkError;
-use crate::amqp::frames::{self, Arguments};
 use checker::rng::Rng;
+use rig::amqp::connection::LinkError;
+use rig::amqp::frames::{self, Arguments};
 use std::array;
 
 const QUEUES: usize = 3;

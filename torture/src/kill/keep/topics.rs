@@ -10,13 +10,14 @@
 
 use super::super::shared::Shared;
 use super::{ChangeOutcome, Keeper, Read, read, told, writer};
-use crate::wire::admin::{Change, Resource};
-use crate::wire::{Code, Connection, EARLIEST, LATEST, TopicUuid, WireError, now_ms};
 use bytes::Bytes;
 use checker::rng::Rng;
 use checker::value;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
+use rig::kafka::admin::{Change, Resource};
+use rig::kafka::{Code, Connection, EARLIEST, LATEST, TopicUuid, WireError};
+use rig::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPICS: usize = 5;
@@ -185,7 +186,7 @@ impl Topic {
                         Ok(())
                     }
                     Some(answer) if answer.error == Code::NONE => Ok(()),
-                    Some(answer) => Err(WireError::Refused { api: crate::wire::Api::Produce, code: answer.error }),
+                    Some(answer) => Err(WireError::Refused { api: rig::kafka::Api::Produce, code: answer.error }),
                     None => Ok(()),
                 };
                 self.told(answer, &format!("records for {name}-{part}"), shared)
@@ -267,15 +268,15 @@ impl Topic {
     fn seen(&self, connection: &mut Connection) -> Result<Option<(Life, TopicUuid)>, WireError> {
         let asked = connection.metadata(&[&self.name], false)?;
         let malformed = |api, why| WireError::Malformed { api, why };
-        let described = asked.first().ok_or(malformed(crate::wire::Api::Metadata, "the response lacks the topic"))?;
+        let described = asked.first().ok_or(malformed(rig::kafka::Api::Metadata, "the response lacks the topic"))?;
         match described.error {
             Code::NONE => {}
             Code::UNKNOWN_TOPIC_OR_PARTITION => return Ok(None),
-            code => return Err(WireError::Refused { api: crate::wire::Api::Metadata, code }),
+            code => return Err(WireError::Refused { api: rig::kafka::Api::Metadata, code }),
         }
         let paged = connection.describe_topic_partitions(&self.name)?;
         if paged != (described.id, described.partitions.len()) {
-            return Err(malformed(crate::wire::Api::DescribeTopicPartitions, "the response contradicts Metadata"));
+            return Err(malformed(rig::kafka::Api::DescribeTopicPartitions, "the response contradicts Metadata"));
         }
         let mut life = Life { parts: Vec::new(), settings: connection.given_settings(Resource::Topic, &self.name)? };
         for partition in &described.partitions {

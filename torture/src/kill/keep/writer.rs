@@ -6,11 +6,11 @@
 
 use super::super::shared::Shared;
 use super::BUSY_PAUSE;
-use crate::wire::{Api, Code, Connection, Produced, WireError};
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
+use rig::kafka::{Api, Code, Connection, Produced, WireError};
 
 /// Maximum attempts per batch on retriable errors.
 const TRIES_MAX: u32 = 500;

@@ -7,8 +7,8 @@
 //! broker loses after its acknowledgement never arrives.
 //! Source: MQTT 3.1.1, sections 4.3, 4.4 and 4.6.
 
-use crate::mqtt::packets::{Ack, Output, Packet, Publish};
 use checker::value;
+use rig::mqtt::packets::{Ack, Output, Packet, Publish};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 

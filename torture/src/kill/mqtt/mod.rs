@@ -10,11 +10,11 @@
 mod clients;
 
 use super::{GROUPS, Group, KillPlan};
-use crate::broker::{Broker, BrokerPlan};
-use crate::mqtt::fleet::{Fleet, Progress, ensure};
-use crate::mqtt::packets::{Connect, Output, Packet, Publish};
 use checker::rng::Rng;
 use clients::{Inbox, Publisher, WILLS};
+use rig::broker::{Broker, BrokerPlan};
+use rig::mqtt::fleet::{Fleet, Progress, ensure};
+use rig::mqtt::packets::{Connect, Output, Packet, Publish};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;

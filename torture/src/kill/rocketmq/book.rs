@@ -3,10 +3,10 @@
 //!
 //! Must not know: why a message is promised or forbidden.
 
-use crate::rocketmq::link::{Result, ensure, wrong};
-use crate::rocketmq::remoting::{Frame, Message, Remoting, Timing};
 use checker::rng::Rng;
 use checker::value;
+use rig::rocketmq::link::{Result, ensure, wrong};
+use rig::rocketmq::remoting::{Frame, Message, Remoting, Timing};
 use std::time::Instant;
 
 pub const QUEUES: u64 = 2;

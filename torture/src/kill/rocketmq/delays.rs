@@ -5,9 +5,9 @@
 
 use super::book::{Book, Expect, Offsets, QUEUES};
 use super::{CLOCK_SLACK_MS, Feature, Wires};
-use crate::rocketmq::link::{Fault, Result, ensure};
-use crate::rocketmq::remoting::{Frame, RECALL_MESSAGE, Timing};
-use crate::wire::now_ms;
+use rig::now_ms;
+use rig::rocketmq::link::{Fault, Result, ensure};
+use rig::rocketmq::remoting::{Frame, RECALL_MESSAGE, Timing};
 use serde_json::json;
 
 /// Many delays span several kills.

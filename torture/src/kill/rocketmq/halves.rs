@@ -6,8 +6,8 @@
 
 use super::book::{Book, Expect};
 use super::{Feature, TIMEOUT, Wires};
-use crate::rocketmq::link::{Result, ensure, wrong};
-use crate::rocketmq::remoting::{END_TRANSACTION, HEART_BEAT, Remoting, SYSTEM_ERROR, Timing, message_id};
+use rig::rocketmq::link::{Result, ensure, wrong};
+use rig::rocketmq::remoting::{END_TRANSACTION, HEART_BEAT, Remoting, SYSTEM_ERROR, Timing, message_id};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Instant;

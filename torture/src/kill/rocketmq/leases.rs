@@ -11,10 +11,10 @@
 
 use super::book::Book;
 use super::{CLOCK_SLACK_MS, Feature, Wires};
-use crate::rocketmq::grpc::Receipt;
-use crate::rocketmq::link::{Result, ensure};
-use crate::rocketmq::remoting::Timing;
-use crate::wire::now_ms;
+use rig::now_ms;
+use rig::rocketmq::grpc::Receipt;
+use rig::rocketmq::link::{Result, ensure};
+use rig::rocketmq::remoting::Timing;
 use std::collections::BTreeMap;
 
 const SHORT_MS: u64 = 2_000;

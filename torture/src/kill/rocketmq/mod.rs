@@ -13,12 +13,12 @@ mod halves;
 mod leases;
 
 use super::{GROUPS, Group, KillPlan, LOAD_MS};
-use crate::broker::{Broker, BrokerPlan};
-use crate::rocketmq::grpc::Grpc;
-use crate::rocketmq::link::{Fault, Result, ensure, wrong};
-use crate::rocketmq::remoting::Remoting;
 use book::Book;
 use checker::rng::Rng;
+use rig::broker::{Broker, BrokerPlan};
+use rig::rocketmq::grpc::Grpc;
+use rig::rocketmq::link::{Fault, Result, ensure, wrong};
+use rig::rocketmq::remoting::Remoting;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Benchmarks of tiered storage, the log in a bucket, and the cluster.
+//!
+//! Owns: the list of parts. Must not know: how a part works.
+
+mod costs;
+mod history;
+mod speed;
+
+use rig::bucket::Suite;
+use rig::report::page;
+
+pub const SUITE: Suite = Suite {
+    package: "bench",
+    page: page::BENCHMARKS,
+    parts: &[
+        ("history", history::run),
+        ("latency", speed::latency),
+        ("throughput", speed::throughput),
+        ("costs", costs::run),
+    ],
+};
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_page_shows_the_recorded_results() {
+        super::SUITE.assert_shown(&rig::workspace_root().unwrap());
+    }
+}

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Fault tests of tiered storage, the standby and the cluster.
+//!
+//! Owns: the list of parts. Must not know: how a part works.
+
+mod faults;
+mod sessions;
+
+use rig::bucket::Suite;
+
+pub const SUITE: Suite = Suite {
+    package: "torture",
+    page: "docs/reliability.md",
+    parts: &[("outage", faults::outage), ("standby", faults::standby), ("cluster", faults::cluster)],
+};
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_page_shows_the_recorded_results() {
+        super::SUITE.assert_shown(&rig::workspace_root().unwrap());
+    }
+}
