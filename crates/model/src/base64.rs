@@ -1,60 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Base64 (RFC 4648), for binary keys and values and for topic ids in Apache Kafka's notation.
 
-const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-const FOR_NAMES: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::GeneralPurpose;
+use base64::engine::general_purpose::{PAD, URL_SAFE_NO_PAD};
+
+/// RFC 4648, section 3.5, lets a decoder accept a last letter whose unused bits are set.
+const PADDED: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// Encodes with `+`, `/` and padding.
 pub fn write(bytes: &[u8]) -> String {
-    let mut out = letters(bytes, STANDARD);
-    while !out.len().is_multiple_of(4) {
-        out.push('=');
-    }
-    out
+    PADDED.encode(bytes)
 }
 
-/// Encodes with `-` and `_`, without padding.
+/// Encodes with `-` and `_`, without padding: 16 bytes become the 22 letters of a cluster or topic id.
 pub fn write_id(bytes: &[u8]) -> String {
-    letters(bytes, FOR_NAMES)
+    URL_SAFE_NO_PAD.encode(bytes)
 }
 
-fn letters(bytes: &[u8], alphabet: &[u8; 64]) -> String {
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for piece in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(piece.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for at in 0..=piece.len() {
-            out.push(char::from(alphabet[(bits >> (18 - 6 * at) & 63) as usize]));
-        }
-    }
-    out
-}
-
-/// Decodes the output of [`write`]. Returns `None` for invalid input.
+/// Decodes the output of [`write`], and ignores the unused bits of the last letter. Returns `None` for invalid input.
 pub fn read(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let unpadded = text.strip_suffix("==").or_else(|| text.strip_suffix('=')).unwrap_or(text);
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    for piece in unpadded.as_bytes().chunks(4) {
-        let mut bits = 0u32;
-        for at in 0..4 {
-            let value = match piece.get(at) {
-                Some(letter) => STANDARD.iter().position(|known| known == letter)? as u32,
-                None => 0,
-            };
-            bits = bits << 6 | value;
-        }
-        out.extend_from_slice(&bits.to_be_bytes()[1..piece.len().max(1)]);
-    }
-    Some(out)
+    PADDED.decode(text).ok()
 }
 
-/// Decodes the output of [`write_id`]. Returns `None` for any other input.
+/// Decodes the output of [`write_id`]. Returns `None` for any other input, so each id has one spelling.
 pub fn read_id(text: &str) -> Option<Vec<u8>> {
-    let padding = "=".repeat(text.len().next_multiple_of(4) - text.len());
-    read(&(text.replace('-', "+").replace('_', "/") + &padding)).filter(|bytes| write_id(bytes) == text)
+    URL_SAFE_NO_PAD.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -75,5 +47,18 @@ mod tests {
             assert_eq!(read(wrong), None, "{wrong}");
         }
         assert_eq!(write_id(&[0xff; 16]), "_____________________w");
+    }
+
+    #[test]
+    fn a_value_may_set_unused_bits_but_an_id_has_one_spelling() {
+        assert_eq!(read("Zh==").as_deref(), Some(&b"f"[..]));
+        assert_eq!(read("Zm9=").as_deref(), Some(&b"fo"[..]));
+        for wrong in ["Zg=", "====", "Zg==Zg==", "Zm9v\n", "__4="] {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+        assert_eq!(read_id("__4"), Some(vec![0xff, 0xfe]));
+        for wrong in ["__5", "__4=", "//4", "Z"] {
+            assert_eq!(read_id(wrong), None, "{wrong}");
+        }
     }
 }

@@ -144,15 +144,7 @@ impl fmt::Debug for TopicId {
 
 /// URL-safe base64 without padding: 16 bytes become the 22 characters of a cluster or topic id.
 pub fn base64_url(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let word = group.iter().fold(0u32, |word, byte| (word << 8) | u32::from(*byte)) << (8 * (3 - group.len()));
-        for index in 0..=group.len() {
-            text.push(char::from(ALPHABET[(word >> (18 - 6 * index)) as usize & 63]));
-        }
-    }
-    text
+    crate::base64::write_id(bytes)
 }
 
 #[cfg(test)]
