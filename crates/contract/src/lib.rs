@@ -6,6 +6,7 @@
 //! - [`Session`] is the side of a client's state machine that faces the broker.
 //! - [`Stream`] and [`Machine`] are the two layers that face the client: bytes, or decoded requests.
 //!
+//! [`tasks`] lets a head write a request of several commands as one `async fn`.
 //! `docs/internals/adding-a-protocol.md` walks through an example.
 //!
 //! Must not know: any head, and any socket, clock, thread or random source.
@@ -18,6 +19,7 @@ pub mod numbers;
 mod outage;
 mod session;
 pub mod settings;
+pub mod tasks;
 mod tickets;
 pub mod users;
 pub mod view;

@@ -126,7 +126,7 @@ impl Broker {
 
     /// The store time of the first message at or after `offset`. The right to describe the topic suffices.
     pub async fn store_ms(&self, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Error> {
-        let (topic, mut store_ms) = (Topic { ctx: self.as_system().ctx, ..topic.clone() }, None);
+        let (topic, mut store_ms) = (Topic { ctx: self.ctx.as_system().into(), ..topic.clone() }, None);
         self.first_message(&topic, queue, offset, |_, view| store_ms = Some(view.store_ms)).await?;
         Ok(store_ms)
     }

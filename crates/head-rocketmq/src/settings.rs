@@ -2,9 +2,9 @@
 //! The `rocketmq.*` settings, and the identity that a listener shows to its clients.
 
 use crate::RocketMq;
-use crate::tasks::Shared;
 use crate::traffic::Traffic;
 use contract::settings::{DAY, GIB, KIB, Kind, MIB, Values};
+use contract::tasks::Shared;
 use contract::{Head, NodeInfo};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use model::nodes::NodeTable;

@@ -4,7 +4,8 @@
 //! Invariant: a poll that is interrupted or dropped stops waiting on every shard.
 
 use crate::error::Error;
-use crate::tasks::{Asked, Broker};
+use crate::tasks::Broker;
+use contract::tasks::Asked;
 use kernel::Reply;
 use kernel::catalog::Placement;
 use kernel::lease::{Acquire, Acquired, LeaseError, Source};

@@ -8,8 +8,8 @@
 
 use super::refusal::Refusal;
 use super::wire::{Frame, ReturnAddress, code};
-use crate::tasks::TaskId;
 use contract::login::{self, Proof, Question, Secret, Verdict};
+use contract::tasks::TaskId;
 use kernel::Ctx;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -15,8 +15,9 @@ use crate::grpc::messages::{
 };
 use crate::grpc::status::Code;
 use crate::message::Message;
-use crate::tasks::{Broker, Shared};
+use crate::tasks::Broker;
 use contract::CallId;
+use contract::tasks::Shared;
 use serde_json::{Value, json};
 
 enum Reaction {

@@ -1,0 +1,439 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Runs the multi-step requests of a session or a service, each written as one `async fn`.
+//!
+//! Owns: the tickets, timers and watches of tasks. Must not know: what a task does, or any protocol.
+//!
+//! No runtime is involved. The compiler turns each function into a state machine, and the owner's events drive those
+//! machines. Tasks run in the order of their ids, so the same events always yield the same commands. A task may await
+//! only the futures of its own [`Task`], because the runner has no waker.
+//!
+//! Invariant: a task runs only inside [`Tasks::poll_done`]. An owner that stops calling builds no further answers.
+//! Bound: the owner limits [`Tasks::count`] and [`Tasks::held_bytes`], and stops reading requests at its limits.
+
+use crate::login::{self, Question, Verdict};
+use crate::{Limits, Submission};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::random::Random;
+use model::{Now, ShardId, Ticket};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+/// Tasks use the tickets from this number on. The owner must keep the tickets of its own commands below this number.
+pub const TICKET_MIN: u64 = 1 << 62;
+/// Shards fire the watches below this number, such as partition ids. Only the owner and its tasks fire the others.
+pub const OWN_WATCH_MIN: u64 = 1 << 63;
+/// Reads leave in waves of this size, and a wave waits until tasks have taken the last wave's records.
+const WAVE_READS_MAX: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TaskId(u64);
+
+/// The running tasks of one session or service. Each task ends with a `T`.
+pub struct Tasks<T> {
+    state: Shared<State>,
+    running: BTreeMap<TaskId, Pin<Box<dyn Future<Output = T> + Send>>>,
+}
+
+/// A task's access to the kernel, the time and the driver. Clones belong to the same task.
+#[derive(Clone)]
+pub struct Task {
+    /// The identity of the request.
+    pub ctx: Arc<Ctx>,
+    id: TaskId,
+    state: Shared<State>,
+}
+
+/// The reply to a command that is on its way. Dropping this future discards the reply.
+pub struct Asked {
+    ticket: Ticket,
+    state: Shared<State>,
+}
+
+/// Ready once a wake with the watch's number has arrived.
+pub struct Watch {
+    key: (u64, TaskId),
+    state: Shared<State>,
+}
+
+/// Ready at a monotonic instant.
+pub struct Sleep {
+    key: (u64, u64),
+    state: Shared<State>,
+}
+
+/// State with several holders. Between a session and its tasks the lock is never contended, and only provides `Send`.
+#[derive(Debug, Default)]
+pub struct Shared<T>(Arc<Mutex<T>>);
+
+/// Everything that the runner shares with its tasks.
+struct State {
+    now: Now,
+    catalog: Arc<Catalog>,
+    random: Random,
+    limits: Limits,
+    /// Numbers tasks, tickets and timers.
+    last_number: u64,
+    ready: BTreeSet<TaskId>,
+    commands: VecDeque<Submission>,
+    waiting_reads: VecDeque<Submission>,
+    wave: BTreeSet<Ticket>,
+    asks: BTreeMap<Ticket, (TaskId, Option<Reply>)>,
+    /// Record bytes in the replies of `asks`.
+    held_bytes: usize,
+    watches: BTreeSet<(u64, TaskId)>,
+    timers: BTreeMap<(u64, u64), TaskId>,
+    questions: VecDeque<(TaskId, Question)>,
+    verdicts: BTreeMap<TaskId, Verdict>,
+}
+
+impl<T> Tasks<T> {
+    /// `seed` starts the generator behind [`Task::random`].
+    pub fn new(seed: u64, now: Now) -> Tasks<T> {
+        let state = State {
+            now,
+            catalog: Arc::default(),
+            random: Random::new(seed),
+            limits: Limits::default(),
+            last_number: 0,
+            ready: BTreeSet::new(),
+            commands: VecDeque::new(),
+            waiting_reads: VecDeque::new(),
+            wave: BTreeSet::new(),
+            asks: BTreeMap::new(),
+            held_bytes: 0,
+            watches: BTreeSet::new(),
+            timers: BTreeMap::new(),
+            questions: VecDeque::new(),
+            verdicts: BTreeMap::new(),
+        };
+        Tasks { state: Shared::new(state), running: BTreeMap::new() }
+    }
+
+    /// Adds a task that acts as `ctx`. The future first runs in the next [`Tasks::poll_done`].
+    pub fn spawn<F>(&mut self, ctx: Arc<Ctx>, start: impl FnOnce(Task) -> F) -> TaskId
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        let id = TaskId(self.state.lock().next_number());
+        self.running.insert(id, Box::pin(start(Task { ctx, id, state: self.state.clone() })));
+        self.state.lock().ready.insert(id);
+        id
+    }
+
+    /// Submits a command outside any task, behind the commands of tasks. The runner discards the reply.
+    pub fn tell(&mut self, shard: ShardId, ctx: Arc<Ctx>, command: Command) {
+        let mut state = self.state.lock();
+        let ticket = state.next_ticket();
+        state.commands.push_back(Submission { shard, ctx, ticket, command });
+    }
+
+    /// Drops a task where the task waits. The task's commands still take effect.
+    pub fn cancel(&mut self, task: TaskId) {
+        self.running.remove(&task);
+        self.state.lock().verdicts.remove(&task);
+    }
+
+    /// Shows tasks the time and the catalog, and fires due timers. Call this in every `handle_*` of the owner.
+    pub fn observe(&mut self, now: Now, catalog: &Catalog) {
+        let state = &mut *self.state.lock();
+        state.now = now;
+        if state.catalog.edition() != catalog.edition() || !Arc::ptr_eq(&state.catalog.access, &catalog.access) {
+            state.catalog = Arc::new(catalog.clone());
+        }
+        while let Some(due) = state.timers.first_entry().filter(|timer| timer.key().0 <= now.mono_us) {
+            state.ready.insert(due.remove());
+        }
+    }
+
+    /// Passes a reply to its task. Ignores a ticket that no task waits for.
+    pub fn handle_reply(&mut self, ticket: Ticket, reply: Reply) {
+        let state = &mut *self.state.lock();
+        if let Some((task, place)) = state.asks.get_mut(&ticket) {
+            state.held_bytes += record_bytes(&reply);
+            *place = Some(reply);
+            state.ready.insert(*task);
+        }
+    }
+
+    pub fn handle_limits(&mut self, limits: Limits) {
+        self.state.lock().limits = limits;
+    }
+
+    /// Fires every watch on `number`.
+    pub fn handle_wake(&mut self, number: u64) {
+        self.state.lock().wake(number);
+    }
+
+    /// Fires every watch below [`OWN_WATCH_MIN`]. A lost shard has forgotten its watches, so tasks must read again.
+    pub fn wake_readers(&mut self) {
+        let state = &mut *self.state.lock();
+        let fired = state.watches.extract_if(..(OWN_WATCH_MIN, TaskId(0)), |_| true);
+        state.ready.extend(fired.map(|(_, task)| task));
+    }
+
+    /// The time of the last [`Tasks::observe`].
+    pub fn now(&self) -> Now {
+        self.state.lock().now
+    }
+
+    /// The catalog of the last [`Tasks::observe`].
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.state.lock().catalog.clone()
+    }
+
+    pub fn is_in_cluster(&self) -> bool {
+        self.state.lock().catalog.nodes().is_cluster()
+    }
+
+    /// Answers a question from [`Tasks::poll_question`].
+    pub fn handle_verdict(&mut self, task: TaskId, verdict: Verdict) {
+        if self.running.contains_key(&task) {
+            let mut state = self.state.lock();
+            state.verdicts.insert(task, verdict);
+            state.ready.insert(task);
+        }
+    }
+
+    /// Runs ready tasks until one task ends. `None` means that every task waits.
+    pub fn poll_done(&mut self) -> Option<(TaskId, T)> {
+        loop {
+            let task = self.state.lock().ready.pop_first()?;
+            let Some(future) = self.running.get_mut(&task) else { continue };
+            if let Poll::Ready(outcome) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                self.running.remove(&task);
+                return Some((task, outcome));
+            }
+        }
+    }
+
+    /// Returns the next command. Commands leave in the order of their submission, but reads wait for their wave.
+    pub fn poll_command(&mut self) -> Option<Submission> {
+        let state = &mut *self.state.lock();
+        if state.wave.is_empty() {
+            while state.wave.len() < WAVE_READS_MAX
+                && let Some(read) = state.waiting_reads.pop_front()
+            {
+                if state.asks.contains_key(&read.ticket) {
+                    state.wave.insert(read.ticket);
+                    state.commands.push_back(read);
+                }
+            }
+        }
+        state.commands.pop_front()
+    }
+
+    /// Returns the next question for the driver, and the task that waits for the verdict.
+    pub fn poll_question(&mut self) -> Option<(TaskId, Question)> {
+        self.state.lock().questions.pop_front()
+    }
+
+    /// The monotonic instant of the earliest timer, in microseconds.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        self.state.lock().timers.first_key_value().map(|((due_us, _), _)| *due_us)
+    }
+
+    /// Bytes of records that have arrived and that no task has taken yet.
+    pub fn held_bytes(&self) -> usize {
+        self.state.lock().held_bytes
+    }
+
+    pub fn count(&self) -> usize {
+        self.running.len()
+    }
+}
+
+impl Task {
+    pub fn now(&self) -> Now {
+        self.state.lock().now
+    }
+
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.state.lock().catalog.clone()
+    }
+
+    pub fn random(&self) -> [u8; 16] {
+        self.state.lock().random.bytes()
+    }
+
+    /// The shard with the namespace's topic names and coordinators.
+    pub fn cell(&self) -> ShardId {
+        self.state.lock().catalog.cell(self.ctx.namespace)
+    }
+
+    /// The same task under another identity.
+    pub fn acting_as(&self, ctx: Arc<Ctx>) -> Task {
+        Task { ctx, ..self.clone() }
+    }
+
+    /// The same task without permission checks, for objects that the head keeps on a client's behalf.
+    pub fn as_system(&self) -> Task {
+        self.acting_as(Arc::new(self.ctx.as_system()))
+    }
+
+    /// The same task with the user's present rights, for use after a long wait. `None` if the user lost all access.
+    pub fn renewed(&self) -> Option<Task> {
+        login::renew(&self.ctx, &self.catalog().access).ok().map(|ctx| self.acting_as(ctx))
+    }
+
+    /// Submits a command at once, so a task can have several commands in flight.
+    pub fn ask(&self, shard: ShardId, command: Command) -> Asked {
+        let mut state = self.state.lock();
+        let ticket = state.next_ticket();
+        state.asks.insert(ticket, (self.id, None));
+        let is_read = command.fetch_bytes_max().is_some() || matches!(command, Command::Find(_));
+        let line = if is_read { &mut state.waiting_reads } else { &mut state.commands };
+        line.push_back(Submission { shard, ctx: self.ctx.clone(), ticket, command });
+        Asked { ticket, state: self.state.clone() }
+    }
+
+    /// Submits a command and discards any reply.
+    pub fn tell(&self, shard: ShardId, command: Command) {
+        drop(self.ask(shard, command));
+    }
+
+    /// Starts to listen for a wake. Call this before the read that sets the watch, or the wake may pass unseen.
+    pub fn watch(&self, number: u64) -> Watch {
+        self.state.lock().watches.insert((number, self.id));
+        Watch { key: (number, self.id), state: self.state.clone() }
+    }
+
+    /// Fires the watches that this runner's tasks have on `number`.
+    pub fn wake(&self, number: u64) {
+        self.state.lock().wake(number);
+    }
+
+    /// Lowers the size of an answer to the client's quota, so that the next poll's delay stays short.
+    pub fn answer_bytes_max(&self, usual_bytes: u32) -> u32 {
+        self.state.lock().limits.answer_bytes_max.map_or(usual_bytes, |bytes| bytes.min(usual_bytes))
+    }
+
+    /// A number that this runner has not used before.
+    pub fn unique_number(&self) -> u64 {
+        self.state.lock().next_number()
+    }
+
+    /// Starts a timer. `due_us` is a monotonic instant in microseconds.
+    pub fn sleep_until(&self, due_us: u64) -> Sleep {
+        let mut state = self.state.lock();
+        let key = (due_us, state.next_number());
+        state.timers.insert(key, self.id);
+        Sleep { key, state: self.state.clone() }
+    }
+
+    /// Waits for `future`. `None` means that the deadline came first.
+    pub async fn until<F: Future>(&self, due_us: u64, future: F) -> Option<F::Output> {
+        unless(self.sleep_until(due_us), pin!(future)).await
+    }
+
+    /// Asks the driver. A task has at most one question open.
+    pub async fn question(&self, question: Question) -> Verdict {
+        self.state.lock().questions.push_back((self.id, question));
+        poll_fn(|_| self.state.lock().verdicts.remove(&self.id).map_or(Poll::Pending, Poll::Ready)).await
+    }
+}
+
+/// Waits for `future`. `None` means that `interruption` came first.
+pub async fn unless<F: Future>(mut interruption: impl Future + Unpin, mut future: Pin<&mut F>) -> Option<F::Output> {
+    poll_fn(|context| match future.as_mut().poll(context) {
+        Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+        Poll::Pending => Pin::new(&mut interruption).poll(context).map(|_| None),
+    })
+    .await
+}
+
+impl<T> Shared<T> {
+    pub fn new(value: T) -> Shared<T> {
+        Shared(Arc::new(Mutex::new(value)))
+    }
+
+    /// After a panic only destructors take the lock, so poisoning is ignored.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Shared<T> {
+        Shared(self.0.clone())
+    }
+}
+
+impl State {
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    fn next_ticket(&mut self) -> Ticket {
+        Ticket(TICKET_MIN + self.next_number())
+    }
+
+    fn wake(&mut self, number: u64) {
+        let fired = self.watches.extract_if((number, TaskId(0))..=(number, TaskId(u64::MAX)), |_| true);
+        self.ready.extend(fired.map(|(_, task)| task));
+    }
+
+    fn end_ask(&mut self, ticket: Ticket) -> Option<Reply> {
+        self.wave.remove(&ticket);
+        self.asks.remove(&ticket)?.1.inspect(|reply| self.held_bytes -= record_bytes(reply))
+    }
+}
+
+fn record_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Read(Ok(read)) => read.bytes,
+        Reply::Found(Ok(found)) => found.records.iter().map(|stored| stored.record.len()).sum(),
+        Reply::Acquired(Ok(acquired)) => acquired.records.iter().map(|leased| leased.record.len()).sum(),
+        _ => 0,
+    }
+}
+
+impl Future for Asked {
+    type Output = Reply;
+
+    fn poll(self: Pin<&mut Asked>, _: &mut Context<'_>) -> Poll<Reply> {
+        let mut state = self.state.lock();
+        let has_arrived = matches!(state.asks.get(&self.ticket), Some((_, Some(_))));
+        has_arrived.then(|| state.end_ask(self.ticket)).flatten().map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for Asked {
+    fn drop(&mut self) {
+        self.state.lock().end_ask(self.ticket);
+    }
+}
+
+impl Future for Watch {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Watch>, _: &mut Context<'_>) -> Poll<()> {
+        if self.state.lock().watches.contains(&self.key) { Poll::Pending } else { Poll::Ready(()) }
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.state.lock().watches.remove(&self.key);
+    }
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Sleep>, _: &mut Context<'_>) -> Poll<()> {
+        if self.state.lock().now.mono_us < self.key.0 { Poll::Pending } else { Poll::Ready(()) }
+    }
+}
+
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        self.state.lock().timers.remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests;

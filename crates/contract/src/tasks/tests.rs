@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Drives the runner by hand, in the place of a session and its shards.
+
+use super::*;
+use crate::login::{Proof, Secret};
+use kernel::auth::Principal;
+use kernel::command::{Isolation, Read};
+use kernel::queue::QueueError;
+use kernel::reply::ReadReply;
+use model::{HolderId, NamespaceId, Offset, PartitionId};
+use std::iter::from_fn;
+
+const SHARD: ShardId = ShardId(0);
+
+fn at(mono_us: u64) -> Now {
+    Now { mono_us, wall_ms: 0 }
+}
+
+fn ctx() -> Arc<Ctx> {
+    Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) })
+}
+
+/// A command that a test can recognize by `number`.
+fn numbered(number: u64) -> Command {
+    Command::CancelPoll { poll: number }
+}
+
+fn read() -> Command {
+    let (partition, from, isolation) = (PartitionId(1), Offset(0), Isolation::High);
+    Command::Read(Read { partition, from, bytes_max: 100, isolation, leader_epoch: None, watch: None })
+}
+
+fn records(bytes: usize) -> Reply {
+    let (start, stable, high) = (Offset(0), Offset(0), Offset(0));
+    Reply::Read(Ok(ReadReply { pieces: Vec::new(), bytes, start, stable, high, aborted: Vec::new() }))
+}
+
+fn outcomes<T>(tasks: &mut Tasks<T>) -> Vec<T> {
+    from_fn(|| tasks.poll_done()).map(|(_, outcome)| outcome).collect()
+}
+
+/// Runs the ready tasks, none of which may end, and returns their commands.
+fn submissions<T>(tasks: &mut Tasks<T>) -> Vec<Submission> {
+    assert!(tasks.poll_done().is_none());
+    from_fn(|| tasks.poll_command()).collect()
+}
+
+fn commands(submissions: &[Submission]) -> Vec<Command> {
+    submissions.iter().map(|submission| submission.command.clone()).collect()
+}
+
+#[test]
+fn a_task_sends_its_next_command_after_the_reply_to_its_last() {
+    let mut tasks = Tasks::new(1, at(0));
+    let id = tasks.spawn(ctx(), async |task| [task.ask(SHARD, numbered(1)).await, task.ask(SHARD, numbered(2)).await]);
+    assert!(tasks.poll_command().is_none(), "a task runs only inside poll_done");
+    let replies = [Reply::Done(Ok(7)), Reply::Done(Err(QueueError::NoQueue))];
+    for (number, reply) in (1..).zip(&replies) {
+        let sent = submissions(&mut tasks);
+        assert_eq!(commands(&sent), [numbered(number)]);
+        assert!(sent[0].ticket.0 >= TICKET_MIN);
+        tasks.handle_reply(sent[0].ticket, reply.clone());
+    }
+    assert_eq!(tasks.poll_done(), Some((id, replies)));
+    assert_eq!(tasks.count(), 0);
+}
+
+#[test]
+fn tasks_run_in_the_order_of_their_ids_whatever_the_order_of_replies() {
+    let mut tasks = Tasks::new(1, at(0));
+    for number in 1..=3 {
+        tasks.spawn(ctx(), async move |task| {
+            task.ask(SHARD, numbered(number)).await;
+            number
+        });
+    }
+    assert!(tasks.poll_done().is_none());
+    tasks.tell(SHARD, ctx(), numbered(4));
+    let sent = submissions(&mut tasks);
+    assert_eq!(commands(&sent), [1, 2, 3, 4].map(numbered));
+    sent.iter().rev().for_each(|one| tasks.handle_reply(one.ticket, Reply::Done(Ok(0))));
+    assert_eq!(outcomes(&mut tasks), [1, 2, 3]);
+}
+
+#[test]
+fn a_wave_of_reads_waits_until_tasks_have_taken_the_last_wave() {
+    let mut tasks = Tasks::new(1, at(0));
+    for _ in 0..=WAVE_READS_MAX {
+        tasks.spawn(ctx(), |task| task.ask(SHARD, read()));
+    }
+    let wave = submissions(&mut tasks);
+    assert_eq!(wave.len(), WAVE_READS_MAX);
+    wave.iter().for_each(|one| tasks.handle_reply(one.ticket, records(10)));
+    assert_eq!(tasks.held_bytes(), 10 * WAVE_READS_MAX);
+    assert!(tasks.poll_command().is_none());
+    assert_eq!(outcomes(&mut tasks).len(), WAVE_READS_MAX);
+    assert_eq!(tasks.held_bytes(), 0);
+    assert_eq!(submissions(&mut tasks).len(), 1);
+}
+
+#[test]
+fn a_deadline_ends_a_wait_and_a_wake_removes_the_timer() {
+    let mut tasks = Tasks::new(1, at(0));
+    for (number, due_us) in [(1, 100), (2, 200)] {
+        tasks.spawn(ctx(), async move |task| task.until(due_us, task.watch(number)).await);
+    }
+    assert_eq!((outcomes(&mut tasks), tasks.poll_timeout()), (vec![], Some(100)));
+    tasks.observe(at(99), &Catalog::default());
+    assert_eq!(outcomes(&mut tasks), []);
+    tasks.observe(at(100), &Catalog::default());
+    assert_eq!((outcomes(&mut tasks), tasks.poll_timeout()), (vec![None], Some(200)));
+    tasks.handle_wake(2);
+    assert_eq!((outcomes(&mut tasks), tasks.poll_timeout()), (vec![Some(())], None));
+}
+
+#[test]
+fn a_lost_shard_wakes_readers_but_not_the_watches_of_the_owner() {
+    let mut tasks = Tasks::new(1, at(0));
+    let [reader, listener] = [OWN_WATCH_MIN - 1, OWN_WATCH_MIN].map(|n| tasks.spawn(ctx(), |task| task.watch(n)));
+    assert_eq!(tasks.poll_done(), None);
+    tasks.wake_readers();
+    assert_eq!((tasks.poll_done(), tasks.poll_done()), (Some((reader, ())), None));
+    tasks.handle_wake(OWN_WATCH_MIN);
+    assert_eq!(tasks.poll_done(), Some((listener, ())));
+}
+
+#[test]
+fn a_verdict_reaches_the_task_that_asked() {
+    let mut tasks = Tasks::new(1, at(0));
+    let id = tasks.spawn(ctx(), async |task| task.question(Question::Login(Proof::Absent)).await);
+    assert_eq!(tasks.poll_done(), None);
+    assert_eq!(tasks.poll_question(), Some((id, Question::Login(Proof::Absent))));
+    tasks.handle_verdict(id, Verdict::Granted(ctx()));
+    assert_eq!(tasks.poll_done(), Some((id, Verdict::Granted(ctx()))));
+}
+
+#[test]
+fn a_cancelled_task_leaves_only_its_commands_behind() {
+    let mut tasks = Tasks::new(1, at(0));
+    let id = tasks.spawn(ctx(), async |task| {
+        let _pending = (task.ask(SHARD, read()), task.watch(1), task.sleep_until(100));
+        task.question(Question::Visit).await
+    });
+    let sent = submissions(&mut tasks);
+    tasks.handle_reply(sent[0].ticket, records(10));
+    tasks.handle_verdict(id, Verdict::Challenge(Secret::default()));
+    tasks.cancel(id);
+    assert_eq!((tasks.poll_done(), tasks.poll_timeout(), tasks.held_bytes(), tasks.count()), (None, None, 0, 0));
+    let state = tasks.state.lock();
+    assert!(state.asks.is_empty() && state.wave.is_empty() && state.watches.is_empty() && state.verdicts.is_empty());
+    drop(state);
+
+    let id = tasks.spawn(ctx(), async |task| {
+        task.ask(SHARD, numbered(1)).await;
+        task.question(Question::Visit).await
+    });
+    assert_eq!(tasks.poll_done(), None);
+    tasks.cancel(id);
+    assert_eq!(commands(&submissions(&mut tasks)), [numbered(1)]);
+}
