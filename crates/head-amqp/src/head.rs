@@ -1,22 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Plugs AMQP into a node: the `amqp.*` settings and the start lines.
+//! Plugs AMQP into a node: the connections and the start lines.
 
-use crate::Settings;
 use crate::connection::Connection;
-use contract::settings::{Kind, SECOND, Values};
+use crate::settings::{Declared, Settings};
+use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
-use core::net::SocketAddr;
 use std::sync::Arc;
-
-contract::declare_settings! {
-    struct Declared;
-
-    bind: Option<SocketAddr> = "amqp.bind", Kind::AddressOrOff, "127.0.0.1:5672", Some(("amqp", "ADDR")),
-        "Address of the first AMQP 0-9-1 listener, or off. If unset and the default port is taken, the node starts \
-         without AMQP.";
-    heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
-        "Heartbeat interval offered to AMQP clients, in whole seconds. The client's choice wins. 0 = none.";
-}
 
 /// The configured AMQP head.
 #[derive(Clone, Debug, Default)]

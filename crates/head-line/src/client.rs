@@ -3,6 +3,7 @@
 //! A call has at most one command in flight, so its id serves as the ticket. Topics are used through partition 0.
 
 use crate::Line;
+use crate::errors::named;
 use crate::wire::{Request, Verb};
 use contract::login::{self, Mechanism, Proof, Question, Secret, Verdict};
 use contract::{CallId, Close, Event, Head, Machine, Part, Peer, Served, Session, Submission};
@@ -266,9 +267,4 @@ impl Client {
         let answer = last.unwrap_or_else(|why| format!("ERR {why}"));
         self.state.answers.push_back(Part { call, answer, is_last: true });
     }
-}
-
-/// This protocol has no error codes, so clients see the name of the error.
-fn named(error: impl std::fmt::Debug) -> String {
-    format!("{error:?}")
 }

@@ -5,7 +5,7 @@
 //! One connection may carry several clients, so every push names its client.
 
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::message::Message;
 use crate::tasks::Broker;
 use bytes::Bytes;

@@ -8,7 +8,7 @@
 //! The group's offset in `%DLQ%g` marks the dead letters that are dealt with.
 //! Invariant: that offset moves only after the copies are durable. A crash can repeat a copy but cannot lose a copy.
 
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::message::Message;
 use crate::properties::{DLQ_ORIGIN_TOPIC, LITE_TOPIC, RETRY_TOPIC};

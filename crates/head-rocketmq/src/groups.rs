@@ -2,7 +2,7 @@
 //! Consumer groups: their settings and their committed offsets. The coordinator keeps both and checks the rights.
 
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::send::DELAY_LEVELS_S;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};

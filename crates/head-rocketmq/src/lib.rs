@@ -8,7 +8,7 @@
 pub mod clients;
 pub mod coordinator;
 pub mod dead_letters;
-mod error;
+mod errors;
 pub mod filter;
 pub mod groups;
 pub mod grpc;
@@ -30,7 +30,7 @@ mod test_shards;
 pub mod topics;
 pub mod traffic;
 
-pub use error::Error;
+pub use errors::Error;
 pub use head::RocketMq;
 pub use settings::{Declared, Settings};
 pub use tasks::Broker;

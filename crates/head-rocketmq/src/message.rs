@@ -17,7 +17,7 @@
 //! Invariant: only a record of this head's origin can set reserved properties through the `rocketmq` header.
 
 use crate::ORIGIN;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::properties::{self, CORRELATION_ID, KEYS, LITE_TOPIC, Properties, SHARDING_KEY, TAGS, UNIQUE_KEY};
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};

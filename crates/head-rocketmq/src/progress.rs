@@ -4,7 +4,7 @@
 //! A group that changes its kind of consumer has both an offset and a ledger. The further position counts.
 
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use kernel::auth::Action;

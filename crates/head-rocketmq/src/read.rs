@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Reads messages without a lease: pulls at an offset, positions of a queue, and searches by id or key.
 
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::ids::{self, Locator};
 use crate::message::{Message, View};

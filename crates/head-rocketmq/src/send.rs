@@ -5,7 +5,7 @@
 
 use crate::ORIGIN;
 use crate::coordinator::{Half, Verb};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::ids::{self, RecallHandle};
 use crate::message::{Message, Writer};
 use crate::properties::{self, Properties};

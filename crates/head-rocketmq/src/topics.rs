@@ -5,7 +5,7 @@
 //! The kernel never removes a partition, so a lower queue count only hides the last partitions.
 
 use crate::coordinator::Tunable;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::Broker;
 use kernel::auth::Action;

@@ -3,7 +3,7 @@
 
 use super::notes::{self, Key, Kind};
 use super::{Caller, Registry, Tunable, verbs};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
 use bytes::Bytes;
 use kernel::auth::Action;

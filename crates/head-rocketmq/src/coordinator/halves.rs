@@ -14,7 +14,7 @@ use super::members::Role;
 use super::notes::{Key, Kind};
 use super::{Caller, Registry, Tunable, allowed, verbs};
 use crate::clients::Push;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::message::Message;
 use crate::{properties, send, topics};
 use bytes::Bytes;

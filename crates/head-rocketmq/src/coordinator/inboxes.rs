@@ -6,7 +6,7 @@
 use super::members::ClientKey;
 use super::{Caller, Registry, verbs};
 use crate::clients::{Inquiry, Push};
-use crate::error::Error;
+use crate::errors::Error;
 use bytes::Bytes;
 use kernel::auth::Action;
 use model::{HolderId, Ticket};

@@ -6,7 +6,7 @@
 
 use super::{Caller, Registry, verbs};
 use crate::clients::{Client, Push, Selection, Style, Subscription};
-use crate::error::Error;
+use crate::errors::Error;
 use kernel::Ctx;
 use kernel::auth::{Action, Resource};
 use model::{HolderId, NamespaceId, Now};

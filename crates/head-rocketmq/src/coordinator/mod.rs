@@ -26,7 +26,7 @@ pub use tunables::Tunable;
 pub use verbs::{Verb, read_answer};
 
 use crate::clients::Push;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::settings::Declared;
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;

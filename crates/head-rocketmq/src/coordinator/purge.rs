@@ -5,7 +5,7 @@
 
 use super::notes::{Key, Kind};
 use super::{Caller, Registry, allowed, verbs};
-use crate::error::Error;
+use crate::errors::Error;
 use bytes::Bytes;
 use kernel::auth::Principal;
 use model::{HolderId, NamespaceId, Ticket};

@@ -3,7 +3,7 @@
 
 use super::notes::{self, Key, Kind};
 use super::{Caller, Registry, Verb, allowed, verbs};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::tasks::Broker;
 use bytes::Bytes;
 use kernel::auth::{Action, Resource};

@@ -10,7 +10,7 @@ use super::NUMBER;
 use super::halves::Half;
 use super::tunables::Tunable;
 use crate::clients::{Client, Inquiry, Selection};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
 use crate::tasks::Broker;
 use bytes::Bytes;

@@ -8,7 +8,7 @@ use super::messages::{
     DeadLetterQueue, Digest, FilterExpression, Resource, Status, SystemProperties, Time, WireMessage,
 };
 use super::status::Code;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::ids;
 use crate::lease::lite;

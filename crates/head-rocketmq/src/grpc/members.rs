@@ -11,7 +11,7 @@
 use super::messages::Status;
 use super::status::Code;
 use crate::clients::{Client, Selection};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::tasks::Broker;
 use contract::memory::Charge;
 use contract::tasks::{OWN_WATCH_MIN, Shared};

@@ -2,7 +2,7 @@
 //! The status codes inside responses, and their causes. Only the telemetry stream fails with gRPC's own codes.
 
 use super::messages::Status;
-use crate::error::Error;
+use crate::errors::Error;
 use contract::grpc;
 use contract::login::Refusal;
 use contract::memory::Exhausted;

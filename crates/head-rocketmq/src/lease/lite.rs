@@ -8,7 +8,7 @@
 //! examines a few other lite topics and deletes the expired ones, so idle lite topics cannot pile up.
 //! Invariant: a lite topic is deleted only while sealed against writes and empty, so expiry never loses a message.
 
-use crate::error::Error;
+use crate::errors::Error;
 use crate::message::Message;
 use crate::properties::LITE_TOPIC;
 use crate::tasks::Broker;

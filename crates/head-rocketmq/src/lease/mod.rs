@@ -12,7 +12,7 @@ mod poll;
 
 use crate::coordinator::Verb;
 use crate::dead_letters::RESENT_QUEUE;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::groups::{Committed, GroupSettings};
 use crate::properties::DLQ_ORIGIN_TOPIC;

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a poll that is interrupted or dropped stops waiting on every shard.
 
-use crate::error::Error;
+use crate::errors::Error;
 use crate::tasks::Broker;
 use contract::tasks::Asked;
 use kernel::Reply;

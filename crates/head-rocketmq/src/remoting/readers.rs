@@ -4,7 +4,7 @@
 //!
 //! After a reset, the queue's next pull answers "offset moved". Until then the client's commits are stale and ignored.
 
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use contract::memory::{Budget, Charge};
 use model::{NamespaceId, Now};

@@ -2,7 +2,7 @@
 //! A failed request as Remoting reports it: a response code and a remark.
 
 use super::wire::{Frame, code};
-use crate::error::Error;
+use crate::errors::Error;
 
 /// A remark may quote the request, so a longer remark is cut.
 const REMARK_BYTES_MAX: usize = 1024;

@@ -18,7 +18,7 @@ use super::verbs::send::{self, SendRequest};
 use super::verbs::{self, Call, Connection, Pace, Running};
 use super::wire::{Encoding, Frame, RESPONSE, ReturnAddress, code};
 use crate::clients::{Push, Pushed};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::{Broker, Tasks};
 use bytes::{Bytes, BytesMut};

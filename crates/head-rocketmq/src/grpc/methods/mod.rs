@@ -20,7 +20,7 @@ use super::codec::{Response, decode, decode_send, decode_telemetry};
 use super::members::Members;
 use super::messages::{QueueName, Resource, Status, Time};
 use super::status::Code;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::groups;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};

@@ -5,7 +5,7 @@
 
 use super::{Caller, Outcome};
 use crate::clients::{Inquiry, Push, Pushed};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::grpc::codec::Response;
 use crate::grpc::map::{self, Place};
 use crate::grpc::members::{Member, Members};

@@ -4,7 +4,7 @@
 //! Invariant: the broker stops renewing a lease before the client's own change, so no renewal overrides that change.
 
 use super::{Caller, Outcome};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::grpc::codec::{ENTRIES_MAX, Response};
 use crate::grpc::handle::Handle;
 use crate::grpc::messages::{

@@ -4,7 +4,7 @@
 //! The answer is a status, the messages, and the time of delivery. Node's client needs that time even after a failure.
 
 use super::{Caller, Outcome, batch_size};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::grpc::codec::Response;
 use crate::grpc::handle::Handle;
 use crate::grpc::map::{self, Place};

@@ -4,7 +4,7 @@
 //! Invariant: one invalid message rejects its whole batch before anything is stored.
 
 use super::{Caller, Outcome};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::grpc::codec::Response;
 use crate::grpc::map::{self, MessageType};
 use crate::grpc::messages::{

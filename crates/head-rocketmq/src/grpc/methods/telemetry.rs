@@ -6,7 +6,7 @@
 
 use super::{Caller, Outcome, POLL_MS_MAX, lite, pushes};
 use crate::clients::{Client, Consumer, Style, Subscription};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::groups::{self, GroupSettings, RetryKind};
 use crate::grpc::codec::Response;
 use crate::grpc::messages::{

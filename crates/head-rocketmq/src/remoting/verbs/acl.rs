@@ -6,7 +6,7 @@
 
 use super::Call;
 use super::json::respond;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
 use contract::login::{self, Question, Secret};

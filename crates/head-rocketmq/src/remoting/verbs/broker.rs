@@ -4,7 +4,7 @@
 use super::Call;
 use super::json::{self, respond};
 use crate::coordinator::{Tunable, Verb};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, VERSION, code};
 use crate::send::DELAY_LEVELS_S;

@@ -5,7 +5,7 @@ use super::Call;
 use super::json::{self, message_queue, respond};
 use crate::clients::{Inquiry, Selection};
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::ids;
 use crate::read::Stored;
 use crate::remoting::refusal::{Refusal, Response};

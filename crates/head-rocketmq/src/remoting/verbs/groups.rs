@@ -3,7 +3,7 @@
 
 use super::Call;
 use super::json::{self, respond};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::groups::{GroupSettings, TopicTerms};
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::Frame;

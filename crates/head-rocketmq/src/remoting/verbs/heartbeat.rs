@@ -5,7 +5,7 @@ use super::Call;
 use super::json::respond;
 use crate::clients::{Client, Consumer, Selection, Style, Subscription};
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::Frame;

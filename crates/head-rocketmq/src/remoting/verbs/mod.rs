@@ -18,7 +18,7 @@ mod topics;
 use super::readers::{FILTER_BYTES_PER_BYTE, Readers};
 use super::refusal::Response;
 use super::wire::{Frame, code};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use contract::tasks::Shared;

@@ -3,7 +3,7 @@
 
 use super::Call;
 use super::json::{self, message_queue, respond};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
 use crate::topics::Topic;

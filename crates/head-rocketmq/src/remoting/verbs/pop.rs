@@ -8,7 +8,7 @@
 //! The pop time and the revive queue together hold the lease's stamp. Every request on a lease repeats both.
 
 use super::{Call, POLL_MS_MAX};
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::lease::{COUNT_MAX, INVISIBLE_MS_MAX, Receive};
 use crate::message::View;

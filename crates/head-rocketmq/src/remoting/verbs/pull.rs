@@ -4,7 +4,7 @@
 use super::{Call, POLL_MS_MAX};
 use crate::clients::Subscription;
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::groups::Committed;
 use crate::ids;

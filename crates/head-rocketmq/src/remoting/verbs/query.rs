@@ -3,7 +3,7 @@
 
 use super::Call;
 use super::json::respond;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::filter::Filter;
 use crate::ids;
 use crate::message::View;

@@ -3,7 +3,7 @@
 
 use super::Call;
 use crate::coordinator::Verb;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::ids;
 use crate::message::{self, Codec, Message};
 use crate::properties::{self, Properties};

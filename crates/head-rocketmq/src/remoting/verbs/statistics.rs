@@ -4,7 +4,7 @@
 use super::Call;
 use super::json::{self, message_queue, respond};
 use crate::clients::Selection;
-use crate::error::Error;
+use crate::errors::Error;
 use crate::progress::Position;
 use crate::remoting::refusal::Response;
 use crate::topics::Topic;

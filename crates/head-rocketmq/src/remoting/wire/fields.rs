@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A header's `extFields`. All names and values share one text, so a header costs two allocations.
 
-use crate::error::Error;
+use crate::errors::Error;
 use std::fmt::{self, Display, Write};
 use std::str::FromStr;
 

@@ -15,11 +15,11 @@ use crate::rng::Rng;
 use crate::service::{self, Service};
 use crate::world::{Death, World};
 use contract::{CallId, Machine, MachineHead, Peer, Session};
-use head_line::{Line, wire};
+use head_line::{Line, Settings, wire};
 use model::HolderId;
 use std::collections::{BTreeMap, VecDeque};
 
-const HEAD: Line = Line { bind: None, calls_max: 8 };
+const HEAD: Line = Line(Settings { bind: None, calls_max: 8 });
 const STREAM: usize = 0;
 const MACHINE: usize = 1;
 /// Connections count their holders up from 1 and never reach this one.
