@@ -17,7 +17,7 @@ use crate::Settings;
 use crate::brokers::{Brokers, LedShards};
 use crate::login::{Login, Phase};
 use crate::verbs::fetch::{self, FetchState};
-use crate::verbs::{self, Cx, Outcome, Request, Running};
+use crate::verbs::{self, Cx, Outcome, Request, Running, Started};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
@@ -467,8 +467,8 @@ impl Session {
         self.led.observe(Brokers::new(&self.settings, catalog));
         let mut cx = self.cx(now, catalog, at);
         match verbs::start(&mut cx, &client_id, request) {
-            Ok(running) => self.queue[at].state = State::Running(running),
-            Err(outcome) => self.finish(now, at, outcome),
+            Started::Running(running) => self.queue[at].state = State::Running(running),
+            Started::Done(outcome) => self.finish(now, at, outcome),
         }
     }
 

@@ -2,12 +2,12 @@
 //! AlterConfigs: replaces all of a resource's overrides.
 
 use super::config_changes::{self, ResourceChanges, Result, Running};
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::config::change::Operation;
 use crate::coordinator::configs::AlterOperation;
 use crate::wire::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: AlterConfigsRequest) -> std::result::Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: AlterConfigsRequest) -> Started<Running> {
     let wanted = request.resources.into_iter().map(|resource| ResourceChanges {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,

@@ -4,7 +4,7 @@
 //! Quotas that Kafka has no name for stay hidden and unchanged. Quotas span namespaces, so both requests need an
 //! administrator of the node.
 
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::wire::messages::client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterEntry, AlteredEntry, Component,
@@ -51,7 +51,7 @@ pub fn describe(cx: &Cx<'_>, request: &DescribeClientQuotasRequest) -> Outcome {
     cx.answer(&response, error_code)
 }
 
-pub fn alter(cx: &mut Cx<'_>, request: AlterClientQuotasRequest) -> Result<Running, Outcome> {
+pub fn alter(cx: &mut Cx<'_>, request: AlterClientQuotasRequest) -> Started<Running> {
     let (mut seen, mut changes, mut entries) = (BTreeSet::new(), Vec::new(), Vec::new());
     for entry in request.entries {
         let planned = authorize(cx, Action::AlterSettings).and_then(|()| plan(&entry, &mut seen));
@@ -61,10 +61,10 @@ pub fn alter(cx: &mut Cx<'_>, request: AlterClientQuotasRequest) -> Result<Runni
     }
     let running = Running(AlterClientQuotasResponse { throttle_time_ms: 0, entries });
     if request.validate_only || changes.is_empty() {
-        return Err(running.answer(cx));
+        return Started::Done(running.answer(cx));
     }
     cx.send(0, (ShardId::META, Command::Coordinator { which: ACCESS, input: registry::ask(&[], &changes) }));
-    Ok(running)
+    Started::Running(running)
 }
 
 impl Running {

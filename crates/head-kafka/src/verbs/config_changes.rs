@@ -4,7 +4,7 @@
 //! Topic configs live in the catalog. A topic change is a compare-and-swap, attempted up to `TRIES_MAX` times.
 //! `coordinator/configs.rs` handles all other resources.
 
-use super::{Cx, Outcome, Sender, first_error, topic_defaults};
+use super::{Cx, Outcome, Sender, Started, first_error, topic_defaults};
 use crate::config::change::{self, Change, ConfigError, Operation};
 use crate::config::topic::Defaults;
 use crate::config::{TopicConfig, topic};
@@ -65,7 +65,7 @@ pub fn start(
     is_complete: bool,
     validate_only: bool,
     answer: fn(&Cx<'_>, i32, Vec<Result>) -> Outcome,
-) -> std::result::Result<Running, Outcome> {
+) -> Started<Running> {
     let result = |wanted: &ResourceChanges| Result {
         // A placeholder until the reply arrives.
         error_code: ErrorCode::RequestTimedOut.number(),
@@ -86,11 +86,11 @@ pub fn start(
     };
     if running.resources.iter().any(|(wanted, _)| wanted.resource_type == TOPIC) {
         topic_defaults::ask(cx);
-        return Ok(running);
+        return Started::Running(running);
     }
     match running.begin(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

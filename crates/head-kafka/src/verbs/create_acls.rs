@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! CreateAcls. Invalid ACLs fail individually; the rest are stored atomically and apply before the response leaves.
 
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::acl;
 use crate::map::Refusal;
 use crate::wire::messages::acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
@@ -14,7 +14,7 @@ pub struct Running {
     checked: Vec<Result<(), Refusal>>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: &CreateAclsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: &CreateAclsRequest) -> Started<Running> {
     let mut admitted = acl::require(cx.who, Action::Alter);
     if admitted.is_ok() && request.creations.len() > acl::CHANGES_MAX {
         admitted = Err(acl::invalid("The request has too many ACLs."));
@@ -26,10 +26,10 @@ pub fn start(cx: &mut Cx<'_>, request: &CreateAclsRequest) -> Result<Running, Ou
         running.checked.push(rule.map(drop));
     }
     if changes.is_empty() {
-        return Err(running.answer(cx, &Ok(())));
+        return Started::Done(running.answer(cx, &Ok(())));
     }
     cx.send(0, acl::change(&changes));
-    Ok(running)
+    Started::Running(running)
 }
 
 impl Running {

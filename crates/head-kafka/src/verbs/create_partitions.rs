@@ -3,7 +3,7 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the new partitions are usable.
 
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::wire::messages::create_partitions::{
@@ -28,7 +28,7 @@ pub struct Running {
     replies_left: usize,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Started<Running> {
     let mut times: BTreeMap<Text, usize> = BTreeMap::new();
     for topic in &request.topics {
         *times.entry(topic.name.clone()).or_default() += 1;
@@ -64,8 +64,8 @@ pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Result<Runnin
         replies_left: sent,
     };
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

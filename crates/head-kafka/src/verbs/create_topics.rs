@@ -3,7 +3,7 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the topics are durable.
 
-use super::{Cx, Outcome, first_error, topic_defaults};
+use super::{Cx, Outcome, Started, first_error, topic_defaults};
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map::{self, Refusal};
@@ -30,7 +30,7 @@ pub struct Running {
     replies_left: usize,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Started<Running> {
     let mut running = Running {
         response: CreateTopicsResponse { throttle_time_ms: 0, topics: Vec::new() },
         sent: Vec::new(),
@@ -41,7 +41,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
         let message = format!("At most {TOPICS_MAX} topics in one request.");
         let refuse = |topic: &CreatableTopic| refused(&topic.name, ErrorCode::PolicyViolation, Some(message.clone()));
         running.response.topics = request.topics.iter().map(refuse).collect();
-        return Err(cx.answer(&running.response, ErrorCode::PolicyViolation.number()));
+        return Started::Done(cx.answer(&running.response, ErrorCode::PolicyViolation.number()));
     }
     let mut times: BTreeMap<Text, usize> = BTreeMap::new();
     for topic in &request.topics {
@@ -72,9 +72,9 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
     match running.finished(cx) {
         None => {
             topic_defaults::ask(cx);
-            Ok(running)
+            Started::Running(running)
         }
-        Some(outcome) => Err(outcome),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

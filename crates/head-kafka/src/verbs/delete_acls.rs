@@ -3,7 +3,7 @@
 //!
 //! An ACL that only shows a permission fails with POLICY_VIOLATION, so that nobody takes the right for withdrawn.
 
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::acl;
 use crate::map::Refusal;
 use crate::wire::ErrorCode;
@@ -24,15 +24,15 @@ pub struct Running {
     results: Vec<DeleteAclsFilterResult>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: &DeleteAclsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: &DeleteAclsRequest) -> Started<Running> {
     let results = request.filters.iter().map(|filter| without_acls(&acl::check_filter(filter))).collect();
     let mut running = Running { results };
     match acl::require(cx.who, Action::Alter).and_then(|()| running.find(cx, &request.filters)) {
         Ok(changes) if !changes.is_empty() => {
             cx.send(0, acl::change(&changes));
-            Ok(running)
+            Started::Running(running)
         }
-        found => Err(running.answer(cx, &found.map(drop))),
+        found => Started::Done(running.answer(cx, &found.map(drop))),
     }
 }
 

@@ -2,7 +2,7 @@
 //! DeleteGroups: deletes empty groups and their offsets.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Delete};
 use crate::wire::Text;
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
@@ -14,7 +14,7 @@ pub struct Running {
     asks: GroupRequests,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DeleteGroupsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DeleteGroupsRequest) -> Started<Running> {
     // A group that is named twice is deleted and answered once.
     let mut seen = BTreeSet::new();
     let named: Vec<Text> = request.groups_names.into_iter().filter(|group| seen.insert(group.clone())).collect();
@@ -23,8 +23,8 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteGroupsRequest) -> Result<Running, O
     let results = named.into_iter().map(result).collect();
     let mut running = Running { response: DeleteGroupsResponse { throttle_time_ms: 0, results }, asks };
     match running.advance(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

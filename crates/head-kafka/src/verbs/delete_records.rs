@@ -4,7 +4,7 @@
 //! `timeout_ms` is ignored: the response leaves when the new start offset is durable.
 
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;
@@ -23,7 +23,7 @@ pub struct Running {
     sent: PendingReplies<(u32, u32)>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DeleteRecordsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DeleteRecordsRequest) -> Started<Running> {
     let mut running = Running {
         response: DeleteRecordsResponse { throttle_time_ms: 0, topics: Vec::new() },
         sent: PendingReplies::none(),
@@ -53,8 +53,8 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteRecordsRequest) -> Result<Running, 
         running.response.topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

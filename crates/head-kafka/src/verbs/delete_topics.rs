@@ -2,7 +2,7 @@
 //! DeleteTopics, by name or by id.
 
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
@@ -20,7 +20,7 @@ pub struct Running {
 
 const NO_ID: Uuid = [0; 16];
 
-pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Started<Running> {
     let mut running = Running {
         response: DeleteTopicsResponse { throttle_time_ms: 0, responses: Vec::new() },
         sent: PendingReplies::none(),
@@ -52,8 +52,8 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Result<Running, O
         running.response.responses.push(result);
     }
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

@@ -4,7 +4,7 @@
 //! One request to `coordinator/configs.rs` fetches the dynamic values for all resources.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, authorize, is_this_broker};
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::config::change::ConfigError;
 use crate::config::{Definition, Kind, TopicConfig, broker, group, topic};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, Get, Resource};
@@ -52,20 +52,20 @@ struct DynamicConfigs {
     groups: BTreeMap<Text, Values>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DescribeConfigsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DescribeConfigsRequest) -> Started<Running> {
     let of_type = |kind: i8| request.resources.iter().filter(move |resource| resource.resource_type == kind);
     let groups: BTreeSet<Text> = of_type(GROUP).map(|resource| resource.resource_name.clone()).collect();
     let is_given_wanted = [TOPIC, BROKER, GROUP].into_iter().any(|kind| of_type(kind).next().is_some());
     let running = Running { groups: groups.into_iter().collect(), request };
     if !is_given_wanted {
-        return Err(running.answer(cx, &DynamicConfigs::default()));
+        return Started::Done(running.answer(cx, &DynamicConfigs::default()));
     }
     let named = |resource_type: i8, name: &str| Resource { resource_type, resource_name: Text::from(name) };
     let mut resources = vec![named(BROKER, &cx.settings.node_id.to_string()), named(BROKER, "")];
     let groups = running.groups.iter().cloned();
     resources.extend(groups.map(|name| Resource { resource_type: GROUP, resource_name: name }));
     cx.send(0, map::configs(cx.catalog, cx.who, &Ask::Get(Get { resources })));
-    Ok(running)
+    Started::Running(running)
 }
 
 impl Running {

@@ -3,7 +3,7 @@
 //! on.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::acl;
 use crate::coordinator::messages::{self, Answer, Ask, Describe, Described};
 use crate::wire::messages::describe_groups::{
@@ -18,7 +18,7 @@ pub struct Running {
     asks: GroupRequests,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Started<Running> {
     let asks = GroupRequests::new(request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() })));
     let nothing = |group_id| nothing(group_id, 0, None);
     let groups = request.groups.into_iter().map(nothing).collect();
@@ -28,8 +28,8 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Result<Running,
         asks,
     };
     match running.advance(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

@@ -4,7 +4,7 @@
 //! A partition's size covers its stored records in both the memory tail and segments.
 
 use super::partition_walk::Walk;
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::errors;
 use crate::map;
 use crate::wire::messages::describe_log_dirs::{
@@ -22,12 +22,12 @@ pub struct Running {
     walk: Walk,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Started<Running> {
     if !map::may_cluster(cx.who, Action::Describe) {
         let code = ErrorCode::ClusterAuthorizationFailed.number();
         // Before version 3, the empty result signals the error.
-        return Err(
-            cx.answer(&DescribeLogDirsResponse { throttle_time_ms: 0, error_code: code, results: Vec::new() }, code)
+        return Started::Done(
+            cx.answer(&DescribeLogDirsResponse { throttle_time_ms: 0, error_code: code, results: Vec::new() }, code),
         );
     }
     let mut walk = Walk::new(0);
@@ -38,8 +38,8 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Result<Running
     walk.keep_reported(cx);
     let mut running = Running { walk };
     match running.walk.advance(cx) {
-        false => Ok(running),
-        true => Err(running.answer(cx)),
+        false => Started::Running(running),
+        true => Started::Done(running.answer(cx)),
     }
 }
 

@@ -2,7 +2,7 @@
 //! DescribeProducers: the idempotent producers of each partition.
 
 use super::partition_walk::Walk;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;
@@ -21,7 +21,7 @@ pub struct Running {
     walk: Walk,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: DescribeProducersRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: DescribeProducersRequest) -> Started<Running> {
     let mut walk = Walk::new(0);
     for topic in request.topics {
         match cx.who.may_topic(topic.name.as_str(), Action::Read) {
@@ -32,8 +32,8 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeProducersRequest) -> Result<Runni
     walk.limit_producers((PRODUCERS_MAX / walk.len().max(1)).max(1) as u32);
     let mut running = Running { walk };
     match running.walk.advance(cx) {
-        false => Ok(running),
-        true => Err(running.answer(cx)),
+        false => Started::Running(running),
+        true => Started::Done(running.answer(cx)),
     }
 }
 

@@ -10,7 +10,7 @@
 //!
 //! A connection runs one fetch at a time (`session.rs`), so the running fetch owns the fetch session.
 
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::errors;
 pub use crate::fetch_session::FetchState;
 use crate::fetch_session::{CaughtUp, FetchParams, FetchSession, Slot, next_epoch};
@@ -82,12 +82,15 @@ const FINAL_EPOCH: i32 = -1;
 /// The throttle time of a fetch that found no memory.
 const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
-pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome> {
-    let (session, kind) = session_for(cx, &request).map_err(|code| refuse(cx, code))?;
+pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
+    let (session, kind) = match session_for(cx, &request) {
+        Ok(found) => found,
+        Err(code) => return Started::Done(refuse(cx, code)),
+    };
     if cx.fetches.reserve(&session).is_err() {
         // Every client retries after this code. Versions without sessions see an empty response.
         cx.throttle_ms = cx.throttle_ms.max(NO_MEMORY_BACKOFF_MS);
-        return Err(refuse(cx, ErrorCode::FetchSessionIdNotFound));
+        return Started::Done(refuse(cx, ErrorCode::FetchSessionIdNotFound));
     }
     let allowed_bytes = cx.settings.fetch_bytes_max.min(cx.fetches.answer_bytes_max.unwrap_or(u32::MAX));
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(allowed_bytes as usize);
@@ -112,8 +115,8 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome>
         running.unserved_first(cx);
     }
     match running.advance(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

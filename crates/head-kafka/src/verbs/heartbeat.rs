@@ -2,15 +2,15 @@
 //! Heartbeat: renews a member's session, and tells the member when to rejoin.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, unexpected_reply};
+use super::{Cx, Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Heartbeat};
 use crate::errors;
 use crate::wire::ErrorCode;
 use crate::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Result<(), Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Started<()> {
     if request.group_id.is_empty() {
-        return Err(answer(cx, ErrorCode::InvalidGroupId.number()));
+        return Started::Done(answer(cx, ErrorCode::InvalidGroupId.number()));
     }
     let ask = Ask::Heartbeat(Heartbeat {
         group: request.group_id,
@@ -19,7 +19,7 @@ pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Result<(), Outcome> 
         group_instance_id: request.group_instance_id,
     });
     cx.ask(&ask);
-    Ok(())
+    Started::Running(())
 }
 
 pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {

@@ -2,13 +2,13 @@
 //! IncrementalAlterConfigs: changes the named configs and keeps the rest.
 
 use super::config_changes::{self, ResourceChanges, Result, Running};
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::coordinator::configs::AlterOperation;
 use crate::wire::messages::incremental_alter_configs::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 
-pub fn start(cx: &mut Cx<'_>, request: IncrementalAlterConfigsRequest) -> std::result::Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: IncrementalAlterConfigsRequest) -> Started<Running> {
     let wanted = request.resources.into_iter().map(|resource| ResourceChanges {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,

@@ -4,7 +4,7 @@
 //!
 //! A transactional id fails with UNSUPPORTED_VERSION, which describes the situation and which no client retries.
 
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;
@@ -13,20 +13,22 @@ use kernel::auth::{Action, Resource};
 use kernel::error::ProducerError;
 use kernel::reply::ProducerReady;
 
-pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Result<(), Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Started<()> {
     let may_write = |name: &str| cx.who.may(Resource::Transaction { namespace: cx.who.namespace, name }, Action::Write);
     match &request.transactional_id {
-        Some(id) if !may_write(id.as_str()) => return Err(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed)),
-        Some(id) if id.as_str().is_empty() => return Err(refuse(cx, ErrorCode::InvalidRequest)),
-        Some(_) => return Err(refuse(cx, ErrorCode::UnsupportedVersion)),
+        Some(id) if !may_write(id.as_str()) => {
+            return Started::Done(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed));
+        }
+        Some(id) if id.as_str().is_empty() => return Started::Done(refuse(cx, ErrorCode::InvalidRequest)),
+        Some(_) => return Started::Done(refuse(cx, ErrorCode::UnsupportedVersion)),
         None => {}
     }
     // Id and epoch must be both set or both unset.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        return Err(refuse(cx, ErrorCode::InvalidRequest));
+        return Started::Done(refuse(cx, ErrorCode::InvalidRequest));
     }
     cx.send(0, map::init_producer());
-    Ok(())
+    Started::Running(())
 }
 
 pub fn reply(cx: &mut Cx<'_>, result: Result<ProducerReady, ProducerError>) -> Outcome {

@@ -2,7 +2,7 @@
 //! JoinGroup: a member joins or rejoins a group. The response waits for all members, up to the rebalance timeout.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, unexpected_reply};
+use super::{Cx, Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Join, Joined, Protocol};
 use crate::errors;
 use crate::wire::messages::join_group::{
@@ -19,10 +19,10 @@ pub struct Running {
 /// Longest prefix of a generated member id, taken from the instance id or client id.
 const ID_PREFIX_BYTES_MAX: usize = 255;
 
-pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Started<Running> {
     let running = Running { member_id: Text::from(request.member_id.as_str()) };
     if request.group_id.is_empty() {
-        return Err(answer(cx, Joined::refused(running.member_id, ErrorCode::InvalidGroupId)));
+        return Started::Done(answer(cx, Joined::refused(running.member_id, ErrorCode::InvalidGroupId)));
     }
     let prefix = request.group_instance_id.as_ref().unwrap_or(client_id).as_str();
     let prefix = &prefix[..prefix.floor_char_boundary(ID_PREFIX_BYTES_MAX)];
@@ -43,7 +43,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Re
         can_skip_assignment: cx.format.version >= 9,
     });
     cx.ask(&ask);
-    Ok(running)
+    Started::Running(running)
 }
 
 impl Running {

@@ -2,15 +2,15 @@
 //! LeaveGroup: removes one member, or several from version 3. Admin tools remove static members by instance id alone.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Leave, LeavingMember, Left, LeftMember};
 use crate::errors;
 use crate::wire::ErrorCode;
 use crate::wire::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: LeaveGroupRequest) -> Result<(), Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: LeaveGroupRequest) -> Started<()> {
     if request.group_id.is_empty() {
-        return Err(refuse(cx, ErrorCode::InvalidGroupId));
+        return Started::Done(refuse(cx, ErrorCode::InvalidGroupId));
     }
     let named = |member: MemberIdentity| LeavingMember {
         member_id: member.member_id,
@@ -22,7 +22,7 @@ pub fn start(cx: &mut Cx<'_>, request: LeaveGroupRequest) -> Result<(), Outcome>
         request.members.into_iter().map(named).collect()
     };
     cx.ask(&Ask::Leave(Leave { group: request.group_id, members }));
-    Ok(())
+    Started::Running(())
 }
 
 pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {

@@ -2,7 +2,7 @@
 //! ListConfigResources: lists the resources that have configs. A group appears only if it has overrides.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC};
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, Started};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, List};
 use crate::errors;
 use crate::map;
@@ -21,7 +21,7 @@ pub struct Running {
 
 const KNOWN: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 
-pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Started<Running> {
     let types = match (cx.format.version, request.resource_types) {
         // Version 0 covers only client metrics.
         (0, _) => vec![CLIENT_METRICS],
@@ -29,10 +29,10 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
         (_, types) => types,
     };
     if types.iter().any(|kind| !KNOWN.contains(kind)) {
-        return Err(answer(cx, ErrorCode::UnsupportedVersion, Vec::new()));
+        return Started::Done(answer(cx, ErrorCode::UnsupportedVersion, Vec::new()));
     }
     if !map::may_cluster(cx.who, Action::DescribeSettings) {
-        return Err(answer(cx, ErrorCode::ClusterAuthorizationFailed, Vec::new()));
+        return Started::Done(answer(cx, ErrorCode::ClusterAuthorizationFailed, Vec::new()));
     }
     let mut resources = Vec::new();
     for kind in KNOWN.into_iter().filter(|kind| types.contains(kind)) {
@@ -50,10 +50,10 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
         }
     }
     if !types.contains(&GROUP) {
-        return Err(answer(cx, ErrorCode::None, resources));
+        return Started::Done(answer(cx, ErrorCode::None, resources));
     }
     cx.send(0, map::configs(cx.catalog, cx.who, &Ask::List(List { resource_type: GROUP })));
-    Ok(Running { resources })
+    Started::Running(Running { resources })
 }
 
 fn resource(resource_name: Text, resource_type: i8) -> ConfigResource {

@@ -3,17 +3,19 @@
 //! and the client must narrow its filters. Only the coordinator's broker lists any group.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, unexpected_reply};
+use super::{Cx, Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{self, Answer, Ask, List, Listed};
 use crate::errors;
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) -> Result<(), Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) -> Started<()> {
     if !cx.brokers().reports(cx.catalog.cell(cx.who.namespace)) {
-        return Err(cx.answer(&ListGroupsResponse { throttle_time_ms: 0, error_code: 0, groups: Vec::new() }, 0));
+        return Started::Done(
+            cx.answer(&ListGroupsResponse { throttle_time_ms: 0, error_code: 0, groups: Vec::new() }, 0),
+        );
     }
     cx.ask(&Ask::List(List { states: request.states_filter, types: request.types_filter }));
-    Ok(())
+    Started::Running(())
 }
 
 pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {

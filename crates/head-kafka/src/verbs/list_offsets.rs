@@ -2,7 +2,7 @@
 //! ListOffsets: looks up a partition's start, its end, or the offset for a timestamp.
 
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map::{self, IsolationLevel, OffsetQuery};
 use crate::wire::ErrorCode;
@@ -22,7 +22,7 @@ pub struct Running {
     sent: PendingReplies<(u32, u32)>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Started<Running> {
     let mut running = Running {
         response: ListOffsetsResponse { throttle_time_ms: 0, topics: Vec::new() },
         sent: PendingReplies::none(),
@@ -54,8 +54,8 @@ pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Result<Running, Ou
         running.response.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
     }
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

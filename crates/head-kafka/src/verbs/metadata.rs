@@ -4,7 +4,7 @@
 //! If the client allows it, a missing topic is created, and the response waits until the topic is usable. Apache Kafka
 //! instead returns LEADER_NOT_AVAILABLE and lets the client retry.
 
-use super::{Cx, Outcome, first_error, topic_defaults};
+use super::{Cx, Outcome, Started, first_error, topic_defaults};
 use crate::acl;
 use crate::brokers::Broker;
 use crate::config::TopicConfig;
@@ -45,7 +45,7 @@ const CREATIONS_MAX: usize = 1_000;
 /// A topic or a partition of a response under construction: the row, its lists of nodes, and its encoding.
 const ROW_BYTES: usize = 192;
 
-pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Started<Running> {
     let wanted = match request.topics {
         None => TopicSelection::All,
         Some(topics) if topics.is_empty() && cx.format.version == 0 => TopicSelection::All,
@@ -68,7 +68,7 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
                 nothing(name, topic.topic_id, ErrorCode::InvalidRequest)
             };
             let refused = topics.iter().map(refuse).collect();
-            return Err(running.answer(cx, refused));
+            return Started::Done(running.answer(cx, refused));
         }
         let mut seen = BTreeSet::new();
         // An id overrides the name, so varying the name must not repeat a large topic in the response.
@@ -92,9 +92,9 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
     running.replies_left = running.creating.len();
     if running.replies_left > 0 {
         topic_defaults::ask(cx);
-        return Ok(running);
+        return Started::Running(running);
     }
-    let TopicSelection::All = running.wanted else { return Err(running.describe(cx)) };
+    let TopicSelection::All = running.wanted else { return Started::Done(running.describe(cx)) };
     let told_at = (&cx.settings.advertised_host, cx.settings.advertised_port);
     let operations = [running.include_cluster_operations, running.include_topic_operations];
     let asked = CacheKey::new(cx.who, cx.format, told_at, operations);
@@ -102,7 +102,10 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
     let answer = if let Some(answer) = cache.find(cx.catalog, &asked) {
         answer
     } else {
-        let _charge = running.charge(cx)?;
+        let _charge = match running.charge(cx) {
+            Ok(charge) => charge,
+            Err(close) => return Started::Done(close),
+        };
         let mut writer = Writer::body();
         running.response(cx, running.topics(cx)).write(&mut writer, cx.format);
         let answer = writer.into_bytes();
@@ -110,7 +113,7 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
         answer
     };
     // A list of existing topics contains no errors.
-    Err(cx.answer_written(answer, 0))
+    Started::Done(cx.answer_written(answer, 0))
 }
 
 impl Running {

@@ -112,6 +112,23 @@ pub enum Outcome {
     Close(String),
 }
 
+/// The first step of a verb. `R` is the state that the verb keeps until its replies arrive.
+pub enum Started<R> {
+    /// The verb has sent commands or asked a question.
+    Running(R),
+    /// The verb knew the outcome at once.
+    Done(Outcome),
+}
+
+impl<R> Started<R> {
+    fn map<S>(self, wrap: impl FnOnce(R) -> S) -> Started<S> {
+        match self {
+            Started::Running(running) => Started::Running(wrap(running)),
+            Started::Done(outcome) => Started::Done(outcome),
+        }
+    }
+}
+
 impl Cx<'_> {
     pub fn brokers(&self) -> Brokers<'_> {
         Brokers::new(self.settings, self.catalog)
@@ -322,17 +339,18 @@ pub enum Running {
 }
 
 /// Starts a request.
-///
-/// # Errors
-/// `Err` is not a failure: it carries an outcome that is known at once.
-pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Running, Outcome> {
-    request.check_item_count()?;
+pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Running> {
+    if let Err(close) = request.check_item_count() {
+        return Started::Done(close);
+    }
     match request {
         Request::AlterClientQuotas(request) => client_quotas::alter(cx, request).map(Running::AlterClientQuotas),
         Request::AlterConfigs(request) => alter_configs::start(cx, request).map(Running::ConfigChanges),
-        Request::AlterPartitionReassignments(request) => Err(alter_partition_reassignments::answer(cx, request)),
-        Request::AlterReplicaLogDirs(request) => Err(alter_replica_log_dirs::answer(cx, request)),
-        Request::ApiVersions(request) => Err(api_versions::answer(cx, request)),
+        Request::AlterPartitionReassignments(request) => {
+            Started::Done(alter_partition_reassignments::answer(cx, request))
+        }
+        Request::AlterReplicaLogDirs(request) => Started::Done(alter_replica_log_dirs::answer(cx, request)),
+        Request::ApiVersions(request) => Started::Done(api_versions::answer(cx, request)),
         Request::CreateAcls(request) => create_acls::start(cx, &request).map(Running::CreateAcls),
         Request::CreatePartitions(request) => create_partitions::start(cx, request).map(Running::CreatePartitions),
         Request::CreateTopics(request) => create_topics::start(cx, request).map(Running::CreateTopics),
@@ -340,18 +358,18 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         Request::DeleteGroups(request) => delete_groups::start(cx, request).map(Running::DeleteGroups),
         Request::DeleteRecords(request) => delete_records::start(cx, request).map(Running::DeleteRecords),
         Request::DeleteTopics(request) => delete_topics::start(cx, request).map(Running::DeleteTopics),
-        Request::DescribeAcls(request) => Err(describe_acls::answer(cx, &request)),
-        Request::DescribeCluster(request) => Err(describe_cluster::answer(cx, request)),
-        Request::DescribeClientQuotas(request) => Err(client_quotas::describe(cx, &request)),
+        Request::DescribeAcls(request) => Started::Done(describe_acls::answer(cx, &request)),
+        Request::DescribeCluster(request) => Started::Done(describe_cluster::answer(cx, request)),
+        Request::DescribeClientQuotas(request) => Started::Done(client_quotas::describe(cx, &request)),
         Request::DescribeConfigs(request) => describe_configs::start(cx, request).map(Running::DescribeConfigs),
         Request::DescribeGroups(request) => describe_groups::start(cx, request).map(Running::DescribeGroups),
         Request::DescribeLogDirs(request) => describe_log_dirs::start(cx, request).map(Running::DescribeLogDirs),
         Request::DescribeProducers(request) => describe_producers::start(cx, request).map(Running::DescribeProducers),
-        Request::DescribeQuorum(request) => Err(describe_quorum::answer(cx, request)),
-        Request::DescribeTopicPartitions(request) => Err(describe_topic_partitions::answer(cx, request)),
-        Request::ElectLeaders(request) => Err(elect_leaders::answer(cx, request)),
+        Request::DescribeQuorum(request) => Started::Done(describe_quorum::answer(cx, request)),
+        Request::DescribeTopicPartitions(request) => Started::Done(describe_topic_partitions::answer(cx, request)),
+        Request::ElectLeaders(request) => Started::Done(elect_leaders::answer(cx, request)),
         Request::Fetch(request) => fetch::start(cx, request).map(|running| Running::Fetch(Box::new(running))),
-        Request::FindCoordinator(request) => Err(find_coordinator::answer(cx, request)),
+        Request::FindCoordinator(request) => Started::Done(find_coordinator::answer(cx, request)),
         Request::Heartbeat(request) => heartbeat::start(cx, request).map(|()| Running::Heartbeat),
         Request::IncrementalAlterConfigs(request) => {
             incremental_alter_configs::start(cx, request).map(Running::ConfigChanges)
@@ -364,7 +382,9 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         }
         Request::ListGroups(request) => list_groups::start(cx, request).map(|()| Running::ListGroups),
         Request::ListOffsets(request) => list_offsets::start(cx, request).map(Running::ListOffsets),
-        Request::ListPartitionReassignments(request) => Err(list_partition_reassignments::answer(cx, request)),
+        Request::ListPartitionReassignments(request) => {
+            Started::Done(list_partition_reassignments::answer(cx, request))
+        }
         Request::Metadata(request) => metadata::start(cx, request).map(Running::Metadata),
         Request::OffsetCommit(request) => offset_commit::start(cx, request).map(Running::OffsetCommit),
         Request::OffsetDelete(request) => offset_delete::start(cx, request).map(Running::OffsetDelete),
@@ -374,11 +394,11 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         }
         Request::Produce(request) => produce::start(cx, request).map(Running::Produce),
         Request::SaslAuthenticate(request) => sasl::authenticate(cx, request).map(Running::SaslAuthenticate),
-        Request::SaslHandshake(request) => Err(sasl::handshake(cx, &request)),
+        Request::SaslHandshake(request) => Started::Done(sasl::handshake(cx, &request)),
         Request::AlterUserScramCredentials(request) => {
             scram_credentials::alter(cx, request).map(Running::ScramCredentials)
         }
-        Request::DescribeUserScramCredentials(request) => Err(scram_credentials::describe(cx, request)),
+        Request::DescribeUserScramCredentials(request) => Started::Done(scram_credentials::describe(cx, request)),
         Request::SyncGroup(request) => sync_group::start(cx, request).map(|()| Running::SyncGroup),
     }
 }

@@ -2,7 +2,7 @@
 //! OffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{
@@ -20,7 +20,7 @@ pub struct Running {
     asked: Vec<(u32, u32)>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Started<Running> {
     let mut running = Running {
         response: OffsetCommitResponse { throttle_time_ms: 0, topics: Vec::with_capacity(request.topics.len()) },
         asked: Vec::new(),
@@ -33,7 +33,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, O
         topics.extend(asked);
     }
     if topics.is_empty() {
-        return Err(running.answer(cx));
+        return Started::Done(running.answer(cx));
     }
     let ask = Ask::Commit(Commit {
         group: request.group_id,
@@ -43,7 +43,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, O
         topics,
     });
     cx.ask(&ask);
-    Ok(running)
+    Started::Running(running)
 }
 
 /// Resolves a topic and checks the client's read permission.

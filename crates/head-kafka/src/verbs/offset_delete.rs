@@ -2,7 +2,7 @@
 //! OffsetDelete: deletes committed offsets, except for topics that a member subscribes to.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, DeleteOffsets, DeletedOffsets, NamedPartitionsOfTopic};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_delete::{
@@ -18,9 +18,9 @@ pub struct Running {
     asked: Vec<(u32, u32)>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Started<Running> {
     if request.group_id.is_empty() {
-        return Err(refuse(cx, ErrorCode::InvalidGroupId.number()));
+        return Started::Done(refuse(cx, ErrorCode::InvalidGroupId.number()));
     }
     let mut running = Running {
         response: OffsetDeleteResponse { error_code: 0, throttle_time_ms: 0, topics: Vec::new() },
@@ -50,7 +50,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Result<Running, O
         running.response.topics.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
     }
     cx.ask(&Ask::DeleteOffsets(DeleteOffsets { group: request.group_id, topics }));
-    Ok(running)
+    Started::Running(running)
 }
 
 impl Running {

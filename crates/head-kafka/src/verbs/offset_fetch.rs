@@ -5,7 +5,7 @@
 //! `require_stable` is ignored, because no transactional commits exist.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, first_error, unexpected_reply};
+use super::{Cx, Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, FetchOffsets, FetchedOffsets, OffsetOfPartition, PartitionsOfTopic};
 use crate::map;
 use crate::wire::messages::offset_fetch::{
@@ -47,12 +47,12 @@ struct RequestedTopic {
 
 const NO_ID: Uuid = [0; 16];
 
-pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
     let version = cx.format.version;
     let groups = if version >= 8 {
         request.groups
     } else if version < 2 && request.topics.is_none() {
-        return Err(Outcome::Close("OffsetFetch version 1: its topics are null".to_owned()));
+        return Started::Done(Outcome::Close("OffsetFetch version 1: its topics are null".to_owned()));
     } else {
         let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
             name: topic.name,
@@ -70,8 +70,8 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Result<Running, Ou
     }
     let mut running = Running { groups: asked, asks: GroupRequests::new(asks) };
     match running.advance(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

@@ -2,7 +2,7 @@
 //! OffsetForLeaderEpoch: returns a leader epoch's end offset, which lets a consumer detect truncation.
 
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;
@@ -21,7 +21,7 @@ pub struct Running {
     sent: PendingReplies<(u32, u32)>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Started<Running> {
     let mut running = Running {
         response: OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics: Vec::new() },
         sent: PendingReplies::none(),
@@ -51,8 +51,8 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Result<Ru
         running.response.topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions });
     }
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

@@ -7,7 +7,7 @@
 //! `timeout_ms` is ignored: it bounds replication, and a timeout cannot undo an append to the WAL.
 
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::map::{self, PreparedPublish, Refusal};
 use crate::wire::ErrorCode;
 use crate::wire::messages::produce::{
@@ -42,7 +42,7 @@ struct ResponseSlot {
     refusal: Option<Box<Refusal>>,
 }
 
-pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
     let mut running = Running {
         acks: request.acks,
         response: ProduceResponse { responses: Vec::new(), throttle_time_ms: 0, node_endpoints: None },
@@ -62,8 +62,8 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcom
         running.response.responses.push(response);
     }
     match running.finished(cx) {
-        None => Ok(running),
-        Some(outcome) => Err(outcome),
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
     }
 }
 

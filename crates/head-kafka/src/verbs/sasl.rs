@@ -4,7 +4,7 @@
 //! A failure gets its error code and then closes the connection, so each connection has one attempt.
 //! Source: KIP-43 (handshake), KIP-152 (SaslAuthenticate), KIP-368 (re-authentication).
 
-use super::{Cx, Outcome, unexpected_reply};
+use super::{Cx, Outcome, Started, unexpected_reply};
 use crate::login::{Phase, explain};
 use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use crate::wire::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -40,12 +40,16 @@ pub fn handshake(cx: &mut Cx<'_>, request: &SaslHandshakeRequest) -> Outcome {
     answer(cx, ErrorCode::None)
 }
 
-pub fn authenticate(cx: &mut Cx<'_>, request: SaslAuthenticateRequest) -> Result<Running, Outcome> {
+pub fn authenticate(cx: &mut Cx<'_>, request: SaslAuthenticateRequest) -> Started<Running> {
     let Phase::Exchanging { mechanism, is_bare, has_started } = cx.login.phase else {
-        return Err(fail(cx, ErrorCode::IllegalSaslState, "SaslAuthenticate needs a SaslHandshake first"));
+        return Started::Done(fail(cx, ErrorCode::IllegalSaslState, "SaslAuthenticate needs a SaslHandshake first"));
     };
     if request.auth_bytes.len() > MESSAGE_BYTES_MAX {
-        return Err(fail(cx, ErrorCode::SaslAuthenticationFailed, "Authentication failed: the message is too long"));
+        return Started::Done(fail(
+            cx,
+            ErrorCode::SaslAuthenticationFailed,
+            "Authentication failed: the message is too long",
+        ));
     }
     // The copy frees the input buffer while the check waits.
     let message = Secret(Bytes::copy_from_slice(&request.auth_bytes));
@@ -54,7 +58,7 @@ pub fn authenticate(cx: &mut Cx<'_>, request: SaslAuthenticateRequest) -> Result
         true => Question::Respond(message),
         false => Question::Login(Proof::Sasl { mechanism, message }),
     });
-    Ok(Running { mechanism, last_message: Secret::default(), lifetime_ms: None })
+    Started::Running(Running { mechanism, last_message: Secret::default(), lifetime_ms: None })
 }
 
 impl Running {

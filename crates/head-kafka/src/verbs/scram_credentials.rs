@@ -3,7 +3,7 @@
 //!
 //! Each user succeeds or fails alone. As in Apache Kafka, a request may name a user only once. Source: KIP-554.
 
-use super::{Cx, Outcome, first_error};
+use super::{Cx, Outcome, Started, first_error};
 use crate::map;
 use crate::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
@@ -61,7 +61,7 @@ pub fn describe(cx: &mut Cx<'_>, request: DescribeUserScramCredentialsRequest) -
     )
 }
 
-pub fn alter(cx: &mut Cx<'_>, request: AlterUserScramCredentialsRequest) -> Result<Running, Outcome> {
+pub fn alter(cx: &mut Cx<'_>, request: AlterUserScramCredentialsRequest) -> Started<Running> {
     let deletions =
         request.deletions.into_iter().map(|one| (one.name, mechanism(one.mechanism).map(Edit::RemoveScram)));
     let upsertions = request.upsertions.into_iter().map(|one| (one.name.clone(), upsertion(one)));
@@ -69,7 +69,10 @@ pub fn alter(cx: &mut Cx<'_>, request: AlterUserScramCredentialsRequest) -> Resu
     if !map::may(cx.who, Action::Alter) {
         running.waiting.values_mut().for_each(|edit| *edit = Err(DENIED));
     }
-    running.advance(cx).map_or(Ok(running), Err)
+    match running.advance(cx) {
+        None => Started::Running(running),
+        Some(outcome) => Started::Done(outcome),
+    }
 }
 
 impl Running {

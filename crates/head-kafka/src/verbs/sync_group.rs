@@ -2,19 +2,19 @@
 //! SyncGroup: the leader submits the assignments, and each member receives its own. The response waits for the leader.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, unexpected_reply};
+use super::{Cx, Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Assignment, Sync, Synced};
 use crate::errors;
 use crate::wire::ErrorCode;
 use crate::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 
-pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Result<(), Outcome> {
+pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Started<()> {
     if request.group_id.is_empty() {
-        return Err(answer(cx, Synced::refused(ErrorCode::InvalidGroupId)));
+        return Started::Done(answer(cx, Synced::refused(ErrorCode::InvalidGroupId)));
     }
     // Both fields are required from version 5.
     if cx.format.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
-        return Err(answer(cx, Synced::refused(ErrorCode::InconsistentGroupProtocol)));
+        return Started::Done(answer(cx, Synced::refused(ErrorCode::InconsistentGroupProtocol)));
     }
     let assignment = |assignment: SyncGroupRequestAssignment| Assignment {
         member_id: assignment.member_id,
@@ -30,7 +30,7 @@ pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Result<(), Outcome> 
         assignments: request.assignments.into_iter().map(assignment).collect(),
     });
     cx.ask(&ask);
-    Ok(())
+    Started::Running(())
 }
 
 pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
