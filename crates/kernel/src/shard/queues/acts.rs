@@ -56,7 +56,7 @@ impl QueueOps<'_> {
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route) -> Outcome<Routed> {
         let plan = self.plan(now, ctx, route)?;
-        let bytes = self.frame_bytes_of(&plan.queues, plan.load());
+        let bytes = self.frame_bytes_of(&plan.queues, plan.batch());
         // Volatile queues need no room in the log.
         if bytes > 0 {
             if self.journal.takes_no_publishes() {

@@ -26,7 +26,7 @@ use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Deat
 use crate::queue_ledger::{Handle, RecordLookup, SettleReason};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::delays::{self, DelayTarget};
-use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, alone};
+use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, WhenFull, batch_of_one};
 use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::FoundRecord;
 use crate::shard::queues::routes::Publisher;
@@ -85,7 +85,7 @@ struct Letter {
 }
 
 impl Letter {
-    fn load(&self, origin: Origin) -> QueueBatch<'_> {
+    fn batch(&self, origin: Origin) -> QueueBatch<'_> {
         QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen }
     }
 }
@@ -100,10 +100,10 @@ enum Disposition {
 impl QueueOps<'_> {
     /// Dead-letters up to `left` records of the queue's backlog, in order. Returns true if more work may be possible
     /// immediately.
-    pub(super) fn send_dead_letters(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
+    pub(super) fn send_dead_letters(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
         let mut is_any = false;
         while let Some((handle, why)) = self.queues.leaving.next(id) {
-            if *left == 0 || !self.can_deliver() {
+            if *records_left == 0 || !self.can_deliver() {
                 return true;
             }
             let Some(QueueWithRecords { queue_records, .. }) = self.queue_with_records(id) else {
@@ -128,13 +128,13 @@ impl QueueOps<'_> {
                     return is_any;
                 }
             };
-            *left -= 1;
+            *records_left -= 1;
             is_any = true;
             self.queues.leaving.is_done(id);
             // Log earlier outcomes first, so that the atomic group holds only this dead letter.
             self.log_decided(id);
             let sized = letter.as_ref().zip(origin);
-            let bytes = sized.map_or(0, |(letter, origin)| self.frame_bytes_of(&letter.queues, letter.load(origin)));
+            let bytes = sized.map_or(0, |(letter, origin)| self.frame_bytes_of(&letter.queues, letter.batch(origin)));
             let append = |ops: &mut Self| {
                 if let (Some(letter), Some(origin)) = (&letter, origin) {
                     ops.append_letter(now, letter, origin);
@@ -155,10 +155,10 @@ impl QueueOps<'_> {
     }
 
     fn append_letter(&mut self, now: Now, letter: &Letter, origin: Origin) {
-        let (Letter { queues, due_ms, .. }, load) = (letter, letter.load(origin));
+        let (Letter { queues, due_ms, .. }, incoming) = (letter, letter.batch(origin));
         match (due_ms, &queues[..]) {
-            (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), load),
-            _ => self.append_to_each(now, queues, load, false),
+            (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), incoming),
+            _ => self.append_to_each(now, queues, incoming, WhenFull::Reject),
         };
     }
 
@@ -204,7 +204,7 @@ impl QueueOps<'_> {
         record_meta: &RecordMeta,
     ) -> Option<Disposition> {
         let fields = record.without_first_header();
-        let batch = alone(&Record::of(&fields, record.timestamp_ms)?, origin);
+        let batch = batch_of_one(&Record::of(&fields, record.timestamp_ms)?, origin);
         Some(match self.place_delayed(now, internal, Some(interval), due_ms, record_meta, &batch) {
             Ok((DelayTarget { queue, due_ms }, batch)) => {
                 Disposition::Goes(Letter { batch, queues: vec![queue], priority: 0, chosen: None, due_ms })
@@ -227,7 +227,7 @@ impl QueueOps<'_> {
         let record = Record::of(&fields, later.partition.map_or(record.timestamp_ms, |_| now.wall_ms as i64))?;
         let DelayedRoute { topic, ttl_ms, partition, .. } = later;
         let attributes = Some(Box::new(attributes(&record)));
-        let plain = Route::plain(topic, keys, alone(&record, origin), origin);
+        let plain = Route::plain(topic, keys, batch_of_one(&record, origin), origin);
         let route = Route { attributes, priority, ttl_ms, partition, ..plain };
         let chosen = self.chosen_partition(namespace, &route).ok()?;
         let queues = self.destinations_with(namespace, Publisher::Shard, &route, chosen).ok()?;
@@ -274,7 +274,7 @@ impl QueueOps<'_> {
         if queues.is_empty() {
             return None;
         }
-        let batch = record_meta.attach_to(&alone(&record, origin))?;
+        let batch = record_meta.attach_to(&batch_of_one(&record, origin))?;
         Some(Letter { batch, queues, priority, chosen: None, due_ms: None })
     }
 
@@ -286,7 +286,7 @@ impl QueueOps<'_> {
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(letter) = letter.filter(|letter| self.can_reach(&letter.queues)) else { continue };
-                self.append_to_each(now, &letter.queues, letter.load(origin), true);
+                self.append_to_each(now, &letter.queues, letter.batch(origin), WhenFull::DispatchFirst);
             }
         }
     }

@@ -44,7 +44,7 @@ use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed};
 use crate::queue_ledger::Settings;
 use crate::recalls::{RECALLS, Recalled, Recalls};
 use crate::record_meta::{DelayedRoute, RecordMeta};
-use crate::shard::queues::intake::QueueBatch;
+use crate::shard::queues::intake::{QueueBatch, WhenFull};
 use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -321,12 +321,12 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         (held, due_ms): (PartitionId, u64),
-        load: QueueBatch<'_>,
+        incoming: QueueBatch<'_>,
     ) -> (Routed, Lsn) {
         let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);
-        let (routed, _) = self.append_to_each(now, &[held], load, false);
+        let (routed, _) = self.append_to_each(now, &[held], incoming, WhenFull::Reject);
         let records =
-            Records::of(&load.batch.bytes()[batch::HEADER_BYTES..], load.batch.header()).map_while(Result::ok);
+            Records::of(&incoming.batch.bytes()[batch::HEADER_BYTES..], incoming.batch.header()).map_while(Result::ok);
         if let Some(live) = self.queue_with_turn(held) {
             for (key, record) in (first..).zip(records) {
                 let bytes = record.value.map_or(0, <[u8]>::len) as u32;

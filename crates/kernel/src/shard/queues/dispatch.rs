@@ -52,13 +52,13 @@ impl QueueOps<'_> {
         }
         self.send_refused(now);
         self.bound_turns();
-        let mut left = DRAIN_RECORDS_MAX;
+        let mut records_left = DRAIN_RECORDS_MAX;
         let mut can_deliver = self.can_deliver();
         while !self.queues.turns.is_empty() {
             for _ in 0..self.queues.turns.len() {
                 let Some(id) = self.queues.turns.pop_front() else { break };
-                let has_more = if can_deliver && left > 0 {
-                    self.turn(now, id, &mut left)
+                let has_more = if can_deliver && records_left > 0 {
+                    self.turn(now, id, &mut records_left)
                 } else {
                     self.log_decided(id);
                     self.queue(id).is_some()
@@ -72,7 +72,7 @@ impl QueueOps<'_> {
                 }
             }
             can_deliver = self.can_deliver();
-            if left == 0 || !can_deliver {
+            if records_left == 0 || !can_deliver {
                 break;
             }
         }
@@ -116,7 +116,8 @@ impl QueueOps<'_> {
             return;
         }
         for _ in 0..DRAIN_RECORDS_MAX / TURN_RECORDS_MAX {
-            if !self.turn(now, id, &mut TURN_RECORDS_MAX.clone()) {
+            let mut records_left = TURN_RECORDS_MAX;
+            if !self.turn(now, id, &mut records_left) {
                 break;
             }
         }
@@ -131,26 +132,27 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Runs one turn of a queue. Returns true if more work may remain.
-    pub(super) fn turn(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
+    /// Runs one turn of a queue, and deducts the records that moved from `records_left`.
+    /// Returns true if more work may remain.
+    pub(super) fn turn(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
         let mut granted = std::mem::take(&mut self.queues.granted);
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
-        let records_max = TURN_RECORDS_MAX.min(*left);
-        let waits = self.waits_for_intervals(id);
+        let records_max = TURN_RECORDS_MAX.min(*records_left);
+        let waits_for_delays = self.waits_for_intervals(id);
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
             return false;
         };
-        let mut looks = needs_head(live) && !waits;
+        let mut inspects_head = needs_head(live) && !waits_for_delays;
         let (mut has_more, mut moved) = (true, Flow::default());
         while granted.len() < records_max {
-            let step = match looks {
+            let step = match inspects_head {
                 true => live.ledger.step(now, &queue_records, &mut live.decided),
                 false => live.ledger.first_step(now),
             };
             let Some(step) = step else {
                 // Records that have just come due may exceed a length limit.
-                if !looks && !waits && live.ledger.exceeds_limit() {
-                    looks = true;
+                if !inspects_head && !waits_for_delays && live.ledger.exceeds_limit() {
+                    inspects_head = true;
                     continue;
                 }
                 has_more = false;
@@ -176,9 +178,9 @@ impl QueueOps<'_> {
                 step => aside(step, &mut late, &mut given_up),
             }
         }
-        *left -= granted.len();
+        *records_left -= granted.len();
         // A queue whose head was not inspected needs no disk read.
-        let wanted = live.ledger.wanted().filter(|_| looks).map(|(_, key)| key);
+        let wanted = live.ledger.wanted().filter(|_| inspects_head).map(|(_, key)| key);
         self.queues.leaving.add(id, given_up);
         self.count_flow(id, moved);
         self.log_decided(id);
@@ -190,7 +192,7 @@ impl QueueOps<'_> {
         self.queues.granted = granted;
         self.notify_late(id, late);
         self.pause(&pauses);
-        has_more |= self.send_dead_letters(now, id, left);
+        has_more |= self.send_dead_letters(now, id, records_left);
         if let Some(key) = wanted {
             self.read_wanted(id, key);
         }
@@ -234,7 +236,8 @@ impl QueueOps<'_> {
         let Taker { queue: id, holder, ticket, no_ack } = taker;
         if let Some(live) = self.queue_with_turn(id) {
             live.used_us = now.mono_us;
-            self.turn(now, id, &mut TURN_RECORDS_MAX.clone());
+            let mut records_left = TURN_RECORDS_MAX;
+            self.turn(now, id, &mut records_left);
         }
         let (mut late, mut given_up) = (Vec::new(), Vec::new());
         let taken = loop {
@@ -461,8 +464,8 @@ impl QueueOps<'_> {
             self.count(id);
             let Some(live) = self.queue_uncaptured(id) else { continue };
             // Delayed records become ready only during a turn.
-            let waits = live.ledger.depth().held > 0;
-            if live.queue.settings.unused_ms_max.is_some() || waits || needs_head(live) {
+            let has_delayed = live.ledger.depth().held > 0;
+            if live.queue.settings.unused_ms_max.is_some() || has_delayed || needs_head(live) {
                 live.has_turn = true;
                 self.queues.turns.push_back(id);
             }

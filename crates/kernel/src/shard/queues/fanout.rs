@@ -13,7 +13,7 @@ use crate::command::{Command, Ctx};
 use crate::queue::{QueueError, Route, Routed};
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::intake::Plan;
+use crate::shard::queues::intake::{Plan, WhenFull};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -124,11 +124,11 @@ impl QueueOps<'_> {
 
     /// Returns true after the last slice.
     fn append_slice(&mut self, now: Now, fanout: &mut Fanout) -> bool {
-        let load = fanout.plan.load();
-        let count = SLICE_QUEUES_MIN.max(load.batch.bytes().len() / REPEATED_BYTES_MAX);
+        let incoming = fanout.plan.batch();
+        let count = SLICE_QUEUES_MIN.max(incoming.batch.bytes().len() / REPEATED_BYTES_MAX);
         let exists = |id: &PartitionId| self.queue(*id).is_some() || self.journal.state().topics.of_log(*id).is_some();
         let slice: Vec<_> = fanout.plan.queues[fanout.done..].iter().copied().take(count).filter(exists).collect();
-        let (routed, lsn) = self.append_to_each(now, &slice, load, true);
+        let (routed, lsn) = self.append_to_each(now, &slice, incoming, WhenFull::DispatchFirst);
         fanout.routed.queues += routed.queues;
         fanout.routed.refused = fanout.routed.refused.max(routed.refused);
         fanout.lsn = fanout.lsn.max(lsn);

@@ -26,7 +26,7 @@ use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::dead_letters::attributes;
-use crate::shard::queues::intake::QueueBatch;
+use crate::shard::queues::intake::{QueueBatch, WhenFull};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -49,7 +49,7 @@ struct QueueCopy {
 }
 
 impl QueueCopy {
-    fn load(&self) -> QueueBatch<'_> {
+    fn batch(&self) -> QueueBatch<'_> {
         QueueBatch { batch: &self.batch, origin: Origin::of_stored(self.batch.header()), priority: 0, chosen: None }
     }
 }
@@ -147,7 +147,7 @@ impl QueueOps<'_> {
     /// Logs a feed and then its cause of `cause_bytes`, in one frame if they fit.
     fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
         let feed_bytes = match feed {
-            Feed::Copies(copies) => copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.load())).sum(),
+            Feed::Copies(copies) => copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch())).sum(),
             Feed::ToCell(transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
         };
         let log = |ops: &mut Self| {
@@ -162,7 +162,7 @@ impl QueueOps<'_> {
     }
 
     fn append_copy(&mut self, now: Now, copy: &QueueCopy) {
-        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.load(), false);
+        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.batch(), WhenFull::Reject);
         self.received(&copy.batch, routed);
     }
 

@@ -4,8 +4,8 @@
 //! Owns: the order of the checks, and the publisher's reply.
 //! Must not know: consumers.
 //!
-//! Publishes to queues pass the same admission control (`backpressure/`) as log publishes and wait when the tail is full. A
-//! direct publish to one volatile queue never waits.
+//! Publishes to queues pass the same admission control (`backpressure/`) as log publishes and wait when the tail is
+//! full. A direct publish to one volatile queue never waits.
 
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Ctx, Origin};
@@ -41,6 +41,15 @@ pub(super) struct QueueBatch<'a> {
     pub chosen: Option<ChosenPartition>,
 }
 
+/// The response of a full queue whose overflow setting rejects records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WhenFull {
+    /// The queue dispatches to its consumers, and rejects only the records that still do not fit.
+    DispatchFirst,
+    /// The queue rejects at once. A turn would log entries that the caller's frame has no space for.
+    Reject,
+}
+
 /// The destinations of a publish, decided before anything is appended.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
@@ -59,7 +68,7 @@ impl Plan<'_> {
         Plan { queues, batch: Cow::Owned(batch.into_owned()), origin, priority, chosen, held }
     }
 
-    pub(super) fn load(&self) -> QueueBatch<'_> {
+    pub(super) fn batch(&self) -> QueueBatch<'_> {
         QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority, chosen: self.chosen }
     }
 }
@@ -72,11 +81,11 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Vec::new() };
     let records = Records::of(&inner, batch.header()).map_while(Result::ok);
     let origin = Origin::of_stored(batch.header());
-    records.map(|record| alone(&record, origin)).collect()
+    records.map(|record| batch_of_one(&record, origin)).collect()
 }
 
 /// Builds a batch that holds only this record.
-pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
+pub(super) fn batch_of_one(record: &Record<'_>, origin: Origin) -> Batch {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
     builder.finish(origin.numbering())
@@ -91,10 +100,10 @@ impl QueueOps<'_> {
             Ok(plan) => {
                 let (routed, lsn) = match plan.held {
                     Some(_) => {
-                        let bytes = self.frame_bytes_of(&plan.queues, plan.load());
+                        let bytes = self.frame_bytes_of(&plan.queues, plan.batch());
                         self.in_one_frame(bytes, |ops| ops.execute_plan(now, &plan))
                     }
-                    None => self.append_to_each(now, &plan.queues, plan.load(), true),
+                    None => self.append_to_each(now, &plan.queues, plan.batch(), WhenFull::DispatchFirst),
                 };
                 self.received(&route.batch, routed);
                 self.count_publish(ctx.namespace, route, routed);
@@ -127,42 +136,40 @@ impl QueueOps<'_> {
     /// Executes a plan. The caller has reserved space in one frame.
     pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
-            Some(DelayTarget { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.load()),
-            _ => self.append_to_each(now, &plan.queues, plan.load(), false),
+            Some(DelayTarget { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.batch()),
+            _ => self.append_to_each(now, &plan.queues, plan.batch(), WhenFull::Reject),
         }
     }
 
     /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one
     /// frame. Returns the counts and the frame that the publisher's reply must wait for.
-    ///
-    /// With `has_turns`, a full queue first dispatches to its consumers before it rejects records.
     pub(super) fn append_to_each(
         &mut self,
         now: Now,
         queues: &[PartitionId],
-        load: QueueBatch<'_>,
-        has_turns: bool,
+        incoming: QueueBatch<'_>,
+        when_full: WhenFull,
     ) -> (Routed, Lsn) {
         let (mut routed, mut last) = (Routed { queues: 0, refused: 0 }, Lsn(0));
-        let count = load.batch.header().record_count.max(0) as u32;
+        let count = incoming.batch.header().record_count.max(0) as u32;
         let mut shares = Vec::new();
         if queues.len() > 1 {
-            shares.extend(queues.iter().filter_map(|id| self.share_of(*id, load.priority)));
+            shares.extend(queues.iter().filter_map(|id| self.share_of(*id, incoming.priority)));
         }
         let is_shared = shares.len() > 1;
         for places in shares.chunks(SHARES_AN_ENTRY_MAX).filter(|_| is_shared) {
-            last = self.journal.log_share(now, places.to_vec(), load.origin, load.batch);
+            last = self.journal.log_share(now, places.to_vec(), incoming.origin, incoming.batch);
             for (id, ..) in places {
                 self.queue_with_turn(*id);
-                self.count_flow(*id, published(load.batch));
+                self.count_flow(*id, published(incoming.batch));
             }
             routed.queues += places.len() as u32;
         }
         let has_it = |id: &PartitionId| is_shared && shares.binary_search_by_key(id, |(shared, ..)| *shared).is_ok();
         for id in queues.iter().filter(|id| !has_it(id)) {
             let (refused, lsn) = match self.may_refuse(*id) {
-                true => self.offer(now, *id, load, has_turns),
-                false => self.append_to_queue(now, *id, load).map_or((count, Lsn(0)), |lsn| (0, lsn)),
+                true => self.offer(now, *id, incoming, when_full),
+                false => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
             };
             routed.queues += u32::from(refused < count);
             routed.refused = routed.refused.max(refused);
@@ -172,16 +179,16 @@ impl QueueOps<'_> {
     }
 
     /// An upper bound on the frame bytes of appending to these queues, even if the batch is split.
-    pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], load: QueueBatch<'_>) -> usize {
+    pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> usize {
         let logged = queues.iter().filter(|id| id.0 < VOLATILE_FROM);
         let (shares, others) =
-            logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, load.priority) {
+            logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, incoming.priority) {
                 Some(_) => (shares + 1, others),
                 None => (shares, others + 1),
             });
-        let count = load.batch.header().record_count.max(1) as usize;
+        let count = incoming.batch.header().record_count.max(1) as usize;
         let parted_bytes = if count > 1 { count * (entry_bytes(HEADER_BYTES) + OUTCOME_BYTES) } else { OUTCOME_BYTES };
-        let once_bytes = entry_bytes(load.batch.bytes().len()) + OUTCOME_BYTES;
+        let once_bytes = entry_bytes(incoming.batch.bytes().len()) + OUTCOME_BYTES;
         let shared_bytes =
             shares.div_ceil(SHARES_AN_ENTRY_MAX) * once_bytes + shares * (SHARE_PLACE_BYTES + OUTCOME_BYTES);
         shared_bytes + others * (once_bytes + parted_bytes)
@@ -199,34 +206,36 @@ impl QueueOps<'_> {
     }
 
     /// Appends records one by one until the queue is full. Returns the number rejected and the last frame.
-    fn offer(&mut self, now: Now, id: PartitionId, load: QueueBatch<'_>, has_turns: bool) -> (u32, Lsn) {
+    fn offer(&mut self, now: Now, id: PartitionId, incoming: QueueBatch<'_>, when_full: WhenFull) -> (u32, Lsn) {
         let mut last = Lsn(0);
-        let mut singles: VecDeque<Batch> = singles(load.batch).into();
+        let mut singles: VecDeque<Batch> = singles(incoming.batch).into();
         while let Some(batch) = singles.front() {
-            let (bytes, _) = weigh(load.origin, batch.bytes(), batch.header());
+            let (bytes, _) = weigh(incoming.origin, batch.bytes(), batch.header());
             let is_full =
                 |ops: &mut Self| ops.queue_for_change(id).is_none_or(|live| live.ledger.refuses(bytes.into()));
             let mut is_refused = is_full(self);
-            if is_refused && has_turns && self.can_deliver() {
-                self.turn(now, id, &mut singles.len());
+            if is_refused && when_full == WhenFull::DispatchFirst && self.can_deliver() {
+                let mut records_left = singles.len();
+                self.turn(now, id, &mut records_left);
                 is_refused = is_full(self);
             }
-            let appended = if is_refused { None } else { self.append_to_queue(now, id, QueueBatch { batch, ..load }) };
+            let appended =
+                if is_refused { None } else { self.append_to_queue(now, id, QueueBatch { batch, ..incoming }) };
             let Some(lsn) = appended else { break };
             last = lsn;
             singles.pop_front();
         }
         let refused = singles.len() as u32;
         if self.queue(id).is_some_and(|live| live.ledger.settings().overflow == Overflow::RejectToDeadLetters) {
-            self.queues.refused.extend(singles.into_iter().map(|batch| (id, batch, load.origin)));
+            self.queues.refused.extend(singles.into_iter().map(|batch| (id, batch, incoming.origin)));
         }
         (refused, last)
     }
 
     /// Returns `None` if the destination rejects the records.
-    fn append_to_queue(&mut self, now: Now, id: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
-        let QueueBatch { batch, origin, priority, .. } = load;
-        let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
+    fn append_to_queue(&mut self, now: Now, id: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
+        let QueueBatch { batch, origin, priority, .. } = incoming;
+        let Some(live) = self.queue(id) else { return self.append_to_log(now, id, incoming) };
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {
             let need = self.queues.payloads.need(batch.bytes()) + HELD_OVERHEAD_BYTES;
@@ -262,7 +271,7 @@ impl QueueOps<'_> {
     fn try_commit(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic) -> Result<(Vec<Routed>, Lsn), QueueError> {
         let plans = atomic.routes.iter().map(|route| self.plan(now, ctx, route));
         let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
-        let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of(&plan.queues, plan.load())).sum();
+        let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of(&plan.queues, plan.batch())).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
         // The holder may have disconnected while parked, which aborts the group. Leases of a deleted queue do not abort
         // it.

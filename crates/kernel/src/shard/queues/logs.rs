@@ -86,10 +86,10 @@ impl QueueOps<'_> {
     }
 
     /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.
-    pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
+    pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
         let topic = self.journal.state().topics.of_log(first)?.clone();
         let count = topic.partitions.len();
-        let batch = record_meta::strip_all(load.batch);
+        let batch = record_meta::strip_all(incoming.batch);
         let mut unbounded = usize::MAX;
         if topic.settings.compaction.is_some()
             && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)
@@ -97,18 +97,19 @@ impl QueueOps<'_> {
             return None;
         }
         let mut last = Lsn(0);
-        let chosen = load.chosen.filter(|chosen| chosen.log == first).map(|chosen| chosen.index);
+        let chosen = incoming.chosen.filter(|chosen| chosen.log == first).map(|chosen| chosen.index);
         let parts = if count > 1 && chosen.is_none() { singles(&batch) } else { vec![batch.into_owned()] };
         for batch in parts {
             let at = chosen.unwrap_or_else(|| batch::first_key(&batch).map_or(0, |key| place_of(key, count)));
             let Placement { partition, shard, .. } = *topic.partitions.get(at)?;
             if shard != self.journal.config().shard {
-                last = self.journal.send_transfer(shard, &Transfer::Append { partition, origin: load.origin, batch });
+                last =
+                    self.journal.send_transfer(shard, &Transfer::Append { partition, origin: incoming.origin, batch });
                 continue;
             }
             let partition = self.journal.state().partitions.get(partition)?;
             let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
-            last = self.journal.log_append(now, partition.id, (load.origin, 0), &batch, place);
+            last = self.journal.log_append(now, partition.id, (incoming.origin, 0), &batch, place);
         }
         Some(last)
     }
