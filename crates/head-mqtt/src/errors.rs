@@ -60,7 +60,7 @@ fn of_outcome<T>(outcome: &Result<T, QueueError>) -> Reason {
         | QueueError::NotEmpty
         | QueueError::ConsumerExists
         | QueueError::ConsumerExclusive => Reason::UNSPECIFIED,
-        QueueError::LogFailed | QueueError::Unreadable => Reason::UNSPECIFIED,
+        QueueError::LeaseEnded | QueueError::LogFailed | QueueError::Unreadable => Reason::UNSPECIFIED,
     }
 }
 

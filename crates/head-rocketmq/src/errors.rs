@@ -215,6 +215,7 @@ impl From<QueueError> for Error {
             QueueError::StorageFull => Error::StorageFull,
             QueueError::Locked
             | QueueError::Unsupported
+            | QueueError::LeaseEnded
             | QueueError::InUse
             | QueueError::NotEmpty
             | QueueError::Bind(_)

@@ -441,7 +441,6 @@ pub enum QueueError {
     /// The queue is exclusive to another holder, or a group leases its records.
     Locked,
     /// The object does not support the operation: a default, internal or kernel-owned topic, or a consumers-only queue.
-    /// Also returned when an atomic group settles a lease that has ended.
     Unsupported,
     /// `if_unused` was set, but the object has consumers or bindings.
     InUse,
@@ -464,10 +463,12 @@ pub enum QueueError {
     },
     StorageFull,
     LogFailed,
-    /// The next record cannot be read from the medium.
+    /// The next record cannot be read from storage.
     Unreadable,
     /// Sent to a shard that is not the namespace's cell.
     NotOwner,
+    /// An atomic group settles a lease that its sender no longer holds. The group has no effect.
+    LeaseEnded,
 }
 
 /// The object and action that were denied.

@@ -468,6 +468,8 @@ pub enum Refusal {
     NotTransactional,
     /// A full queue rejected a publish of the transaction. The rest of the transaction is committed.
     PartialCommit,
+    /// A transaction settles a delivery that its queue has taken back. Nothing is committed. The text is ours.
+    DeliveryEnded,
     StreamWithoutPrefetch {
         queue: Box<Object>,
     },
@@ -527,6 +529,7 @@ impl Refusal {
             | Refusal::ConfirmToTx
             | Refusal::NotTransactional
             | Refusal::PartialCommit
+            | Refusal::DeliveryEnded
             | Refusal::StreamWithoutPrefetch { .. } => ReplyCode::PreconditionFailed,
             Refusal::FrameTooLarge { .. }
             | Refusal::FrameEnd { .. }
@@ -739,6 +742,7 @@ impl fmt::Display for Refusal {
             Refusal::ConfirmToTx => f.write_str("cannot switch from confirm to tx mode"),
             Refusal::NotTransactional => f.write_str("channel is not transactional"),
             Refusal::PartialCommit => f.write_str("partial tx completion"),
+            Refusal::DeliveryEnded => f.write_str("the transaction settles a delivery that was already requeued"),
             Refusal::StreamWithoutPrefetch { queue } => {
                 write!(f, "consumer prefetch count is not set for stream {queue}")
             }

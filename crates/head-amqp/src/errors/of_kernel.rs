@@ -51,6 +51,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::Locked => Refusal::Locked { queue: about.queue() },
         QueueError::Unsupported if about.exchange.is_empty() => Refusal::DefaultExchange,
         QueueError::Unsupported => Refusal::InternalExchange { exchange: about.exchange() },
+        QueueError::LeaseEnded => Refusal::DeliveryEnded,
         QueueError::InUse => Refusal::InUse { object: about.subject() },
         QueueError::NotEmpty => Refusal::NotEmpty { queue: about.queue() },
         QueueError::Bind(error) => unbound(error, about),

@@ -105,6 +105,7 @@ impl From<QueueError> for AdminError {
             QueueError::Denied { what } => denied_on(&what),
             Locked | ConsumerExclusive => AdminError::conflict("a connection uses the queue exclusively"),
             InUse | ConsumerExists => AdminError::conflict("the object is in use"),
+            LeaseEnded => AdminError::conflict("the lease on the message has ended"),
             NotEmpty => AdminError::conflict("the queue is not empty"),
             Unsupported => AdminError::invalid("the route is internal, or the queue serves consumers only"),
             Bind(cause) => AdminError::invalid(format!("the binding is invalid: {cause:?}")),

@@ -278,7 +278,7 @@ impl QueueOps<'_> {
         let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
         let is_own = |leases: &[Lease]| self.own_leases(ctx, leases).len() == leases.len();
         if !leases.clone().all(is_held) || !atomic.settles.iter().all(|settle| is_own(&settle.leases)) {
-            return Err(QueueError::Unsupported);
+            return Err(QueueError::LeaseEnded);
         }
         // Earlier outcomes of these queues are logged first, so that the group holds only this commit.
         let mut touched: Vec<PartitionId> = leases.map(|lease| lease.queue).collect();

@@ -481,7 +481,7 @@ impl<'a> Run<'a> {
                     // The process is about to exit, so the outcome is unknown.
                     Err(QueueError::LogFailed) => self.is_unknown(&acked),
                     // The client may have disconnected while waiting for space, which voids its leases.
-                    Err(error) if is_busy(&error) || (error == QueueError::Unsupported && !acked.is_empty()) => {
+                    Err(error) if is_busy(&error) || (error == QueueError::LeaseEnded && !acked.is_empty()) => {
                         for queue in queues {
                             self.judge.refused(queue, first, count)?;
                         }
