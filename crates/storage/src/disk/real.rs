@@ -407,22 +407,29 @@ impl fmt::Display for DirLockError {
 
 impl std::error::Error for DirLockError {}
 
+/// Durably creates `root` and its missing ancestors. The path's components bound the recursion.
 fn make_root(root: &Path) -> Result<(), Errno> {
-    match rustix::fs::mkdir(root, DIR_MODE) {
-        Ok(()) => {
-            let parent = root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            rustix::fs::fsync(open_dir(parent)?)
+    match (make_one(root), parent_of(root)) {
+        (Err(Errno::NOENT), Some(parent)) => {
+            make_root(parent)?;
+            // Below a dangling symlink, the parent exists and this attempt fails again.
+            make_one(root)
         }
+        (made, _) => made,
+    }
+}
+
+/// Durably creates one directory, unless the name exists.
+fn make_one(dir: &Path) -> Result<(), Errno> {
+    match rustix::fs::mkdir(dir, DIR_MODE) {
+        Ok(()) => rustix::fs::fsync(open_dir(parent_of(dir).unwrap_or(Path::new(".")))?),
         Err(Errno::EXIST) => Ok(()),
-        Err(Errno::NOENT) => match root.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => {
-                make_root(parent)?;
-                make_root(root)
-            }
-            _ => Err(Errno::NOENT),
-        },
         Err(error) => Err(error),
     }
+}
+
+fn parent_of(path: &Path) -> Option<&Path> {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty())
 }
 
 fn open_dir(path: &Path) -> Result<OwnedFd, Errno> {
@@ -604,6 +611,21 @@ mod tests {
         run(&mut writer, DiskOp::Remove { file }).unwrap();
         assert!(held.upgrade().is_none(), "its space would not come back");
         assert_eq!(run(&mut reader, DiskOp::ReadAt { file, at: 0, len: 1 }), Err(DiskError::Missing));
+    }
+
+    #[test]
+    fn a_data_directory_below_a_dangling_symlink_is_an_error() {
+        let dir = TempDir::new();
+        let (target, link) = (dir.path().join("unmounted"), dir.path().join("link"));
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let root = link.join("polylog/data");
+        for told in [DirLock::take(&root).err().unwrap().to_string(), RealDisk::open(&root).err().unwrap().to_string()]
+        {
+            assert!(told.contains(&root.display().to_string()), "{told}");
+        }
+        std::fs::create_dir(&target).unwrap();
+        RealDisk::open(&root).unwrap();
+        assert!(target.join("polylog/data").is_dir());
     }
 
     #[test]
