@@ -71,7 +71,7 @@ pub enum Command {
     Publish(Publish),
     /// Like `Publish`, but only if `condition` holds.
     PublishIf { condition: Condition, publish: Box<Publish> },
-    /// Reads whole batches. May wait for the medium, but never for new records.
+    /// Reads whole batches. May wait for storage, but never for new records.
     Read(Read),
     /// Finds an offset.
     Locate(Locate),

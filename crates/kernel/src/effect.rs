@@ -40,7 +40,7 @@ pub enum Effect {
     /// Sends a message to another shard, in order.
     Send { shard: ShardId, message: ShardMessage },
     /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart
-    /// recovers from the medium's real contents.
+    /// recovers from the real contents of storage.
     Fatal(StorageError),
 }
 
@@ -57,15 +57,16 @@ pub enum ShardMessage {
     Unplace { partitions: Vec<PartitionId> },
     /// Owner to home: the `Place` with this epoch and number is durable.
     Placed { epoch: ShardEpoch, number: u64, topic: model::TopicId },
-    /// To every peer: this shard has opened in this epoch.
+    /// To every sibling: this shard has opened in this epoch.
     Epoch { epoch: ShardEpoch },
-    /// Meta shard to every peer: the cell of each namespace. The peer serves the namespaces whose rows name the peer.
+    /// Meta shard to every sibling: the cell of each namespace. The sibling serves the namespaces whose rows name the
+    /// sibling.
     Cells { epoch: ShardEpoch, cells: Cells },
     /// An encoded transfer (`outbox.rs`). The receiver must have seen the transfer `previous` of this stage first.
     Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
     /// The effects of all transfers of this stage up to `number` are durable.
     Confirm { stage: Stage, number: u64 },
-    /// From the driver, in a peer's name: the peer is reachable in this epoch, and earlier messages may be lost.
+    /// From the driver, in a sibling's name: the sibling is reachable in this epoch, and earlier messages may be lost.
     Resync { epoch: ShardEpoch },
 }
 

@@ -73,7 +73,7 @@ pub enum PublishError {
     Overloaded {
         retry_after_ms: u32,
     },
-    /// The medium is full, and nothing was appended. Reads still work.
+    /// Storage is full, and nothing was appended. Reads still work.
     StorageFull,
     /// The WAL has failed. The batch may or may not be stored.
     LogFailed,
@@ -93,7 +93,7 @@ pub enum ReadError {
     },
     /// The stored bytes at this offset are damaged. Other offsets are unaffected.
     Corrupt(Corrupt),
-    /// The read from the medium failed.
+    /// The read from storage failed.
     Storage,
     /// The partition's shard is not on this node.
     NotOwner,
@@ -207,7 +207,7 @@ pub enum CoordinatorError {
     Overloaded {
         retry_after_ms: u32,
     },
-    /// The medium and the WAL are full, so the coordinator was not called.
+    /// Storage and the WAL are full, so the coordinator was not called.
     StorageFull,
     LogFailed,
     /// The coordinator runs on another shard or node.

@@ -40,7 +40,7 @@ pub struct ShardFigures {
     pub reserve_uses: u64,
     /// The disk reserve is in use. Publishes are rejected until it is restored.
     pub reserve_in_use: bool,
-    /// The medium lacks space, so publishes are refused now or once the tail is full.
+    /// Storage lacks space, so publishes are refused now or once the tail is full.
     pub storage_full: bool,
     /// Batch bytes that spills left in lent WAL slots instead of copying.
     pub spilled_in_place_bytes: u64,

@@ -47,7 +47,7 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Checks the invariants of a shard (`shard.rs`) and of all its partitions.
+/// Checks the invariants of a shard (`shard/mod.rs`) and of all its partitions.
 pub fn shard(shard: &Shard) -> Result<(), String> {
     let journal = shard.journal();
     let (state, tail, segments) = (journal.state(), journal.tail(), journal.segments());

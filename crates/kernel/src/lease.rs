@@ -323,7 +323,7 @@ pub enum LeaseError {
     Unsupported,
     /// A bound on polls or ledgers is reached, or the log has no room. Retry later.
     Overloaded,
-    /// The next record cannot be read from the medium.
+    /// The next record cannot be read from storage.
     Unreadable,
     LogFailed,
     /// The shard is not on this node.

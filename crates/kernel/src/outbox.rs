@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The state of exactly-once delivery between shards: unconfirmed transfers, and the last transfer taken from each
-//! peer.
+//! sibling.
 //!
 //! Owns: the notes that store this state. Must not know: when transfers leave (`journal/transfers.rs`), or their
 //! effects (`shard/inbox.rs`).
@@ -10,8 +10,8 @@
 //! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the transfer ends
 //!
 //! note key (little-endian)                 value
-//! 0 | peer u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
-//! 1 | peer u32 | stage u8                  number u64 of the last transfer taken
+//! 0 | sibling u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
+//! 1 | sibling u32 | stage u8                  number u64 of the last transfer taken
 //! 2 | topic id 16 B                        1 u8: the topic's owners feed the cell
 //! ```
 //! Invariant: a shard's transfer numbers only grow, even across a salvage, because each number starts with the epoch.
@@ -36,10 +36,10 @@ const ROW_BYTES: u64 = 256;
 /// 44 bits last for 200 days at a million transfers a second, and leave room for a million starts.
 const COUNT_BITS: u32 = 44;
 
-/// An ordered stream of transfers between this shard and a peer.
+/// An ordered stream of transfers between this shard and a sibling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
-    pub peer: ShardId,
+    pub sibling: ShardId,
     pub stage: Stage,
 }
 
@@ -54,7 +54,7 @@ pub(crate) enum Key {
 impl Key {
     pub(crate) fn note(self, value: Option<Bytes>) -> Note {
         let of_link = |kind: u8, link: Link, rest: &[u8]| {
-            [&[kind][..], &link.peer.0.to_le_bytes(), &[link.stage as u8], rest].concat()
+            [&[kind][..], &link.sibling.0.to_le_bytes(), &[link.stage as u8], rest].concat()
         };
         let key = match self {
             Key::Transfer(link, number) => of_link(0, link, &number.to_le_bytes()),
@@ -66,7 +66,7 @@ impl Key {
 
     fn decode(key: &[u8]) -> Option<Key> {
         let link = |fields: &mut Fields<'_>| {
-            Some(Link { peer: ShardId(fields.u32()), stage: *Stage::ALL.get(usize::from(fields.u8()))? })
+            Some(Link { sibling: ShardId(fields.u32()), stage: *Stage::ALL.get(usize::from(fields.u8()))? })
         };
         let mut fields = Fields::of(key);
         let key = match fields.u8() {
@@ -84,7 +84,7 @@ impl Key {
 pub(crate) struct Backlog {
     pub transfers: BTreeMap<u64, Bytes>,
     pub bytes: u64,
-    /// The peer has confirmed the transfers up to this number. They stay until the log has room for their removal.
+    /// The sibling has confirmed the transfers up to this number. They stay until the log has room for their removal.
     pub confirmed: u64,
     /// The time of the next probe, unless a confirmation arrives first.
     pub probe_us: Option<u64>,

@@ -18,7 +18,7 @@ pub enum ErrorKind {
     Fenced,
     /// A bound is reached or a component is not ready. Retry later.
     Unavailable,
-    /// The medium is full or had an IO error. The operator must act.
+    /// The back end is full or had an IO error. The operator must act.
     Storage,
     /// Stored bytes are damaged. The operator must act.
     Corrupt,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The two completion-based interfaces of a storage medium: submit an operation, and poll its result later.
+//! The two completion-based interfaces of a storage back end: submit an operation, and poll its result later.
 //!
 //! Owns: the operations, their durability guarantees, and their errors.
 //! Must not know: records, topics, offsets or protocols. Frame bodies and blobs are opaque bytes.
 //!
-//! A driver may delay completions, so a submit guarantees nothing. Every medium must pass the suite in
+//! A driver may delay completions, so a submit guarantees nothing. Every back end must pass the suite in
 //! `storage/src/suite/`, which checks the MUSTs below.
 
 use crate::{Corrupt, ErrorKind, Lsn, ShardEpoch, ShardId};
@@ -36,7 +36,7 @@ pub enum WalOp {
     Lend { below: Lsn },
     /// Returns a lent slot. MUST NOT be submitted while the slot has a reader or a durable reference.
     GiveBack { slot: u32 },
-    /// Signals a full medium. The WAL SHOULD free its surplus space, and keep no surplus until the next `Lend`.
+    /// Signals a full back end. The WAL SHOULD free its surplus space, and keep no surplus until the next `Lend`.
     Shrink,
 }
 
@@ -49,7 +49,7 @@ pub enum WalDone {
     /// append with this error.
     Failed(StorageError),
     /// Reports each change of available space. Without space, the WAL has no next slot and cannot create one. The
-    /// caller should then log only records that free space. Excess appends wait and are not lost.
+    /// caller should then log only entries that free space. Excess appends wait and are not lost.
     Room { is_there: bool },
     /// Answers each [`WalOp::Lend`] exactly once, in order. The WAL MUST NOT write to a lent slot until it is returned,
     /// regardless of trims.
@@ -191,7 +191,7 @@ pub enum BlobOp {
     /// Deletes a blob, finished or not. Deleting a missing blob succeeds.
     Delete { name: BlobName },
     /// Reserves `bytes` of space for the shard, across restarts. After success, puts can no longer use the reserve.
-    /// `NoSpace` keeps a partial reserve; a medium that cannot reserve fails with another error.
+    /// `NoSpace` keeps a partial reserve; a back end that cannot reserve fails with another error.
     Reserve { shard: ShardId, bytes: u64 },
     /// Lets the shard's puts draw on the reserve as needed, until a [`BlobOp::Reserve`] succeeds.
     UseReserve { shard: ShardId },
@@ -213,7 +213,7 @@ pub enum BlobDone {
 /// A storage failure, classified by what the caller can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageError {
-    /// The medium is full. Reads still work, and a retry may succeed.
+    /// The back end is full. Reads still work, and a retry may succeed.
     NoSpace { name: String },
     /// The name is taken ([`BlobOp::Put`]).
     Exists { name: String },
@@ -223,7 +223,7 @@ pub enum StorageError {
     Corrupt(Corrupt),
     /// An IO error. A write may or may not have taken effect.
     Io { name: String, why: String },
-    /// The medium was closed or has failed before.
+    /// The back end was closed or has failed before.
     Closed,
 }
 
@@ -247,7 +247,7 @@ impl fmt::Display for StorageError {
             StorageError::Missing { name } => write!(f, "{name} does not exist"),
             StorageError::Corrupt(corrupt) => corrupt.fmt(f),
             StorageError::Io { name, why } => write!(f, "{name}: {why}"),
-            StorageError::Closed => f.write_str("the medium is closed after an earlier failure"),
+            StorageError::Closed => f.write_str("the storage is closed after an earlier failure"),
         }
     }
 }

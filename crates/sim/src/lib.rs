@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The deterministic simulator. It runs the real kernel, local medium and heads on one thread. One seed drives a
+//! The deterministic simulator. It runs the real kernel, local back end and heads on one thread. One seed drives a
 //! virtual clock, a faulty disk and a byte-stream network.
 //!
 //! Owns: the environment (`clock`, `disk`, `bucket`, `network`, `process`, `fleet`, `world`), clients (`actors`),

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The in-memory medium: a WAL and blobs without persistence, for tests and trials.
+//! The in-memory back end: a WAL and blobs without persistence, for tests and trials.
 //!
 //! Owns: one shared map of written data. Handles can be cloned and reopened, so recovery can be tested as on any
-//! medium.
+//! back end.
 //! Must not know: files.
 
 use bytes::{Bytes, BytesMut};
@@ -33,7 +33,7 @@ struct Log {
 }
 
 impl MemoryStorage {
-    /// An empty medium.
+    /// An empty back end.
     pub fn new() -> MemoryStorage {
         MemoryStorage::default()
     }
@@ -126,7 +126,7 @@ impl Wal for MemoryWal {
                 }
             }
             WalOp::Settle | WalOp::GiveBack { .. } | WalOp::Shrink => {}
-            // This medium has no slot files to lend.
+            // This back end has no slot files to lend.
             WalOp::Lend { .. } => self.done.push_back(WalDone::Lent { slots: Vec::new() }),
         }
     }
@@ -208,7 +208,7 @@ impl Blobs for MemoryBlobs {
                 self.storage.lock().blobs.remove(&name);
                 BlobDone::Deleted(Ok(()))
             }
-            // This medium is never full, so it needs no reserve.
+            // This back end is never full, so it needs no reserve.
             BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => BlobDone::Reserved(Ok(())),
         };
         self.done.push_back((tag, done));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Verifies that each planted storage bug causes the failure that it names. This is a single test, because a planted bug
-//! is process-wide. Run `cargo test -p storage --features planted,suite --test planted`.
+//! Verifies that each planted storage bug causes the failure that it names. This is a single test, because a planted
+//! bug is process-wide. Run `cargo test -p storage --features planted,suite --test planted`.
 
 use bytes::Bytes;
 use model::planted::{Bug, plant};
@@ -42,7 +42,7 @@ fn good(lsns: std::ops::RangeInclusive<u64>) -> Vec<(Lsn, Bytes)> {
 }
 
 #[test]
-fn every_planted_bug_of_the_medium_shows() {
+fn every_planted_bug_of_the_back_end_shows() {
     // A lost or omitted sync, followed by a power loss.
     for bug in [Bug::LostSync, Bug::SyncLeftOut] {
         let disk = TestDisk::new();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The only changes that a borrower may make to the journal's state other than by logging a record.
+//! The only changes that a borrower may make to the journal's state other than by logging an entry.
 //!
 //! Owns: the list of these exceptions. Must not know: what a ledger or a coordinator decides.
 //!
@@ -88,19 +88,19 @@ impl Journal {
         self.state.routes.last_lsn
     }
 
-    /// Removes the bindings to a deleted queue or partitioned topic, and cascades auto-deletes. Logs `records`, which
+    /// Removes the bindings to a deleted queue or partitioned topic, and cascades auto-deletes. Logs `entries`, which
     /// are empty for a volatile queue, in the same frame.
-    pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Entry>) -> Lsn {
+    pub(crate) fn unbind_queue(&mut self, id: PartitionId, entries: Vec<Entry>) -> Lsn {
         let along = self.state.routes.cascading_deletes(Destination::Queue(id));
         let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();
-        if records.is_empty() {
+        if entries.is_empty() {
             self.state.queue_unbound(id);
             return if along.is_empty() { Lsn(0) } else { self.change_routes(along) };
         }
-        let bytes = records.iter().map(put_bytes).sum::<usize>()
+        let bytes = entries.iter().map(put_bytes).sum::<usize>()
             + along.len() * put_bytes(&Entry::Route(RouteChange::Delete(TopicId::NONE)));
         self.begin_group(bytes);
-        let lsn = self.log_group(records);
+        let lsn = self.log_group(entries);
         if !along.is_empty() {
             self.change_routes(along);
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Cold reads: reads and searches that need data from a medium.
+//! Cold reads: reads and searches that need data from storage.
 //!
 //! Owns: the in-flight blob operations and their purposes.
 //! Must not know: how blobs are stored.
@@ -290,7 +290,7 @@ impl Journal {
         self.effects.push_back(Effect::Blob(BlobTag(tag), op));
     }
 
-    /// Serves a cold read from prefetched blocks or from the medium.
+    /// Serves a cold read from prefetched blocks or from storage.
     pub(super) fn read_blocks(&mut self, now: Now, holder: HolderId, ticket: Ticket, range: BlockRange, read: Read) {
         let expected = self.cold.ahead.take((read.partition, read.from));
         let goes_on = expected.is_some();

@@ -94,7 +94,7 @@ impl Journal {
         }
     }
 
-    /// Keeps every record logged until `end_group`, at most `bytes` together, in one frame. Groups may nest.
+    /// Keeps every entry logged until `end_group`, at most `bytes` together, in one frame. Groups may nest.
     ///
     /// # Panics
     /// When `bytes` is more than a frame holds. The caller checks that first.
@@ -133,13 +133,13 @@ impl Journal {
     ) -> Lsn {
         self.make_room(entry::entry_bytes(batch.bytes().len()));
         let lsn = self.tail.next();
-        let record = entry::put_append(&mut self.frame.body, partition, from, now.wall_ms, batch, place);
+        let entry = entry::put_append(&mut self.frame.body, partition, from, now.wall_ms, batch, place);
         let header = batch.header();
         self.frame.batches += 1;
         self.figures.appended_batches += 1;
         self.figures.appended_records += header.record_count.max(0) as u64;
         self.figures.appended_bytes += header.bytes as u64;
-        self.state.apply(lsn, &record);
+        self.state.apply(lsn, &entry);
         lsn
     }
 
@@ -149,39 +149,39 @@ impl Journal {
         self.make_room(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
         let lsn = self.tail.next();
         let leader_epoch = LeaderEpoch(i32::try_from(self.epoch.0).unwrap_or(i32::MAX));
-        let record = entry::put_share(&mut self.frame.body, places, origin, now.wall_ms, batch, leader_epoch);
+        let entry = entry::put_share(&mut self.frame.body, places, origin, now.wall_ms, batch, leader_epoch);
         let header = batch.header();
         self.frame.batches += count;
         self.figures.appended_batches += count;
         self.figures.appended_records += count * header.record_count.max(0) as u64;
         self.figures.appended_bytes += header.bytes as u64;
-        self.state.apply(lsn, &record);
+        self.state.apply(lsn, &entry);
         lsn
     }
 
-    pub(crate) fn log(&mut self, record: Entry) -> Lsn {
-        self.make_room(entry::put_bytes(&record));
+    pub(crate) fn log(&mut self, entry: Entry) -> Lsn {
+        self.make_room(entry::put_bytes(&entry));
         let lsn = self.tail.next();
-        entry::put(&mut self.frame.body, &record);
-        self.state.apply(lsn, &record);
+        entry::put(&mut self.frame.body, &entry);
+        self.state.apply(lsn, &entry);
         lsn
     }
 
-    /// Logs a record that has already been applied to the state.
-    pub(crate) fn log_folded(&mut self, record: &Entry) -> Lsn {
-        self.make_room(entry::put_bytes(record));
-        entry::put(&mut self.frame.body, record);
+    /// Logs an entry that has already been applied to the state.
+    pub(crate) fn log_folded(&mut self, entry: &Entry) -> Lsn {
+        self.make_room(entry::put_bytes(entry));
+        entry::put(&mut self.frame.body, entry);
         self.tail.next()
     }
 
-    /// Logs several records in one frame.
-    pub(crate) fn log_group(&mut self, records: Vec<Entry>) -> Lsn {
-        let bytes = records.iter().map(entry::put_bytes).sum();
+    /// Logs several entries in one frame.
+    pub(crate) fn log_group(&mut self, entries: Vec<Entry>) -> Lsn {
+        let bytes = entries.iter().map(entry::put_bytes).sum();
         self.make_room(bytes);
         let lsn = self.tail.next();
-        for record in records {
-            entry::put(&mut self.frame.body, &record);
-            self.state.apply(lsn, &record);
+        for entry in entries {
+            entry::put(&mut self.frame.body, &entry);
+            self.state.apply(lsn, &entry);
         }
         lsn
     }
@@ -193,7 +193,7 @@ impl Journal {
         }
         let lsn = self.tail.next();
         let mut body = std::mem::take(&mut self.frame.body);
-        assert!(body.len() <= FRAME_BODY_BYTES_MAX, "a group of records is bounded before it is logged");
+        assert!(body.len() <= FRAME_BODY_BYTES_MAX, "a group of entries is bounded before it is logged");
         self.frame.last_bytes = body.len();
         self.frame.is_awaited = false;
         // The body stays in memory until it is spilled, so limit its unused capacity to a quarter.

@@ -5,7 +5,7 @@
 //! journal (queues, producers, placements, coordinators, admission). The journal never calls them; it returns values.
 //!
 //! Every field is private to this folder. A borrower can do three things:
-//! - log a record, which also *folds* (applies) the record into the state (`frame.rs`);
+//! - log an entry, which also *folds* (applies) the entry into the state (`frame.rs`);
 //! - send an answer, a delivery or a transfer once a frame is durable (`release.rs`, `deliveries.rs`, `transfers.rs`);
 //! - read the state and the stored records (`partitions.rs`, `cold.rs`).
 //!
@@ -82,7 +82,7 @@ pub(crate) struct Journal {
     /// Partitions that closed frames have dropped since the last `take_dropped`.
     dropped: Vec<PartitionId>,
     failed: bool,
-    /// The log's medium is full. The little room left in the log is kept for records that free space.
+    /// The log's storage is full. The little room left in the log is kept for entries that free space.
     is_log_short: bool,
     figures: ShardFigures,
 }
@@ -96,7 +96,7 @@ impl Journal {
         self.epoch
     }
 
-    /// The state after every record logged so far, durable or not.
+    /// The state after every entry logged so far, durable or not.
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
@@ -119,7 +119,7 @@ impl Journal {
         self.failed
     }
 
-    /// True if there is space for a small metadata record.
+    /// True if there is space for a small metadata entry.
     pub(crate) fn has_room(&self) -> bool {
         !self.is_log_short && self.tail_fill_bytes() < self.config.tail_bytes_max.max(1)
     }
@@ -130,12 +130,12 @@ impl Journal {
         self.is_log_short || self.spill.reserve.is_in_use()
     }
 
-    /// True if the medium lacks space for a spill, the WAL or the reserve.
+    /// True if storage lacks space for a spill, the WAL or the reserve.
     pub(crate) fn is_storage_full(&self) -> bool {
         self.spill.no_space() || self.takes_no_publishes()
     }
 
-    /// True if coordinators' notes and ledgers' outcomes have room. These small records get an extra eighth of the
+    /// True if coordinators' notes and ledgers' outcomes have room. These small entries get an extra eighth of the
     /// tail, so that publishers cannot keep consumers from committing.
     pub(crate) fn has_room_for_notes(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;

@@ -9,10 +9,10 @@
 //! segment footers          = the locations of the batches up to C
 //! WAL from C + 1           = replayed over the state; the frames become the memory tail
 //! ```
-//! A missing segment is an error only after replay, because a WAL record may have released it. The next checkpoint
+//! A missing segment is an error only after replay, because a WAL entry may have released it. The next checkpoint
 //! deletes unlisted blobs, such as unfinished spills and older checkpoints.
 //!
-//! Startup fails if the WAL starts after C + 1, ends before C, or holds an inapplicable record. Such a WAL does not
+//! Startup fails if the WAL starts after C + 1, ends before C, or holds an inapplicable entry. Such a WAL does not
 //! belong to this checkpoint.
 
 use crate::auth::registry::Registry;
@@ -170,17 +170,17 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
             return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
         }
         let mut batches = 0;
-        for record in Entries::of(&body) {
-            let record = record.map_err(|error| error.named(&name))?;
+        for entry in Entries::of(&body) {
+            let entry = entry.map_err(|error| error.named(&name))?;
             if !planted(Bug::OffsetReuse) {
-                state.check(&record).map_err(|error| error.named(&name))?;
+                state.check(&entry).map_err(|error| error.named(&name))?;
             }
-            batches += match &record {
+            batches += match &entry {
                 Entry::Append(_) => 1,
                 Entry::Share(share) => share.queue_count() as u64,
                 _ => 0,
             };
-            state.apply(lsn, &record);
+            state.apply(lsn, &entry);
         }
         state.applied = lsn;
         tail.push(body, batches);

@@ -69,9 +69,9 @@ impl Journal {
     }
 
     /// Logs a transfer, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
-    pub(crate) fn send_transfer(&mut self, peer: ShardId, transfer: &Transfer) -> Lsn {
+    pub(crate) fn send_transfer(&mut self, sibling: ShardId, transfer: &Transfer) -> Lsn {
         let (stage, bytes) = (transfer.stage(), transfer.encode());
-        let link = Link { peer, stage };
+        let link = Link { sibling, stage };
         let outbox = self.outbox_mut();
         outbox.number_last += 1;
         let number = outbox.number_last;
@@ -80,13 +80,13 @@ impl Journal {
         let lsn = self.log_outbox(Key::Transfer(link, number), Some(bytes.clone()));
         let after = if planted(Bug::TransferSentEarly) { Lsn(0) } else { lsn };
         let message = ShardMessage::Transfer { stage, previous, number, bytes };
-        self.emit_after(after, Effect::Send { shard: peer, message });
+        self.emit_after(after, Effect::Send { shard: sibling, message });
         lsn
     }
 
-    /// Resends every transfer for a peer.
-    pub(crate) fn resend_transfers(&mut self, peer: ShardId) {
-        Stage::ALL.into_iter().for_each(|stage| self.resend(Link { peer, stage }, usize::MAX));
+    /// Resends every transfer for a sibling.
+    pub(crate) fn resend_transfers(&mut self, sibling: ShardId) {
+        Stage::ALL.into_iter().for_each(|stage| self.resend(Link { sibling, stage }, usize::MAX));
     }
 
     fn resend(&mut self, link: Link, count_max: usize) {
@@ -96,12 +96,12 @@ impl Journal {
         let mut previous = 0;
         for (number, bytes) in transfers {
             let message = ShardMessage::Transfer { stage: link.stage, previous, number, bytes };
-            self.emit_after(self.outbox_lsn(), Effect::Send { shard: link.peer, message });
+            self.emit_after(self.outbox_lsn(), Effect::Send { shard: link.sibling, message });
             previous = number;
         }
     }
 
-    /// Handles a peer's confirmation of all transfers up to `number`.
+    /// Handles a sibling's confirmation of all transfers up to `number`.
     pub(crate) fn transfers_confirmed(&mut self, link: Link, number: u64) {
         let Some(backlog) = self.outbox_mut().backlogs.get_mut(&link) else { return };
         if number > backlog.confirmed {
@@ -149,7 +149,7 @@ impl Journal {
     pub(crate) fn confirm_transfers(&mut self, link: Link) {
         let message = ShardMessage::Confirm { stage: link.stage, number: self.outbox().taken(link) };
         let after = if planted(Bug::TransferConfirmedEarly) { Lsn(0) } else { self.outbox_lsn() };
-        self.emit_after(after, Effect::Send { shard: link.peer, message });
+        self.emit_after(after, Effect::Send { shard: link.sibling, message });
     }
 
     // Subscriptions.
@@ -158,13 +158,13 @@ impl Journal {
         self.log_outbox(Key::Feeds(topic), is_on.then_some(Bytes::from_static(&[1])));
     }
 
-    /// Starts or stops a topic's feed on every peer, because any peer may get a partition of the topic later.
+    /// Starts or stops a topic's feed on every sibling, because any sibling may get a partition of the topic later.
     pub(crate) fn subscribe(&mut self, topic: TopicId, is_on: bool) {
         if self.outbox().feeds(topic) != is_on {
             self.begin_group(0);
             self.log_feeds(topic, is_on);
-            for peer in self.other_shards() {
-                self.send_transfer(peer, &Transfer::Subscribe { topic, is_on });
+            for sibling in self.other_shards() {
+                self.send_transfer(sibling, &Transfer::Subscribe { topic, is_on });
             }
             self.end_group();
         }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads and verifies blocks of one run from a medium.
+//! Reads and verifies blocks of one run from storage.
 //!
 //! Owns: coalescing blocks into few reads, and verifying every checksum before a byte is served.
-//! Must not know: who reads, or how operations reach a medium.
+//! Must not know: who reads, or how operations reach storage.
 //!
 //! Large batches live in WAL slots, separated by frame headers, padding or other partitions' batches. A read spans a
 //! gap that is small compared with the preceding block, so at most a ninth of a read is wasted. After a larger gap or a

@@ -2,7 +2,7 @@
 //! Finds an offset by timestamp, narrowing from runs to blocks to batches to records.
 //!
 //! Owns: the choice of candidate pieces, and the search inside a batch.
-//! Must not know: who asked, or how operations reach a medium.
+//! Must not know: who asked, or how operations reach storage.
 //!
 //! A search for the first record at or after a time scans pieces in offset order. A search for the maximum scans pieces
 //! by their stated maximum, and stops at the first piece that really holds it. A piece can overstate its maximum when

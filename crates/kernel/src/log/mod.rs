@@ -2,7 +2,7 @@
 //! The log: partitions of record batches, with append, read and trim.
 //!
 //! Owns: offsets, producer dedupe windows, leader epochs, watermarks, and the location of each batch.
-//! Must not know: who waits for a reply, or how bytes reach a medium.
+//! Must not know: who waits for a reply, or how bytes reach storage.
 //!
 //! `partition.rs` defines the object, and each other file implements one operation. These files only read and decide;
 //! `State::apply` alone changes durable state.

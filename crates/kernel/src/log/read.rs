@@ -2,7 +2,7 @@
 //! Reads whole batches from the tail's frames or a segment's blocks.
 //!
 //! Owns: choosing the bytes that answer a read, never beyond the durable mark.
-//! Must not know: who asked, or how operations reach a medium.
+//! Must not know: who asked, or how operations reach storage.
 //!
 //! Each read has one source. The tail answers immediately with one slice per batch. A segment answers with blocks of
 //! one run: at most `COLD_READ_BYTES_MAX`, but at least one block. `block_read.rs` fetches and verifies those blocks

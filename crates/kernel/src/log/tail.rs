@@ -15,7 +15,7 @@ use model::limits::PAGE_BYTES;
 use model::{Lsn, Offset};
 use std::collections::VecDeque;
 
-/// The header that a medium writes before each body.
+/// The header that a back end writes before each body.
 const FRAME_HEADER_BYTES: u64 = 64;
 
 /// The accounted size of a frame with this body size.

@@ -19,7 +19,7 @@ pub enum SettleReason {
     Rejected,
     /// The record exceeded the delivery limit.
     Failed,
-    /// There is no such record for this subscription.
+    /// The queue has no such record.
     Filtered,
     Aborted,
     Trimmed,

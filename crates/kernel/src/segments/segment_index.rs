@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads a segment's index from its medium.
+//! Reads a segment's index from storage.
 //!
-//! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment.rs`), the
+//! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment/`), the
 //! records.
 
 use crate::error::OpenError;

@@ -2,7 +2,7 @@
 //! Deduplicates fan-out in a segment: records that several queues hold are written once.
 //!
 //! Owns: which records are worth sharing, and their order.
-//! Must not know: how a repeating run is encoded (`format/v1/segment.rs`).
+//! Must not know: how a repeating run is encoded (`format/v1/segment/`).
 //!
 //! A shared batch has the same name in every queue: its WAL position. Batches that are consecutive in most queues form
 //! shared runs, which belong to no queue. A queue refers to *stretches* of these runs, between its own records. Every

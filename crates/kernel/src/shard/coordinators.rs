@@ -17,7 +17,8 @@ use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, Ticket};
 
-/// The coordinators with a borrowed journal, and with the placements, which publish the catalog when access rules change.
+/// The coordinators with a borrowed journal, and with the placements, which publish the catalog when access rules
+/// change.
 pub(super) struct CoordinatorOps<'a> {
     pub journal: &'a mut Journal,
     pub placements: &'a mut Placements,
@@ -84,9 +85,9 @@ impl CoordinatorOps<'_> {
     /// Logs a decision's notes and returns its acts. A rejected decision gets error replies and no acts.
     fn log_notes(&mut self, which: u8, decision: Decision, chain: &mut Chain) -> Vec<Act> {
         let Decision { notes, acts, replies } = decision;
-        let records: Vec<Entry> = notes.into_iter().map(|note| Entry::Note { which, note }).collect();
-        let bytes: usize = records.iter().map(entry::put_bytes).sum();
-        let changes = !records.is_empty() || !acts.is_empty();
+        let entries: Vec<Entry> = notes.into_iter().map(|note| Entry::Note { which, note }).collect();
+        let bytes: usize = entries.iter().map(entry::put_bytes).sum();
+        let changes = !entries.is_empty() || !acts.is_empty();
         if bytes > DECISION_BYTES_MAX.min(self.journal.frame_room_bytes()) || (self.journal.has_failed() && changes) {
             let error =
                 if self.journal.has_failed() { CoordinatorError::LogFailed } else { CoordinatorError::TooLarge };
@@ -95,8 +96,8 @@ impl CoordinatorOps<'_> {
             }
             return Vec::new();
         }
-        chain.has_notes |= !records.is_empty();
-        self.journal.log_group(records);
+        chain.has_notes |= !entries.is_empty();
+        self.journal.log_group(entries);
         let replies = replies.into_iter();
         chain.replies.extend(replies.map(|(holder, ticket, reply)| (holder, ticket, Reply::Coordinated(Ok(reply)))));
         acts

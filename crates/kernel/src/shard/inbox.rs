@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Takes the transfers of other shards, in order and exactly once.
 //!
-//! Owns: the transfers that have arrived and wait for room. Must not know: why a peer sent them.
+//! Owns: the transfers that have arrived and wait for room. Must not know: why a sibling sent them.
 //!
 //! A transfer's effect and its number share one frame, so a repeated transfer is recognized after any crash. A transfer
 //! for a deleted partition has no effect.

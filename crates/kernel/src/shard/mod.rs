@@ -93,7 +93,7 @@ impl Shard {
 
     /// Emits the first catalog and the startup messages to other shards. Call once, after `open`.
     ///
-    /// An unknown epoch is 0. The driver then reports the peer later, with [`ShardMessage::Resync`].
+    /// An unknown epoch is 0. The driver then reports the sibling later, with [`ShardMessage::Resync`].
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
         self.placements().greet(shard_epochs);
         self.journal.maintain_reserve();
@@ -216,9 +216,9 @@ impl Shard {
         self.coordinators().holder_gone(now, holder);
     }
 
-    /// Handles a message from a peer shard.
+    /// Handles a message from a sibling.
     pub fn handle_message(&mut self, _now: Now, from: ShardId, message: ShardMessage) {
-        let link = |stage| Link { peer: from, stage };
+        let link = |stage| Link { sibling: from, stage };
         match &message {
             // A refused publish leaves a gap even for a partition that was never placed here.
             ShardMessage::Unplace { partitions } => self.producers.forget_partitions(partitions),
@@ -335,7 +335,7 @@ impl Shard {
         self.is_quiescing = true;
     }
 
-    /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or peer.
+    /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or sibling.
     pub fn is_quiet(&self) -> bool {
         let is_decided = self.gate.is_empty() && self.queues.fanouts.is_empty() && self.producers.is_idle();
         self.journal.has_failed()

@@ -7,10 +7,10 @@
 //!
 //! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
 //! durable. Until then heads see the old topic. A message leaves only once its cause is durable, so a crash never
-//! revokes something that a peer acted on.
+//! revokes something that a sibling acted on.
 //!
-//! Placements are idempotent and need no outbox. When either side starts, the cell sends the peer its topics
-//! (`Reconcile`). The peer creates missing partitions, updates settings and drops unlisted partitions.
+//! Placements are idempotent and need no outbox. When either side starts, the cell sends the sibling its topics
+//! (`Reconcile`). The sibling creates missing partitions, updates settings and drops unlisted partitions.
 //!
 //! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
 
@@ -57,7 +57,7 @@ pub(super) struct Placements {
 struct Pending {
     /// The version that heads still see. `None` for a new topic.
     visible: Option<Arc<Topic>>,
-    /// The number of the `Place` that each peer must still confirm.
+    /// The number of the `Place` that each sibling must still confirm.
     unconfirmed: BTreeMap<ShardId, u64>,
     replies: Vec<(HolderId, Ticket, Reply)>,
 }
@@ -125,7 +125,7 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// Sends a peer everything that a restart of either side may have lost.
+    /// Sends a sibling everything that a restart of either side may have lost.
     fn bring_up_to_date(&mut self, shard: ShardId) {
         if self.journal.config().shard == ShardId::META {
             let (state, epoch) = (self.journal.state(), self.journal.epoch());
@@ -202,7 +202,7 @@ impl PlacementOps<'_> {
     fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> Range<u32> {
         let cell = self.journal.config().shard;
         let is_beside_queues = settings.is_queue || self.journal.state().routes.named(namespace, name).is_some();
-        // Only the meta shard spreads topics, so that every peer reconciles with a single home.
+        // Only the meta shard spreads topics, so that every sibling reconciles with a single home.
         if is_beside_queues || cell != ShardId::META {
             cell.0..cell.0 + 1
         } else {
@@ -259,12 +259,12 @@ impl PlacementOps<'_> {
         rows: Vec<HostedRow>,
         reply: (HolderId, Ticket, Reply),
     ) {
-        let mut records = vec![Entry::TopicPut(topic.clone())];
+        let mut entries = vec![Entry::TopicPut(topic.clone())];
         let hosted = hosted_of(&topic);
         if !rows.is_empty() || self.hosts_other_settings(&hosted) {
-            records.push(Entry::PartitionPut { hosted, rows });
+            entries.push(Entry::PartitionPut { hosted, rows });
         }
-        let lsn = self.journal.log_group(records);
+        let lsn = self.journal.log_group(entries);
         let placed = topic.partitions.iter().map(|placement| placement.shard);
         let others: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.journal.config().shard).collect();
         self.placements.place_count += 1;
@@ -273,7 +273,7 @@ impl PlacementOps<'_> {
             let message = ShardMessage::Place { epoch: self.journal.epoch(), number, topic: topic.clone() };
             self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
-        // With no peer to wait for, publish at the end of this drain.
+        // With no sibling to wait for, publish at the end of this drain.
         if others.is_empty() {
             return self.catalog_changed(vec![reply]);
         }
@@ -311,17 +311,17 @@ impl PlacementOps<'_> {
                 return self.journal.reply_after(after, ctx.holder, ticket, Reply::Deleted(Err(error)));
             }
         };
-        let mut records = vec![Entry::TopicDelete(id)];
+        let mut entries = vec![Entry::TopicDelete(id)];
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         for placement in topic.partitions.iter() {
             by_shard.entry(placement.shard).or_default().push(placement.partition);
         }
         if let Some(partitions) = by_shard.remove(&self.journal.config().shard) {
-            records.push(Entry::PartitionDrop { partitions });
+            entries.push(Entry::PartitionDrop { partitions });
         }
         let lsn = match topic.partitions.first() {
-            Some(first) => self.journal.unbind_queue(first.partition, records),
-            None => self.journal.log_group(records),
+            Some(first) => self.journal.unbind_queue(first.partition, entries),
+            None => self.journal.log_group(entries),
         };
         self.journal.subscribe(id, false);
         for (shard, partitions) in by_shard {
@@ -360,7 +360,7 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// Sends changed namespace rows from the meta shard to every peer, ahead of the catalog that shows the rows to
+    /// Sends changed namespace rows from the meta shard to every sibling, ahead of the catalog that shows the rows to
     /// heads.
     fn announce_cells(&mut self) {
         let cells = self.journal.state().topics.catalog.access.cells();
@@ -458,7 +458,7 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// Returns true if the peer's epoch has grown.
+    /// Returns true if the sibling's epoch has grown.
     fn learn_epoch(&mut self, from: ShardId, epoch: ShardEpoch) -> bool {
         let Some(epochs) = &self.placements.shard_epochs else { return false };
         let mut epochs: Vec<ShardEpoch> = epochs.to_vec();

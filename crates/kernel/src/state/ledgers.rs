@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Groups' ledgers, which live inside the partition that they read.
 //!
-//! Owns: applying ledger records, following trims, and the ledgers' share of memory.
+//! Owns: applying ledger entries, following trims, and the ledgers' share of memory.
 //! Must not know: polls, or how a ledger decides.
 //!
 //! A checkpoint stores the ledgers with their partition, and dropping the partition drops the ledgers.

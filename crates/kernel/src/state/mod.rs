@@ -4,11 +4,11 @@
 //! Owns: partitions, hosted topics, the cell catalog, routing state (`routes.rs`), id counters and coordinator notes.
 //! Must not know: clocks, settings, randomness, callers, or the durable mark.
 //!
-//! The live path and replay call the same [`State::apply`]. It cannot fail, because every record is already decided.
-//! [`State::check`] verifies that a record read from disk fits the state.
+//! The live path and replay call the same [`State::apply`]. It cannot fail, because every entry is already decided.
+//! [`State::check`] verifies that an entry read from disk fits the state.
 //!
 //! Invariants:
-//!   1. Two states that applied the same records have the same `hash`, wherever their batches are stored.
+//!   1. Two states that applied the same entries have the same `hash`, wherever their batches are stored.
 //!   2. A running capture (`capture.rs`) encodes each object before that object changes.
 
 pub mod capture;
@@ -109,7 +109,7 @@ pub struct HostedCoordinator {
     pub last_lsn: Lsn,
 }
 
-/// The result of applying all records up to `applied`.
+/// The result of applying all entries up to `applied`.
 pub struct State {
     /// The last frame folded.
     pub applied: Lsn,
@@ -152,7 +152,7 @@ pub struct State {
     pub producer_count: u64,
     /// Dropped partitions, which the shard cleans up once the drop is durable.
     pub dropped: Vec<Partition>,
-    /// Segments whose files may be deleted once the record is durable, and may be missing during replay.
+    /// Segments whose files may be deleted once the entry is durable, and may be missing during replay.
     pub segments_gone: Vec<u64>,
     pub changes: Changes,
 }
@@ -190,10 +190,10 @@ impl State {
         }
     }
 
-    /// Applies one record of frame `lsn`. Records must arrive in log order.
-    pub fn apply(&mut self, lsn: Lsn, record: &Entry) {
+    /// Applies one entry of frame `lsn`. Entries must arrive in log order.
+    pub fn apply(&mut self, lsn: Lsn, entry: &Entry) {
         self.applied = lsn;
-        match record {
+        match entry {
             Entry::Append(append) => self.append(lsn, append),
             Entry::Share(share) => share.appends().for_each(|append| self.append(lsn, &append)),
             Entry::Trim { partition, before } => {
@@ -284,7 +284,7 @@ impl State {
         machine.downcast_ref()
     }
 
-    /// Applies a routing change. Volatile changes have no record and call this directly.
+    /// Applies a routing change. Volatile changes have no entry and call this directly.
     pub fn change_routes(&mut self, change: &RouteChange) {
         self.routes.apply(change, &mut self.changes.routes);
         if let RouteChange::Put(namespace, routed_topic) = change {
@@ -407,10 +407,10 @@ impl State {
         self.dropped.push(*partition);
     }
 
-    /// Checks that a replayed record fits the current state. Bytes with a valid checksum can still come from another
+    /// Checks that a replayed entry fits the current state. Bytes with a valid checksum can still come from another
     /// WAL.
-    pub fn check(&self, record: &Entry) -> Result<(), FormatError> {
-        match record {
+    pub fn check(&self, entry: &Entry) -> Result<(), FormatError> {
+        match entry {
             Entry::Append(Append { partition: id, header, pos, .. }) => {
                 let damaged = |why: String| FormatError::damaged(u64::from(*pos), why);
                 let partition = self.partitions.get(*id);
@@ -450,7 +450,7 @@ impl State {
         }
     }
 
-    /// Loads one checkpoint object. Call before applying any record.
+    /// Loads one checkpoint object. Call before applying any entry.
     pub fn load(&mut self, object: Object) -> Result<(), FormatError> {
         match object {
             Object::Meta { partition_next, producer_next, queue_ms } => {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Durable queues: each is a partition with an embedded ledger, indexed by name.
 //!
-//! Owns: applying queue records to the state.
+//! Owns: applying queue entries to the state.
 //! Must not know: who decides, consumers, or volatile queues (`shard/queues/`).
 //!
 //! A live ledger applies its own outcomes immediately. The shard calls [`State::queue_mut`] before the decision and
@@ -153,7 +153,7 @@ impl State {
         let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
             true => queue.clone(),
-            // Replayed records each carry their own copy of the settings.
+            // Replayed entries each carry their own copy of the settings.
             false => Arc::new(Queue { settings, ..Queue::clone(queue) }),
         };
         if let Some(live) = self.change(queue.id, lsn).and_then(|partition| partition.queue.as_mut()) {

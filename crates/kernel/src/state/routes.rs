@@ -5,7 +5,7 @@
 //! Must not know: how a route is computed (`routing/`), or why something changes (`shard/queues/routes.rs`).
 //!
 //! A binding is durable if both of its ends are. Volatile objects use the same functions but are never logged. Deleting
-//! a topic or queue removes its bindings without separate records. An auto-delete is a decision and has its own record.
+//! a topic or queue removes its bindings without separate entries. An auto-delete is a decision and has its own entry.
 //!
 //! All tables are persistent maps, so a clone copies only the tally.
 //!

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const FIRST: NamespaceId = NamespaceId::DEFAULT;
 const SECOND: NamespaceId = NamespaceId(1);
-const PEER: ShardId = ShardId(1);
+const SIBLING: ShardId = ShardId(1);
 
 fn within(namespace: NamespaceId) -> Ctx {
     Ctx { namespace, principal: Principal::System, ..ctx(1) }
@@ -41,7 +41,7 @@ fn set_namespace(row: Option<Namespace>) -> Command {
 fn two_cells() -> System {
     let mut system = System::new(2, 1 << 20);
     ask(&mut system, FIRST, set_namespace(Some(Namespace::default())));
-    assert_eq!(system.catalog.cell(SECOND), PEER);
+    assert_eq!(system.catalog.cell(SECOND), SIBLING);
     system
 }
 
@@ -65,7 +65,7 @@ fn only_the_shard_in_the_row_serves_a_namespace() {
     let mut system = two_cells();
     let count = Command::Coordinator { which: 1, input: bytes::Bytes::new() };
     for command in [queue(), topic(1, "t"), routed_topic(2, "r"), count] {
-        for (shard, namespace) in [(ShardId::META, SECOND), (PEER, FIRST), (ShardId::META, NamespaceId(9))] {
+        for (shard, namespace) in [(ShardId::META, SECOND), (SIBLING, FIRST), (ShardId::META, NamespaceId(9))] {
             assert_eq!(Some(ask_shard(&mut system, shard, namespace, command.clone())), Reply::not_owner(&command));
         }
     }
@@ -73,7 +73,7 @@ fn only_the_shard_in_the_row_serves_a_namespace() {
     assert_eq!(Some(ask(&mut system, SECOND, delete.clone())), Reply::not_owner(&delete));
     assert!(matches!(ask(&mut system, SECOND, queue()), Reply::Queue(Ok(_))));
     ask(&mut system, FIRST, delete);
-    assert_eq!(ask_shard(&mut system, PEER, SECOND, queue()), Reply::Queue(Err(QueueError::NotOwner)));
+    assert_eq!(ask_shard(&mut system, SIBLING, SECOND, queue()), Reply::Queue(Err(QueueError::NotOwner)));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_cell_keeps_its_queues_and_topics_beside_the_meta_shards_partitions_across_r
     for _ in 0..2 {
         system.crash(0);
         assert_eq!(system.members[1].shard.state_hash(), objects, "reconciling changes nothing");
-        for (namespace, issuer, shards) in [(FIRST, ShardId::META, [0, 1]), (SECOND, PEER, [1, 1])] {
+        for (namespace, issuer, shards) in [(FIRST, ShardId::META, [0, 1]), (SECOND, SIBLING, [1, 1])] {
             let topic = system.catalog.by_name(&within(namespace), "t").expect("a topic").clone();
             assert!(topic.partitions.iter().map(|placement| placement.shard.0).eq(shards));
             assert!(topic.partitions.iter().all(|placement| placement.partition.issuer() == issuer));

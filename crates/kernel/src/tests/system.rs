@@ -597,7 +597,7 @@ impl System {
         }
     }
 
-    /// Segments on the medium of the first shard.
+    /// Segments in the storage of the first shard.
     pub fn segment_files(&self) -> BTreeSet<u64> {
         let names = self.members[0].blobs.files.keys();
         names.filter(|name| name.kind == BlobKind::Segment).map(|name| name.number).collect()

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The completion-based disk interface below the local medium.
+//! The completion-based disk interface below the local back end.
 //!
 //! Owns: the operations and their guarantees. `real.rs` implements them with system calls. The simulator's faulty
 //! implementation lets it test the real recovery code.

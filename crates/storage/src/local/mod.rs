@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The local medium: `Wal` and `Blobs` on a completion-based disk (`disk.rs`).
+//! The local back end: `Wal` and `Blobs` on a completion-based disk (`disk/`).
 
 pub mod blobs;
 pub mod wal;

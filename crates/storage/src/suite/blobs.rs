@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The contract tests for blobs, which every medium must pass.
+//! The tests for blobs, which every back end must pass.
 
 use bytes::Bytes;
 use model::ShardId;

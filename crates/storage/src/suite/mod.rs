@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The contract suite, which checks every MUST in `model::storage` against each medium.
+//! The suite that checks every MUST in `model::storage` against each back end.
 //!
 //! Owns: the test cases for `Wal` and `Blobs`, and the fault-injecting test disk (`disk.rs`).
 //!
-//! A new medium implements [`WalMedium`] or passes a closure to [`blobs_suite`], and may skip no case. The suite runs
-//! from tests and panics on a violation.
+//! A new back end implements [`WalBackEnd`] or passes a closure to [`blobs_suite`], and may skip no case. The suite
+//! runs from tests and panics on a violation.
 
 pub mod blobs;
 pub mod disk;
@@ -13,7 +13,7 @@ pub mod wal;
 pub use blobs::blobs_suite;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-pub use wal::{WalMedium, wal_suite};
+pub use wal::{WalBackEnd, wal_suite};
 
 /// A unique temporary directory path. The directory does not exist yet and is removed on drop.
 pub struct TempDir(PathBuf);
@@ -58,7 +58,7 @@ mod tests {
 
     struct Memory(MemoryStorage);
 
-    impl WalMedium for Memory {
+    impl WalBackEnd for Memory {
         type Wal = MemoryWal;
         type Blobs = MemoryBlobs;
         fn open_lent(&mut self, from: Lsn, lent: &BTreeSet<u32>) -> (MemoryWal, WalOpened) {
@@ -76,7 +76,7 @@ mod tests {
         room: Option<TestDisk>,
     }
 
-    impl<D: Disk> WalMedium for Local<D> {
+    impl<D: Disk> WalBackEnd for Local<D> {
         type Wal = LocalWal<D>;
         type Blobs = LocalBlobs<D>;
         fn open_lent(&mut self, from: Lsn, lent: &BTreeSet<u32>) -> (LocalWal<D>, WalOpened) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The contract tests for a WAL, which every medium must pass.
+//! The tests for a WAL, which every back end must pass.
 
 use crate::suite::blobs::run;
 use bytes::Bytes;
@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 /// Polls without an outcome after which a case gives up.
 const POLLS_MAX: u32 = 100_000;
 
-/// A medium that can be closed (by dropping the log) and opened again.
-pub trait WalMedium {
+/// A back end that can be closed (by dropping the log) and opened again.
+pub trait WalBackEnd {
     type Wal: Wal;
     type Blobs: Blobs;
     /// Opens one shard's WAL from frame `from`, with the given slots lent.
     fn open_lent(&mut self, from: Lsn, lent: &BTreeSet<u32>) -> (Self::Wal, WalOpened);
-    /// The blobs on the same medium.
+    /// The blobs on the same back end.
     fn blobs(&mut self) -> Self::Blobs;
 
-    /// Fills or frees the medium and lets the WAL notice. Returns false if the medium cannot simulate this.
+    /// Fills or frees the back end and lets the WAL notice. Returns false if the back end cannot simulate this.
     fn space(&mut self, _wal: &mut Self::Wal, _is_there: bool) -> bool {
         false
     }
@@ -30,8 +30,8 @@ pub trait WalMedium {
     }
 }
 
-/// Runs every case, each on a fresh medium.
-pub fn wal_suite<M: WalMedium>(mut fresh: impl FnMut() -> M) {
+/// Runs every case, each on a fresh back end.
+pub fn wal_suite<M: WalBackEnd>(mut fresh: impl FnMut() -> M) {
     frames_become_durable_in_order_and_come_back(&mut fresh());
     appends_during_a_flush_are_grouped(&mut fresh());
     the_durable_mark_never_goes_back(&mut fresh());
@@ -87,21 +87,21 @@ fn check(opened: &WalOpened, from: u64, to: u64, bytes: usize) {
     assert_eq!(opened.next, Lsn(to + 1));
 }
 
-fn frames_become_durable_in_order_and_come_back(medium: &mut impl WalMedium) {
-    let (mut wal, opened) = medium.open(Lsn(1));
+fn frames_become_durable_in_order_and_come_back(back_end: &mut impl WalBackEnd) {
+    let (mut wal, opened) = back_end.open(Lsn(1));
     assert!(opened.frames.is_empty() && opened.next == Lsn(1));
     for lsn in 1..=40 {
         append(&mut wal, lsn, 100);
         wait(&mut wal, lsn);
     }
     drop(wal);
-    check(&medium.open(Lsn(1)).1, 1, 40, 100);
-    check(&medium.open(Lsn(17)).1, 17, 40, 100);
-    check(&medium.open(Lsn(41)).1, 41, 40, 100);
+    check(&back_end.open(Lsn(1)).1, 1, 40, 100);
+    check(&back_end.open(Lsn(17)).1, 17, 40, 100);
+    check(&back_end.open(Lsn(41)).1, 41, 40, 100);
 }
 
-fn appends_during_a_flush_are_grouped(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn appends_during_a_flush_are_grouped(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     let mut last = 0;
     for burst in 1..=10 {
         for _ in 0..burst {
@@ -116,11 +116,11 @@ fn appends_during_a_flush_are_grouped(medium: &mut impl WalMedium) {
     append(&mut wal, last + 1, 50);
     wait(&mut wal, last + 1);
     drop(wal);
-    check(&medium.open(Lsn(1)).1, 1, last + 1, 50);
+    check(&back_end.open(Lsn(1)).1, 1, last + 1, 50);
 }
 
-fn the_durable_mark_never_goes_back(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn the_durable_mark_never_goes_back(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     let mut last = 0;
     for lsn in 1..=200 {
         append(&mut wal, lsn, 30);
@@ -132,10 +132,10 @@ fn the_durable_mark_never_goes_back(medium: &mut impl WalMedium) {
     }
 }
 
-fn each_open_has_a_higher_epoch_and_continues_the_log(medium: &mut impl WalMedium) {
+fn each_open_has_a_higher_epoch_and_continues_the_log(back_end: &mut impl WalBackEnd) {
     let mut epoch = None;
     for life in 0..6 {
-        let (mut wal, opened) = medium.open(Lsn(1));
+        let (mut wal, opened) = back_end.open(Lsn(1));
         assert!(epoch.is_none_or(|before| opened.epoch > before), "{:?} after {epoch:?}", opened.epoch);
         epoch = Some(opened.epoch);
         check(&opened, 1, life * 3, 500);
@@ -146,8 +146,8 @@ fn each_open_has_a_higher_epoch_and_continues_the_log(medium: &mut impl WalMediu
     }
 }
 
-fn a_trimmed_log_opens_at_its_new_beginning(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn a_trimmed_log_opens_at_its_new_beginning(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     for lsn in 1..=30 {
         append(&mut wal, lsn, 3000);
         wait(&mut wal, lsn);
@@ -156,29 +156,29 @@ fn a_trimmed_log_opens_at_its_new_beginning(medium: &mut impl WalMedium) {
     append(&mut wal, 31, 3000);
     wait(&mut wal, 31);
     drop(wal);
-    check(&medium.open(Lsn(21)).1, 21, 31, 3000);
-    let (mut wal, opened) = medium.open(Lsn(32));
+    check(&back_end.open(Lsn(21)).1, 21, 31, 3000);
+    let (mut wal, opened) = back_end.open(Lsn(32));
     check(&opened, 32, 31, 3000);
     wal.submit(WalOp::Trim { below: Lsn(32) });
     append(&mut wal, 32, 3000);
     wait(&mut wal, 32);
     drop(wal);
-    check(&medium.open(Lsn(32)).1, 32, 32, 3000);
+    check(&back_end.open(Lsn(32)).1, 32, 32, 3000);
 }
 
-fn room_is_used_again_after_a_trim(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn room_is_used_again_after_a_trim(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     for lsn in 1..=400 {
         append(&mut wal, lsn, 4000);
         wait(&mut wal, lsn);
         wal.submit(WalOp::Trim { below: Lsn(lsn.saturating_sub(5)) });
     }
     drop(wal);
-    check(&medium.open(Lsn(395)).1, 395, 400, 4000);
+    check(&back_end.open(Lsn(395)).1, 395, 400, 4000);
 }
 
-fn settling_is_never_seen(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn settling_is_never_seen(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     let settle = |wal: &mut AnyWal<'_>| {
         wal.submit(WalOp::Settle);
         for _ in 0..50 {
@@ -192,7 +192,7 @@ fn settling_is_never_seen(medium: &mut impl WalMedium) {
         settle(&mut AnyWal(&mut wal));
     }
     drop(wal);
-    check(&medium.open(Lsn(1)).1, 1, 20, 10);
+    check(&back_end.open(Lsn(1)).1, 1, 20, 10);
 }
 
 /// Adapts a `dyn Wal` reference to the `Wal` trait.
@@ -207,23 +207,23 @@ impl Wal for AnyWal<'_> {
     }
 }
 
-fn frames_of_every_size_come_back(medium: &mut impl WalMedium) {
+fn frames_of_every_size_come_back(back_end: &mut impl WalBackEnd) {
     let sizes = [0, 1, 63, 64, 4031, 4032, 4033, 16 * 1024, 16 * 1024 + 1, 300_000, 5];
-    let (mut wal, _) = medium.open(Lsn(1));
+    let (mut wal, _) = back_end.open(Lsn(1));
     for (index, bytes) in sizes.iter().enumerate() {
         append(&mut wal, index as u64 + 1, *bytes);
     }
     wait(&mut wal, sizes.len() as u64);
     drop(wal);
-    let (_, opened) = medium.open(Lsn(1));
+    let (_, opened) = back_end.open(Lsn(1));
     for ((lsn, body), bytes) in opened.frames.iter().zip(sizes) {
         assert_eq!(*body, body_of(lsn.0, bytes));
     }
     assert_eq!(opened.frames.len(), sizes.len());
 }
 
-fn a_number_out_of_order_ends_the_log(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn a_number_out_of_order_ends_the_log(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     append(&mut wal, 1, 10);
     wait(&mut wal, 1);
     let mut failures = 0;
@@ -239,11 +239,11 @@ fn a_number_out_of_order_ends_the_log(medium: &mut impl WalMedium) {
     }
     assert_eq!(failures, 3, "every append after the failure is answered with it");
     drop(wal);
-    check(&medium.open(Lsn(1)).1, 1, 1, 10);
+    check(&back_end.open(Lsn(1)).1, 1, 1, 10);
 }
 
-fn every_lend_is_answered_once_and_in_order(medium: &mut impl WalMedium) {
-    let (mut wal, _) = medium.open(Lsn(1));
+fn every_lend_is_answered_once_and_in_order(back_end: &mut impl WalBackEnd) {
+    let (mut wal, _) = back_end.open(Lsn(1));
     let mut last = 0;
     for round in 0..30 {
         append(&mut wal, last + 1, 9000);
@@ -275,9 +275,9 @@ fn every_lend_is_answered_once_and_in_order(medium: &mut impl WalMedium) {
     }
 }
 
-fn lent_files_keep_their_bytes_until_they_are_given_back(medium: &mut impl WalMedium) {
+fn lent_files_keep_their_bytes_until_they_are_given_back(back_end: &mut impl WalBackEnd) {
     const BYTES: usize = 9000;
-    let (mut wal, _) = medium.open(Lsn(1));
+    let (mut wal, _) = back_end.open(Lsn(1));
     let mut lent: Vec<LentSlot> = Vec::new();
     let mut last = 0;
     for life in 1..=3 {
@@ -298,21 +298,21 @@ fn lent_files_keep_their_bytes_until_they_are_given_back(medium: &mut impl WalMe
                 wal.submit(WalOp::GiveBack { slot: lent.remove(0).slot });
             }
         }
-        check_lent(&mut medium.blobs(), &lent, BYTES);
+        check_lent(&mut back_end.blobs(), &lent, BYTES);
         drop(wal);
         let numbers: BTreeSet<u32> = lent.iter().map(|slot| slot.slot).collect();
         assert_eq!(numbers.len(), lent.len(), "a file is lent once");
         let opened;
-        (wal, opened) = medium.open_lent(Lsn(last), &numbers);
+        (wal, opened) = back_end.open_lent(Lsn(last), &numbers);
         check(&opened, last, last, BYTES);
     }
-    check_lent(&mut medium.blobs(), &lent, BYTES);
+    check_lent(&mut back_end.blobs(), &lent, BYTES);
 }
 
-fn a_full_wal_reports_early_and_resumes_with_space<M: WalMedium>(medium: &mut M) {
+fn a_full_wal_reports_early_and_resumes_with_space<M: WalBackEnd>(back_end: &mut M) {
     const BYTES: usize = 9000;
-    let (mut wal, _) = medium.open(Lsn(1));
-    if !medium.space(&mut wal, false) {
+    let (mut wal, _) = back_end.open(Lsn(1));
+    if !back_end.space(&mut wal, false) {
         return;
     }
     // Drains all completions, tracking the durable mark and the space reports.
@@ -333,7 +333,7 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalMedium>(medium: &mut M)
     for _ in 0..3 {
         for _ in 0..100 {
             // Let the WAL try to prepare slots, as its driver does between frames.
-            medium.space(&mut wal, false);
+            back_end.space(&mut wal, false);
             all(&mut wal, &mut durable, &mut room);
             if !room {
                 break;
@@ -352,15 +352,15 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalMedium>(medium: &mut M)
         all(&mut wal, &mut durable, &mut room);
         assert!(!room && durable < last);
         while durable < last || !room {
-            medium.space(&mut wal, true);
+            back_end.space(&mut wal, true);
             all(&mut wal, &mut durable, &mut room);
         }
         wal.submit(WalOp::Trim { below: Lsn(last) });
-        medium.space(&mut wal, false);
+        back_end.space(&mut wal, false);
         all(&mut wal, &mut durable, &mut room);
     }
     drop(wal);
-    check(&medium.open(Lsn(last)).1, last, last, BYTES);
+    check(&back_end.open(Lsn(last)).1, last, last, BYTES);
 }
 
 fn check_lent(blobs: &mut impl Blobs, lent: &[LentSlot], bytes: usize) {

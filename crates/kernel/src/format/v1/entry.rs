@@ -384,7 +384,7 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
     pad(body);
 }
 
-/// An upper bound on the bytes that [`put`] writes, used to keep a group of records in one frame.
+/// An upper bound on the bytes that [`put`] writes, used to keep a group of entries in one frame.
 pub(crate) fn put_bytes(entry: &Entry) -> usize {
     let owner_bytes = |owner: &Option<Arc<str>>| owner.as_ref().map_or(0, |name| 10 + name.len());
     let payload = match entry {

@@ -18,7 +18,7 @@
 //!                                      each { first sequence i32, last i32, base offset u64 } }
 //!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), flags u8
 //!                                      (1 = some record may have its own TTL, 2 = groups follow), [groups],
-//!                                      its own ledger (subscription/stored.rs)
+//!                                      its own ledger (queue_ledger/stored.rs)
 //!                                    | for a topic: [groups]
 //! kind 5, note       key: coordinator u8, then the note's key
 //!                                    value: the note's value

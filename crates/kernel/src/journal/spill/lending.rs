@@ -2,7 +2,7 @@
 //! Slot lending avoids writing large batches twice: the WAL lends their slot, which becomes part of a segment.
 //!
 //! Owns: whether a spill requests slots, which slots it accepts, and when it returns them.
-//! Must not know: how the WAL manages slots, or how a segment records block locations (`format/v1/segment.rs`).
+//! Must not know: how the WAL manages slots, or how a segment records block locations (`format/v1/segment/`).
 //!
 //! ```text
 //! a spill is mostly large batches      wait until the cut is durable, then ask the WAL (WalOp::Lend)

@@ -3,7 +3,7 @@
 //! files few, and reclaims trimmed or deleted records.
 //!
 //! Owns: which segments are merged and when, and the steps of a merge.
-//! Must not know: layouts (`format/v1/segment.rs`), or how blobs are stored.
+//! Must not know: layouts (`format/v1/segment/`), or how blobs are stored.
 //!
 //! ```text
 //! round:  collect the sources' next live blocks by partition and offset, up to `ROUND_BYTES_MAX`    (in slices)

@@ -3,7 +3,8 @@
 //! C.
 //!
 //! Owns: when a spill is due, its steps, and what it frees.
-//! Must not know: segment and checkpoint layouts (`work.rs` builds them in the background), or how blobs are stored.
+//! Must not know: segment and checkpoint layouts (`segments/work/` builds them in the background), or how blobs are
+//! stored.
 //!
 //! ```text
 //! cut at the last closed frame C     capture the state at C in slices (state/capture.rs)
@@ -57,7 +58,7 @@ use std::collections::BTreeMap;
 const RETRY_MS: u64 = 2_000;
 /// The most names of failed checkpoints that a shard remembers. The next start finds any others by listing.
 const LEFTOVERS_MAX: usize = 1_024;
-/// Maximum segments per `SegmentsGone` record.
+/// Maximum segments per `SegmentsGone` entry.
 const GONE_A_RECORD_MAX: usize = 1_024;
 /// Work limits per capture slice.
 const BATCHES_A_SLICE: usize = 4_096;

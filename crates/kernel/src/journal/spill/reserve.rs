@@ -2,7 +2,7 @@
 //! The disk reserve: preallocated space that lets merges reclaim dead data on a full disk.
 //!
 //! Owns: when the reserve is allocated and used, and which segments are merged meanwhile.
-//! Must not know: how a medium reserves space, or how segments are copied (`merge.rs`).
+//! Must not know: how a back end reserves space, or how segments are copied (`merge.rs`).
 //!
 //! Deleted, trimmed and expired records share segments with live records. Only a merge reclaims them, and the merge,
 //! its spill and its checkpoint all need space. Without a reserve, a full disk would keep dead data forever.
@@ -14,8 +14,8 @@
 //! restored    once enough space is reclaimed; publishes resume
 //! ```
 //! Limits: other processes may take the released space. If the reserve runs out, writes are retried and publishes are
-//! rejected until an operator frees space; reads continue. Segments with little dead data are not merged. A medium that
-//! cannot preallocate has no reserve.
+//! rejected until an operator frees space; reads continue. Segments with little dead data are not merged. A back end
+//! that cannot preallocate has no reserve.
 
 use crate::effect::Effect;
 use crate::format::v1::segment::Run;
@@ -52,7 +52,7 @@ enum ReserveState {
     NotThere,
     Whole,
     InUse,
-    /// The medium cannot reserve space.
+    /// The back end cannot reserve space.
     Impossible,
 }
 

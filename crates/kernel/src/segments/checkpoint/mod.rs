@@ -2,7 +2,7 @@
 //! Finds and merges a shard's checkpoints during recovery.
 //!
 //! Owns: which files are read or skipped, and how deltas apply to their base.
-//! Must not know: the layout (`format/v1/checkpoint.rs`), what an object means, or where the WAL starts.
+//! Must not know: the layout (`format/v1/checkpoint/`), what an object means, or where the WAL starts.
 
 use crate::error::OpenError;
 use crate::format::FormatError;

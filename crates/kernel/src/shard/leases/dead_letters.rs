@@ -64,7 +64,7 @@ impl LeaseOps<'_> {
             return false;
         }
         if to.shard != self.journal.config().shard {
-            return self.journal.has_outbox_room(Link { peer: to.shard, stage: Stage::Publish });
+            return self.journal.has_outbox_room(Link { sibling: to.shard, stage: Stage::Publish });
         }
         let can_feed = self.queues.with(self.journal).can_feed(self.now, &publish(to, batch.clone()));
         can_feed

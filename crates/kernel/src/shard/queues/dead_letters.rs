@@ -98,8 +98,8 @@ enum Disposition {
 }
 
 impl QueueOps<'_> {
-    /// Dead-letters up to `left` records of the queue's backlog, in order. Returns true if more work may be possible
-    /// immediately.
+    /// Dead-letters up to `records_left` records of the queue's backlog, in order. Returns true if more work may be
+    /// possible immediately.
     pub(super) fn send_dead_letters(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
         let mut is_any = false;
         while let Some((handle, why)) = self.queues.leaving.next(id) {

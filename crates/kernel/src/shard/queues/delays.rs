@@ -116,7 +116,8 @@ struct Interval {
 }
 
 impl Interval {
-    /// The widest interval queue that is sure to be unopened for this delay. `None` if the record is due within seconds.
+    /// The widest interval queue that is sure to be unopened for this delay. `None` if the record is due within
+    /// seconds.
     fn of(now_ms: u64, due_ms: u64) -> Option<Interval> {
         let left_ms = due_ms.saturating_sub(now_ms);
         let width_ms =
@@ -139,7 +140,7 @@ impl Interval {
         format!("{HELD}-{}-{}", self.width_ms, self.begins_ms)
     }
 
-    /// Parses an interval queue's queue name.
+    /// Parses an interval queue's name.
     fn named(name: &str) -> Option<Interval> {
         let (width_ms, begins_ms) = name.strip_prefix(HELD)?.strip_prefix('-')?.split_once('-')?;
         Some(Interval::at(width_ms.parse().ok()?, begins_ms.parse().ok()?))
@@ -178,8 +179,8 @@ impl QueueOps<'_> {
         self.place_delayed(now, twin_namespace(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
     }
 
-    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the interval queue that
-    /// they leave.
+    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the interval queue
+    /// that they leave.
     pub(super) fn place_delayed(
         &mut self,
         now: Now,
@@ -239,8 +240,8 @@ impl QueueOps<'_> {
             *until_ms < now.wall_ms && !self.has_overdue(now, twin_namespace(*namespace), *until_ms)
         });
         let notes = expired.map(|(.., key)| Note { key: key.clone(), value: None });
-        let records = notes.map(|note| Entry::Note { which: RECALLS, note }).collect();
-        self.journal.log_group(records);
+        let entries = notes.map(|note| Entry::Note { which: RECALLS, note }).collect();
+        self.journal.log_group(entries);
     }
 
     /// True if a record that was due at `due_ms`, which is past, may not have left yet.
@@ -266,7 +267,8 @@ impl QueueOps<'_> {
         }
         let is_interval_queue = name != HELD;
         let ledger = Settings {
-            // A record in `held` expires as soon as it is due. In an interval queue, each record's own TTL is the opening time.
+            // A record in `held` expires as soon as it is due. In an interval queue, each record's own TTL is the
+            // opening time.
             ttl_ms: (!is_interval_queue).then_some(0),
             has_dead_letters: true,
             ..Settings::default()
@@ -344,7 +346,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_interval_opens_in_time_and_none_is_chosen_that_is_open(now_ms in 0..1u64 << 42, delay_ms in 1..1u64 << 33) {
+        fn an_interval_opens_in_time_and_no_open_one_is_chosen(now_ms in 0..1u64 << 42, delay_ms in 1..1u64 << 33) {
             let due_ms = now_ms + delay_ms;
             let mut now_ms = now_ms;
             let mut intervals = 0;

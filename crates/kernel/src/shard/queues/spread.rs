@@ -46,6 +46,6 @@ impl QueueOps<'_> {
         let logs = destinations.iter().filter_map(|id| self.journal.state().topics.of_log(*id));
         let mut owners = logs.flat_map(|topic| topic.partitions.iter().map(|placement| placement.shard));
         self.journal.has_stage_room(Stage::Append)
-            || owners.all(|peer| self.journal.has_outbox_room(Link { peer, stage: Stage::Append }))
+            || owners.all(|sibling| self.journal.has_outbox_room(Link { sibling, stage: Stage::Append }))
     }
 }

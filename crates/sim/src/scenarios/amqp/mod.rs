@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP clients over simulated connections. Exercises the head, the kernel's queues and the local medium under network
-//! and disk faults.
+//! AMQP clients over simulated connections. Exercises the head, the kernel's queues and the local back end under
+//! network and disk faults.
 //!
 //! Owns: producers with confirms, and consumers that ack, requeue or disconnect with unacknowledged messages.
 //! Must not know: frame encoding (`actors/amqp.rs`), transport (`service.rs`), the head's internals.

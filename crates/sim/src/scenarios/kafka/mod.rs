@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Kafka clients over simulated connections. Exercises the head, the kernel and the local medium under network and disk
-//! faults.
+//! Kafka clients over simulated connections. Exercises the head, the kernel and the local back end under network and
+//! disk faults.
 //!
 //! Owns: the clients: a topic creator, producers, consumers, and strangers that send garbage.
 //! Must not know: request encoding (`actors/kafka.rs`), transport (`service.rs`), the head's internals.

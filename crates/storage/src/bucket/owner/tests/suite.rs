@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::memory::{MemoryBlobs, MemoryStorage};
-use crate::suite::{WalMedium, wal_suite};
+use crate::suite::{WalBackEnd, wal_suite};
 use model::storage::Wal;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ impl Wal for BucketWal {
     }
 }
 
-impl WalMedium for Bucket {
+impl WalBackEnd for Bucket {
     type Wal = BucketWal;
     type Blobs = MemoryBlobs;
 
