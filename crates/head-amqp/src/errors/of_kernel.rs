@@ -176,3 +176,15 @@ fn permission(action: Action) -> &'static str {
         Action::Read | Action::Describe | Action::Replicate => "read",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_after_the_end_of_a_lease_blames_no_exchange() {
+        let refusal = of_kernel(QueueError::LeaseEnded, &ErrorContext::default());
+        assert_eq!((refusal.code().number(), refusal.code().is_hard()), (406, false));
+        assert!(refusal.reply_text().to_string().contains("delivery"));
+    }
+}
