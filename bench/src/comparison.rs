@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Generates the comparison tables of `docs/benchmarks.md` from raw results.
+//! Generates the tables of a comparison's page from raw results, and the ratios for the chart.
 //!
 //! Owns: the layout, the choice of run for each row, the exclusion of disturbed runs.
 //! Must not know: the specific peer.
@@ -30,6 +30,8 @@ const STALLS_SHOWN_MAX: usize = 40;
 pub struct Comparison {
     /// The generating command, which the page's markers name.
     pub command: &'static str,
+    /// The page's path from the root.
+    pub page: &'static str,
     /// The run name and prefix of result files.
     pub bench: &'static str,
     /// The peer's name with default settings, and with fsync before each ack.
@@ -62,6 +64,15 @@ pub struct StartRow {
     pub title: &'static str,
     pub first_answer_ms_max: f64,
     pub memory_mb_max: f64,
+}
+
+/// Polylog's medians as multiples of one peer's. Above 1, Polylog is ahead.
+pub struct Ratios {
+    pub title: String,
+    /// Records per second, or the inverse of the p99 in a latency row.
+    pub speed: Option<f64>,
+    /// Records per CPU second of the broker.
+    pub efficiency: Option<f64>,
 }
 
 /// One file of results.
@@ -121,12 +132,51 @@ impl Comparison {
     /// # Errors
     /// The results are unreadable, or the page lacks its markers.
     pub fn write(&self, root: &Path) -> Result<(), String> {
-        page::write(&root.join(page::BENCHMARKS), self.command, &self.recorded_tables(root)?)
+        page::write(&root.join(self.page), self.command, &self.recorded_tables(root)?)
     }
 
     /// The tables of all recorded results.
     pub fn recorded_tables(&self, root: &Path) -> Result<String, String> {
-        let said = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
+        let recorded = self.recorded(root)?;
+        if recorded.is_empty() {
+            return Ok("No run is recorded yet.".to_owned());
+        }
+        let reasons = root.join("bench").join("reasons.txt");
+        let reasons = fs::read_to_string(&reasons).map_err(|error| said(&reasons, error))?;
+        Ok(self.tables(&recorded, &read_reasons(&reasons)?))
+    }
+
+    /// The ratios of every workload that a peer ran too, from the same runs as the tables.
+    pub fn recorded_ratios(&self, root: &Path) -> Result<Vec<Ratios>, String> {
+        let recorded = self.recorded(root)?;
+        let mut all = Vec::new();
+        for row in &self.rows {
+            let runs = source(&recorded, row.name).map(Recorded::runs).unwrap_or_default();
+            let own = self.of(&runs, row.name, POLYLOG);
+            for peer in self.peers {
+                let other = self.of(&runs, row.name, peer);
+                let times = |figure: fn(&RunFigures) -> Option<f64>| {
+                    let ratio = cell_of_all(&own, figure)?.median / cell_of_all(&other, figure)?.median;
+                    ratio.is_normal().then_some(ratio)
+                };
+                let (title, speed) = match row.shows {
+                    Shows::Latency => {
+                        (format!("p99: {}", row.title), times(|run| Some(run.end_to_end?.p99_ms)).map(f64::recip))
+                    }
+                    Shows::Throughput | Shows::Reading => (row.title.to_owned(), times(|run| Some(run.records_per_s))),
+                };
+                let title = if peer == self.peers[0] { title } else { format!("… against {peer}") };
+                let efficiency = times(cpu_s_per_million).map(f64::recip);
+                if !other.is_empty() {
+                    all.push(Ratios { title, speed, efficiency });
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads the result files: full runs before quick runs, and the newest first.
+    fn recorded(&self, root: &Path) -> Result<Vec<Recorded>, String> {
         let folder = root.join("bench").join("results");
         let mut recorded = Vec::new();
         for entry in fs::read_dir(&folder).map_err(|error| said(&folder, error))? {
@@ -143,12 +193,7 @@ impl Comparison {
         }
         recorded.sort_by_key(|file| (!file.is_quick(), file.machine.unix_s));
         recorded.reverse();
-        if recorded.is_empty() {
-            return Ok("No run is recorded yet.".to_owned());
-        }
-        let reasons = root.join("bench").join("reasons.txt");
-        let reasons = fs::read_to_string(&reasons).map_err(|error| said(&reasons, error))?;
-        Ok(self.tables(&recorded, &read_reasons(&reasons)?))
+        Ok(recorded)
     }
 
     /// Renders all tables as Markdown. Each row comes from the first file that has it.
@@ -337,8 +382,7 @@ impl Comparison {
                 let Some(first) = mine.first() else { continue };
                 let end_to_end =
                     all.map(|at| shown(&cell(&mine, |run| at.of(&run.end_to_end.unwrap_or_default())))).join(" | ");
-                // A single record says nothing about the cost of a million.
-                let cpu = shown(&cell_of_all(&mine, |run| (run.records != 1).then_some(run.broker_cpu_s_per_million)));
+                let cpu = shown(&cell_of_all(&mine, cpu_s_per_million));
                 let (client, durable, count) = (&first.client, &first.durable_at_ack, mine.len());
                 let _ = writeln!(
                     out,
@@ -379,6 +423,15 @@ impl Comparison {
             let _ = writeln!(out, "| {broker} | {first} | {memory} | {} |", mine.len());
         }
     }
+}
+
+fn said(path: &Path, error: std::io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
+/// A single record says nothing about the cost of a million.
+fn cpu_s_per_million(run: &RunFigures) -> Option<f64> {
+    (run.records != 1).then_some(run.broker_cpu_s_per_million)
 }
 
 /// Parses `workload: sentence` lines and skips `#` comments.
@@ -476,7 +529,6 @@ fn floors(out: &mut String, file: &Recorded) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{amqp, kafka};
 
     const PEER: &str = "a peer";
 
@@ -484,6 +536,7 @@ mod tests {
         let row = |name, bounds| Row { name, title: name, shows: Shows::Throughput, bounds };
         Comparison {
             command: "it",
+            page: "it.md",
             bench: "it",
             peers: [PEER, "a peer, synced"],
             rows: vec![row("write", &[Bound::CpuMax(1.2)]), row("again", &[Bound::CpuMax(1.2)])],
@@ -584,10 +637,10 @@ mod tests {
     #[test]
     fn the_page_matches_the_results_and_every_reason_has_a_row() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison(), crate::mqtt::comparison()];
+        let all = crate::comparisons();
         for comparison in &all {
             page::assert_shown(
-                &root.join(page::BENCHMARKS),
+                &root.join(comparison.page),
                 comparison.command,
                 &comparison.recorded_tables(root).unwrap(),
             );

@@ -16,6 +16,7 @@ mod amqp;
 mod bare;
 mod bucket;
 mod cells;
+mod chart;
 mod comparison;
 mod fairness;
 mod floors;
@@ -114,7 +115,7 @@ enum Command {
     },
     /// Measure the machine's limits: loopback, disk and memory
     Floors,
-    /// Regenerate the tables in docs/benchmarks.md from the recorded results
+    /// Regenerate the tables and the chart in docs/benchmarks/ from the recorded results
     Table,
 }
 
@@ -136,7 +137,23 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Some(program) => program,
         None => root.join("target").join("release").join("polylog"),
     };
-    match arguments.command {
+    let changes_chart = matches!(
+        arguments.command,
+        Command::Kafka { .. } | Command::Amqp { .. } | Command::Rocketmq(_) | Command::Mqtt(_) | Command::Table
+    );
+    let has_passed = run_command(arguments.command, root.clone(), program)?;
+    if changes_chart {
+        chart::write(&root, &comparisons())?;
+    }
+    Ok(has_passed)
+}
+
+fn comparisons() -> [comparison::Comparison; 4] {
+    [kafka::comparison(), amqp::comparison(), rocketmq::comparison(), mqtt::comparison()]
+}
+
+fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool, String> {
+    match command {
         Command::Fairness { seconds } => fairness::run(&fairness::FairnessPlan {
             phase: std::time::Duration::from_secs(seconds),
             program,
@@ -166,10 +183,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             Ok(true)
         }
         Command::Table => {
-            kafka::comparison().write(&root)?;
-            mqtt::comparison().write(&root)?;
-            amqp::comparison().write(&root)?;
-            rocketmq::comparison().write(&root)?;
+            comparisons().iter().try_for_each(|comparison| comparison.write(&root))?;
             bucket::SUITE.write(&root)?;
             scale::table::write(&root).map(|()| true)
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Raw results, one JSON line per measurement. Every figure in `docs/benchmarks.md` can be traced to its run.
+//! Raw results, one JSON line per measurement. Every figure in `docs/benchmarks/` can be traced to its run.
 //!
 //! Owns: the kinds of lines.
 //! Must not know: how anything was measured.

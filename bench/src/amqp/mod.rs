@@ -108,6 +108,7 @@ pub fn comparison() -> Comparison {
     };
     Comparison {
         command: "cargo xtask bench amqp",
+        page: "docs/benchmarks/rabbitmq.md",
         bench: "amqp",
         peers: [RABBITMQ, RABBITMQ_SYNCED],
         rows: WORKLOADS.iter().map(row).collect(),

@@ -8,11 +8,10 @@ mod history;
 mod speed;
 
 use rig::bucket::Suite;
-use rig::report::page;
 
 pub const SUITE: Suite = Suite {
     package: "bench",
-    page: page::BENCHMARKS,
+    page: "docs/benchmarks/bucket.md",
     parts: &[
         ("history", history::run),
         ("latency", speed::latency),

@@ -169,6 +169,7 @@ pub fn comparison() -> Comparison {
     };
     Comparison {
         command: "cargo xtask bench kafka",
+        page: "docs/benchmarks/kafka.md",
         bench: "kafka",
         peers: [APACHE, APACHE_SYNCED],
         rows: WORKLOADS.iter().map(row).collect(),

@@ -92,6 +92,7 @@ pub fn comparison() -> Comparison {
     let row = |&Workload { name, title, shows, bounds, .. }| Row { name, title, shows, bounds };
     Comparison {
         command: "cargo xtask bench mqtt",
+        page: "docs/benchmarks/mosquitto.md",
         bench: "mqtt",
         // Mosquitto cannot sync before an acknowledgement, so the second name has no runs.
         peers: [MOSQUITTO, "Mosquitto, synced"],

@@ -100,6 +100,7 @@ pub fn run(options: Options, root: &Path, program: &Path) -> Result<(), String> 
 pub fn comparison() -> Comparison {
     Comparison {
         command: "cargo xtask bench rocketmq",
+        page: "docs/benchmarks/rocketmq.md",
         bench: "rocketmq",
         peers: [APACHE, "Apache RocketMQ, synced"],
         rows: Load::ALL.map(Load::row).into(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Generates the scale table in `docs/benchmarks.md` from the raw results.
+//! Generates the scale table in `docs/benchmarks/scale.md` from the raw results.
 //!
 //! Owns: the table's layout.
 
@@ -9,6 +9,7 @@ use rig::report::results;
 use std::fmt::Write;
 use std::path::Path;
 
+const PAGE: &str = "docs/benchmarks/scale.md";
 /// The command named in the page's markers.
 const COMMAND: &str = "cargo xtask bench scale";
 
@@ -17,7 +18,7 @@ const COMMAND: &str = "cargo xtask bench scale";
 /// # Errors
 /// There are no results, or the page's markers are missing.
 pub fn write(root: &Path) -> Result<(), String> {
-    page::write(&root.join(page::BENCHMARKS), COMMAND, &newest(root)?)
+    page::write(&root.join(PAGE), COMMAND, &newest(root)?)
 }
 
 /// The table of the newest results, and of the newest of `--large`.
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn the_page_matches_the_results() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        page::assert_shown(&root.join(page::BENCHMARKS), COMMAND, &newest(root).unwrap());
+        page::assert_shown(&root.join(PAGE), COMMAND, &newest(root).unwrap());
     }
 
     #[test]

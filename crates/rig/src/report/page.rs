@@ -7,8 +7,6 @@
 use std::fs;
 use std::path::Path;
 
-pub const BENCHMARKS: &str = "docs/benchmarks.md";
-
 /// Replaces the text between the markers of `command` with `tables`.
 ///
 /// # Errors

@@ -8,6 +8,7 @@ mod circles;
 mod edges;
 mod fence;
 mod licences;
+mod links;
 mod names;
 mod neutral;
 mod places;
@@ -46,6 +47,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("unused dependencies", |workspace, texts| unused::check(&workspace.metadata, texts)),
     ("licences", |workspace, _| licences::check(&workspace.metadata)),
     ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
+    ("links, and the index of pages", |_, texts| Ok(links::check(texts))),
     ("readme blocks are run", |_, texts| Ok(readme::untested_blocks(texts))),
     ("no machine-specific paths", |_, texts| Ok(places::check(texts))),
 ];
