@@ -12,7 +12,7 @@ from broker import Broker, Served
 from case import Skip, until
 from node_process import READY_S_MAX
 
-KEYS = os.path.normpath(os.path.join(os.path.abspath(__file__), "../../../crates/node/tests/it/testdata/tls"))
+KEYS = os.path.normpath(os.path.join(os.path.abspath(__file__), "../../../crates/polylog/tests/it/testdata/tls"))
 CA = os.path.join(KEYS, "ca.pem")
 
 

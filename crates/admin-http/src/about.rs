@@ -3,10 +3,11 @@
 //! are not known yet.
 
 use super::Pages;
-use crate::node::Node;
-use crate::process::machine;
 use kernel::Shard;
 use kernel::shard::ShardFigures;
+use node::Node;
+use node::process::machine;
+use node::settings::StorageMode;
 use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
 use ops::metrics::{Limits, MachineLevels};
@@ -22,7 +23,7 @@ pub struct About {
     pub cluster_id: String,
     pub started_at_ms: u64,
     pub started: Instant,
-    pub storage: String,
+    pub storage: StorageMode,
     /// `None` for in-memory storage.
     pub data_dir: Option<PathBuf>,
     /// Limit per shard.
@@ -62,7 +63,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
         phase_text: phase.to_string(),
         listeners: pages.listeners.get().map_or_else(Vec::new, Vec::<ListenerShape>::clone),
         storage: StorageShape {
-            mode: about.storage.clone(),
+            mode: about.storage.name().to_owned(),
             data_dir: about.data_dir.as_ref().map(|dir| dir.display().to_string()),
             used_bytes: disk.map(|disk| disk.used_bytes),
             disk_bytes: disk.map(|disk| disk.disk_bytes),

@@ -7,9 +7,9 @@
 //! Owns: this cache and the bound on series. Must not know: how lag is counted or printed.
 
 use crate::admin::RocketMqDialect;
-use crate::node::Node;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::ShardId;
+use node::Node;
 use ops::admin::Admin;
 use ops::admin::groups::Lags;
 use ops::metrics::rocketmq::Census;

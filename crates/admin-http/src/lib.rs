@@ -10,6 +10,7 @@
 //! Must not know: rights, or how an operation works.
 
 mod about;
+mod admin;
 mod answer;
 mod body;
 mod guard;
@@ -17,15 +18,11 @@ mod lag;
 mod listener;
 mod login;
 mod management;
-pub mod query;
 mod v1;
 
 pub use about::About;
 
 use crate::admin::{KafkaDialect, NodeHost, RocketMqDialect};
-use crate::net::accept;
-use crate::node::Node;
-use crate::shards::disk_usage::DiskUsage;
 use answer::Refused;
 use axum::Router;
 use axum::body::HttpBody;
@@ -38,6 +35,10 @@ use axum::routing::{any, get};
 use contract::settings::Values;
 use lag::Lag;
 use listener::{BoundedListener, CONNECTIONS_MAX, Client};
+use node::Node;
+use node::net::accept;
+use node::settings::StorageMode;
+use node::shards::disk_usage::DiskUsage;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError};
 use ops::api::shapes::ListenerShape;
@@ -51,6 +52,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The version that the APIs report.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Further requests get 503, except health checks, which therefore always find a connection.
 const REQUESTS_MAX: usize = CONNECTIONS_MAX - 32;
@@ -242,8 +246,8 @@ fn readyz(pages: &Pages) -> Response {
         && let Some(trouble) = pages.metrics.bucket.get().and_then(|bucket| bucket.trouble(std::time::Instant::now()))
     {
         // A tiered node acknowledges from its disk, and goes on without the bucket.
-        return match pages.about.storage.as_str() {
-            "tiered" => format!("degraded: {trouble}\n").into_response(),
+        return match pages.about.storage {
+            StorageMode::Tiered => format!("degraded: {trouble}\n").into_response(),
             _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
         };
     }
@@ -286,7 +290,7 @@ async fn levels(pages: &Pages) -> Levels {
         forward: node.and_then(|node| node.forwarding.get()).map(|forwarding| forwarding.levels()),
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),
-        resident_bytes: crate::process::machine::resident_bytes(),
+        resident_bytes: node::process::machine::resident_bytes(),
         machine: about::machine(pages),
         limits: pages.about.limits,
         disk: disk.map(|disk| DiskLevels {

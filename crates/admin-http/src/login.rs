@@ -5,15 +5,16 @@
 //! Must not know: rights, or how a secret is verified. Source: RFC 7617 (Basic), RFC 6750 (Bearer).
 
 use super::listener::Client;
-use crate::access::login_queue::Overloaded;
-use crate::access::{logins, passwords};
-use crate::node::Node;
 use axum::extract::ConnectInfo;
 use axum::http::header;
 use axum::http::request::Parts;
 use model::base64;
+use node::Node;
+use node::access::login_queue::Overloaded;
+use node::access::logins;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind};
+use secrets::passwords;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 

@@ -7,14 +7,14 @@
 use super::broker::{LoginFlags, read_timeout, split_server};
 use super::outcome::{CommandError, FAILED, NOT_FOUND, UNREACHABLE};
 use super::output::{Column, Output, Table, plain};
-use crate::access::operator_token;
 use crate::client::credentials::Credentials;
 use crate::client::refusal::ClientError;
 use crate::client::{Client, http};
-use crate::http::query::encoded;
-use crate::text::nearest::nearest;
 use clap::Args;
 use ops::api::shapes::NodeAnswer;
+use ops::text::nearest::nearest;
+use ops::text::query::encoded;
+use secrets::operator_token;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::io;

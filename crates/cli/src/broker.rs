@@ -42,7 +42,7 @@ impl LoginFlags {
 }
 
 pub fn read_timeout(text: &str) -> Result<Duration, String> {
-    match crate::text::moment::read_duration_ms(text)? {
+    match ops::text::moment::read_duration_ms(text)? {
         0 => Err("must be greater than 0".to_owned()),
         ms => Ok(Duration::from_millis(ms.unsigned_abs())),
     }

@@ -6,11 +6,11 @@ use super::outcome::CommandError;
 use super::output::{Column, Output, Table, plain};
 use super::prompt::confirm;
 use super::{now_ms, topic};
-use crate::http::query::encoded;
-use crate::text::moment::{read_duration_ms, read_time};
 use clap::{Args, Subcommand};
 use ops::admin::groups::{GroupAnswer, GroupSummary, RESEND_COUNT_MAX, Resent, Unfinished};
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
+use ops::text::moment::{read_duration_ms, read_time};
+use ops::text::query::encoded;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

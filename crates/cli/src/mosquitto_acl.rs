@@ -4,7 +4,7 @@
 //! A `topic` line belongs to the last `user` line, or to anonymous clients. A `pattern` line applies to all users.
 //! Source: mosquitto.conf(5), option `acl_file`.
 
-use crate::access::logins::ANONYMOUS;
+use contract::users::ANONYMOUS;
 use head_mqtt::topic;
 use serde_json::{Value, json};
 

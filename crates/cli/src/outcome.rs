@@ -2,8 +2,9 @@
 //! Exit codes and error messages of the client commands.
 
 use crate::client::producer::ProduceError;
-use crate::client::refusal::{ClientError, name_of};
+use crate::client::refusal::ClientError;
 use head_kafka::wire::ErrorCode;
+use head_kafka::wire::error_names::name_of;
 use std::io::ErrorKind;
 
 /// The broker rejected the request, or the command failed.

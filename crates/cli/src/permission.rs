@@ -7,8 +7,8 @@
 use super::api::{Api, in_vhost, with_printed_names};
 use super::outcome::CommandError;
 use super::output::Column;
-use crate::http::query::encoded;
 use clap::{Args, Subcommand};
+use ops::text::query::encoded;
 use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]

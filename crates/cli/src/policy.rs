@@ -7,8 +7,8 @@
 use super::api::{Api, in_vhost};
 use super::outcome::CommandError;
 use super::output::Column;
-use crate::http::query::encoded;
 use clap::{Args, Subcommand};
+use ops::text::query::encoded;
 use serde_json::{Map, Value, json};
 
 #[derive(Subcommand, Debug)]

@@ -17,7 +17,7 @@ use super::output::{Output, Progress, counted};
 use super::record_text::{read_json, unescape};
 use crate::client::Client;
 use crate::client::producer::{Producer, ProducerOptions};
-use crate::process::interrupt;
+use crate::interrupt;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use model::batch::NewRecord;

@@ -6,10 +6,10 @@
 //!
 //! Keys, values and header values are strings if they are valid UTF-8. Otherwise they appear in `…_base64` fields.
 
-use crate::text::moment::write_rfc3339;
 use bytes::Bytes;
 use model::base64;
 use model::batch::{NewRecord, Record};
+use ops::text::moment::write_rfc3339;
 use serde::{Deserialize, Serialize};
 
 /// A record with its topic, partition and offset.

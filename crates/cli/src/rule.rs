@@ -7,9 +7,9 @@ use super::api::{Api, in_vhost};
 use super::mosquitto_acl;
 use super::outcome::CommandError;
 use super::output::Column;
-use crate::http::query::encoded;
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::rules::Rule;
+use ops::text::query::encoded;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

@@ -8,13 +8,13 @@ use super::now_ms;
 use super::outcome::CommandError;
 use super::output::{Column, Output, Table, counted, plain};
 use super::prompt::confirm;
-use crate::http::query::encoded;
-use crate::offline::bytes;
-use crate::text::moment::{POSITION_FORMS, PositionArg, read_position};
 use clap::{Args, Subcommand};
 use ops::admin::dialect::SettingChanges;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
 use ops::admin::topics::{TopicAnswer, TopicSummary};
+use ops::text::bytes;
+use ops::text::moment::{POSITION_FORMS, PositionArg, read_position};
+use ops::text::query::encoded;
 use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]

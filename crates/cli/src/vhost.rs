@@ -5,8 +5,8 @@ use super::api::{Api, Shown, in_vhost};
 use super::outcome::CommandError;
 use super::output::Column;
 use super::prompt::confirm;
-use crate::http::query::encoded;
 use clap::{Args, Subcommand};
+use ops::text::query::encoded;
 use serde_json::json;
 
 #[derive(Subcommand, Debug)]

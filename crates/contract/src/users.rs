@@ -10,6 +10,10 @@ use std::sync::Arc;
 
 /// Name and password of the initial user.
 pub const GUEST: &str = "guest";
+/// The user of remote clients without credentials, if the operator admits such clients. The name is Apache Kafka's.
+pub const ANONYMOUS: &str = "ANONYMOUS";
+/// Permission patterns match the exchange without a name under this name, as in RabbitMQ.
+pub const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The setting of a user that names the namespace for protocols that cannot name one.
 pub const NAMESPACE_SETTING: &str = "namespace";
 /// A user has at most this many access keys and tokens, because a login tries each one. A further key is refused.

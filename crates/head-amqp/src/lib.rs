@@ -31,9 +31,6 @@ use wire::Table;
 /// Marks the records that this head writes. The number is stored and never changes.
 pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(2);
 
-/// RabbitMQ's permission patterns match the default exchange under this name.
-pub const DEFAULT_EXCHANGE: &str = "amq.default";
-
 /// The type and the arguments that a queue was declared with.
 pub fn queue_arguments(settings: &kernel::queue::QueueSettings) -> (&'static str, Table) {
     let (queue_type, arguments) = map::queue::declared(settings);

@@ -5,7 +5,7 @@
 //! Must not know: how a part enforces its bound. `docs/user/quotas.md` lists the behaviour at each bound.
 
 use crate::process::machine;
-use crate::settings::Settings;
+use crate::settings::{Settings, StorageMode};
 use contract::settings::MIB;
 use ops::metrics::Limits;
 
@@ -25,10 +25,10 @@ pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;
     // Each segment in a bucket costs a read at every take-over, so fewer and larger segments are better there.
-    let tail_cap_bytes = match (settings.storage.as_str(), settings.tier_local_bytes_max) {
-        ("bucket", _) => 256 * MIB,
+    let tail_cap_bytes = match (settings.storage, settings.tier_local_bytes_max) {
+        (StorageMode::Bucket, _) => 256 * MIB,
         // The WAL and the disk reserve take up to 5.5 tails, which is then a third of the disk budget.
-        ("tiered", Some(disk_bytes)) => (disk_bytes / 16).clamp(4 * MIB, 64 * MIB),
+        (StorageMode::Tiered, Some(disk_bytes)) => (disk_bytes / 16).clamp(4 * MIB, 64 * MIB),
         _ => 64 * MIB,
     };
     let limits = Limits {

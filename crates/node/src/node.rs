@@ -6,6 +6,7 @@
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
 use crate::bucket::tiering::Tiering;
+use crate::heads::Heads;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::peers::Peers;
@@ -24,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Handles to all parts of a running node.
 pub struct Node {
+    pub heads: Heads,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -55,6 +57,7 @@ pub struct Node {
 
 /// The parts that exist before recovery.
 pub struct Parts {
+    pub heads: Heads,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -64,9 +67,10 @@ pub struct Parts {
 }
 
 impl Node {
-    /// Makes one cell for each shard. `None` leaves the cell empty.
+    /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
     pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         Arc::new(Node {
+            heads: parts.heads,
             clock: parts.clock,
             metrics: parts.metrics,
             health: parts.health,
@@ -100,10 +104,13 @@ impl Node {
 
     /// Names the shards that are damaged or stand still, with the reasons.
     pub fn trouble(&self) -> Option<String> {
-        self.shards.iter().filter_map(|cell| cell.trouble.lock().clone()).reduce(|all, next| format!("{all}; {next}"))
+        self.shards
+            .iter()
+            .filter_map(|mailbox| mailbox.trouble.lock().clone())
+            .reduce(|all, next| format!("{all}; {next}"))
     }
 
-    /// Returns a shard's cell, if the shard exists.
+    /// Returns a shard's mailbox, if the shard exists.
     pub fn shard(&self, shard: ShardId) -> Option<&ShardMailbox> {
         self.shards.get(shard.0 as usize)
     }

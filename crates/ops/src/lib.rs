@@ -9,6 +9,7 @@ pub mod api;
 pub mod health;
 pub mod histogram;
 pub mod metrics;
+pub mod text;
 
 pub use health::Health;
 pub use histogram::Histogram;

@@ -1,46 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The command line. `polylog` without a command is `polylog serve`.
 //!
-//! Each noun has one file. Administrative commands call `/v1` through `api.rs`. `produce` and `consume` are Kafka
-//! clients and connect through `broker.rs`.
-//!
 //! Owns: subcommands, flags and exit codes. Must not know: how the node serves, or how an operation works.
 
-mod api;
-mod broker;
-mod consume;
-mod definitions;
-mod group;
-mod lines;
-mod mosquitto_acl;
-mod nodes;
-mod outcome;
-mod output;
-mod permission;
-mod policy;
-mod produce;
-mod prompt;
-mod quota;
-mod ready;
-mod record_text;
-mod rule;
-mod topic;
-mod user;
-mod vhost;
-
-use crate::bucket::store::Store;
-use crate::offline::CannotRun;
-use crate::offline::fsck::{self, FsckReport};
-use crate::offline::fsck_bucket;
-use crate::offline::inspect::{self, Inspected};
-use crate::offline::restore::{self, RestoreReport};
-use crate::offline::salvage::{self, SalvageReport};
-use crate::settings::list;
-use crate::settings::{self, Loaded, SettingsError, Sources};
+use crate::heads::HEADS;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_parser};
 use clap_complete::Shell;
+use cli::outcome::CommandError;
+use cli::{
+    api, consume, definitions, group, nodes, outcome, permission, policy, produce, quota, ready, rule, topic, user,
+    vhost,
+};
 use contract::settings::Kind;
-use outcome::CommandError;
+use node::settings::{self, Loaded, SettingsError, Sources};
+use repair::CannotRun;
+use repair::fsck::{self, FsckReport};
+use repair::fsck_bucket;
+use repair::inspect::{self, Inspected};
+use repair::restore::{self, RestoreReport};
+use repair::salvage::{self, SalvageReport};
+use s3::Store;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -79,7 +58,8 @@ pub fn main() -> ExitCode {
             Inspected::exit_code,
         ),
         Some(("salvage", matches)) => {
-            let outcome = salvage::run(path(matches, "dir"), path(matches, "out"));
+            let coordinators = || HEADS.coordinators(&settings::defaults(HEADS));
+            let outcome = salvage::run(path(matches, "dir"), path(matches, "out"), coordinators);
             offline(matches, outcome, SalvageReport::to_text, SalvageReport::to_json, SalvageReport::exit_code)
         }
         Some(("restore", matches)) => restore(matches),
@@ -229,7 +209,7 @@ fn with_settings(mut command: Command) -> Command {
                 .value_parser(value_parser!(u32))
                 .help("When ready, write one JSON line with addresses, pid and cluster id to this file descriptor"),
         );
-    for setting in list::all() {
+    for setting in HEADS.settings() {
         let Some((flag, value_name)) = setting.flag else { continue };
         let default =
             if setting.default.is_empty() { String::new() } else { format!(" [default: {}]", setting.default) };
@@ -268,7 +248,7 @@ fn load(matches: &ArgMatches) -> Result<Loaded, SettingsError> {
         })?),
     };
     let mut flags = Vec::new();
-    for setting in list::all() {
+    for setting in HEADS.settings() {
         if setting.flag.is_none() {
             continue;
         }
@@ -281,7 +261,7 @@ fn load(matches: &ArgMatches) -> Result<Loaded, SettingsError> {
         }
     }
     let file = path.as_deref().zip(text.as_deref());
-    settings::load(&Sources { file, env, flags })
+    settings::load(HEADS, &Sources { file, env, flags })
 }
 
 fn serve(matches: &ArgMatches) -> ExitCode {
@@ -289,14 +269,14 @@ fn serve(matches: &ArgMatches) -> ExitCode {
         Ok(loaded) => loaded,
         Err(error) => return usage(&error),
     };
-    let storage = loaded.settings.storage.as_str();
-    if matches!(storage, "tiered" | "bucket") && loaded.settings.bucket_url.is_empty() {
+    let storage = loaded.settings.storage;
+    if storage.uses_bucket() && loaded.settings.bucket_url.is_empty() {
         return usage(&format!("storage = \"{storage}\" needs bucket.url, such as --bucket s3://name/prefix"));
     }
-    if let Err(why) = crate::process::planted::switch_on() {
+    if let Err(why) = crate::planted::switch_on() {
         return usage(&why);
     }
-    crate::process::logging::start(&loaded.settings.log_format, &loaded.settings.log_level);
+    node::process::logging::start(&loaded.settings.log_format, &loaded.settings.log_level);
     let ready_fd = matches.get_one::<u32>("ready-json").copied();
     match crate::serve::run(&loaded, ready_fd) {
         Ok(code) => ExitCode::from(code),
@@ -313,7 +293,7 @@ fn check(matches: &ArgMatches) -> Result<FsckReport, CannotRun> {
     let Some(url) = place.to_str().filter(|place| place.starts_with("s3://")) else { return fsck::run(place) };
     let mut settings = load(matches).map_err(|error| CannotRun(error.to_string()))?.settings;
     settings.bucket_url = url.to_owned();
-    fsck_bucket::run(&Store::open(&settings).map_err(CannotRun)?)
+    fsck_bucket::run(&Store::open(&settings.store_options()).map_err(CannotRun)?)
 }
 
 fn restore(matches: &ArgMatches) -> ExitCode {
@@ -322,7 +302,7 @@ fn restore(matches: &ArgMatches) -> ExitCode {
         Err(error) => return usage(&error),
     };
     settings.bucket_url = matches.get_one("url").cloned().unwrap_or_default();
-    let store = Store::open(&settings).map_err(CannotRun);
+    let store = Store::open(&settings.store_options()).map_err(CannotRun);
     let outcome = store.and_then(|store| restore::run(&store, &settings.data_dir, matches.get_flag("detach")));
     offline(matches, outcome, RestoreReport::to_text, RestoreReport::to_json, RestoreReport::exit_code)
 }
@@ -407,11 +387,6 @@ fn list(matches: &ArgMatches, name: &str, columns: &[api::Shown]) -> ExitCode {
     talk(vhost::ListCommand::from_arg_matches(matches), |command| command.run(name, columns))
 }
 
-/// Returns the wall clock in milliseconds since 1970.
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as i64)
-}
-
 fn completions(matches: &ArgMatches) -> ExitCode {
     let Some(shell) = matches.get_one::<Shell>("shell") else { return ExitCode::from(EXIT_USAGE) };
     let mut script = Vec::new();
@@ -434,7 +409,7 @@ mod tests {
     fn the_command_line_is_consistent_and_every_flag_is_shown() {
         command().debug_assert();
         let help = command().render_long_help().to_string();
-        for (flag, _) in list::all().filter_map(|setting| setting.flag) {
+        for (flag, _) in HEADS.settings().filter_map(|setting| setting.flag) {
             assert!(help.contains(&format!("--{flag}")), "{flag}\n{help}");
         }
     }

@@ -1,34 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The `polylog` binary: settings, sockets, threads and wiring.
+//! The `polylog` binary: arguments, the table of heads, and the order in which a node starts and stops.
 //!
-//! Owns: everything that the kernel and the heads must not know: clocks, randomness, threads, sockets, file paths.
-//! Must not know: the meaning of requests (heads) or commands (kernel).
+//! Owns: the wiring of all other crates. Must not know: how any part works.
 //!
-//! Start with `serve/` for the node's lifecycle and `net/connection.rs` for one client. `shards/mailbox.rs` shows
-//! how threads share a shard, and `docs/internals/threads.md` gives the overview.
+//! `arguments.rs` chooses what to run, `heads.rs` lists the protocols, and `serve/` is the life of a node.
 
-mod access;
-mod admin;
-mod bucket;
-mod cli;
-mod client;
+mod arguments;
 mod heads;
-mod http;
-mod net;
-mod node;
-mod offline;
-mod peers;
-mod process;
-mod quotas;
+mod planted;
 mod serve;
-mod settings;
-mod shards;
-mod text;
 
 /// This build's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 fn main() -> std::process::ExitCode {
-    process::spare_memory::set_bounds();
-    cli::main()
+    node::process::spare_memory::set_bounds();
+    arguments::main()
 }

@@ -4,9 +4,9 @@
 //! Invariant: a failed request never passes for damage. The disk remembers the failure, and the caller gives up.
 
 use super::CannotRun;
-use crate::bucket::store::StoreBlobs;
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};
+use s3::StoreBlobs;
 use std::collections::{BTreeMap, VecDeque};
 use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 

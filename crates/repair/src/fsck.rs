@@ -13,7 +13,7 @@
 
 use super::batches;
 use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
-use super::{CannotRun, Finding, bytes, count};
+use super::{CannotRun, Finding, count};
 use kernel::Catalog;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
@@ -27,6 +27,7 @@ use kernel::shard::OpenError;
 use kernel::state::State;
 use model::storage::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};
+use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //!
 //! No input causes a panic. The tool reports bad checksums and still prints the readable parts.
 
-use super::{CannotRun, bytes, count, thousands};
+use super::{CannotRun, count, thousands};
 use head_kafka::coordinator;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
@@ -18,6 +18,7 @@ use kernel::routing::Binding;
 use model::ids::base64_url;
 use model::limits::PAGE_BYTES;
 use model::storage::{BlobKind, BlobName};
+use ops::text::bytes;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -134,7 +135,7 @@ fn claim(start: Vec<u8>) -> Inspected {
     const KIND: &str = "claim on a bucket";
     let Some(claim) = Claim::decode(start.into()) else { return damaged(KIND, "the checksum is wrong".to_owned()) };
     let (cluster_id, number) = (base64_url(&claim.cluster_id), claim.number);
-    let time = claim.backup.and_then(|backup| crate::text::moment::write_rfc3339(backup.taken_ms as i64));
+    let time = claim.backup.and_then(|backup| ops::text::moment::write_rfc3339(backup.taken_ms as i64));
     let text = format!("cluster {cluster_id}\nclaim {number}\nbackup: {}\n", time.as_deref().unwrap_or("none"));
     let json = json!({ "cluster_id": cluster_id, "number": number, "backup": time });
     Inspected { kind: KIND, is_damaged: false, text, json }

@@ -7,12 +7,12 @@
 //! Exit codes: 0 restored, 1 restored with damage, 2 could not run.
 
 use super::fsck::{self, FsckReport};
-use super::{CannotRun, bytes, count};
-use crate::access::keys;
-use crate::bucket::store::Store;
-use crate::process::random;
-use crate::text::moment::write_rfc3339;
+use super::{CannotRun, count};
 use kernel::segments::segment_index;
+use ops::text::bytes;
+use ops::text::moment::write_rfc3339;
+use s3::Store;
+use secrets::{keys, random};
 use std::fmt::Display;
 use std::path::Path;
 use storage::disk::real::{DirLock, RealDisk};

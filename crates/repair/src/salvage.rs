@@ -24,8 +24,7 @@
 use super::batches::{self, IntactBatch};
 use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
 use super::fsck::partition_name;
-use super::{CannotRun, Finding, bytes, count, thousands};
-use crate::{heads, settings};
+use super::{CannotRun, Finding, count, thousands};
 use bytes::Bytes;
 use kernel::auth::facts::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
@@ -47,6 +46,7 @@ use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::limits::{BATCH_BYTES_MAX, PAGE_BYTES};
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened};
 use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId, crc};
+use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -89,8 +89,11 @@ pub struct LostRange {
     pub to: Offset,
 }
 
+/// Makes the coordinators of all heads for one shard.
+pub type Coordinators = fn() -> Vec<Box<dyn Coordinator>>;
+
 /// Copies the intact data of `source` into `target`, which must be missing or empty.
-pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
+pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<SalvageReport, CannotRun> {
     let directory = Directory::open(source)?;
     let is_free = match std::fs::read_dir(target) {
         Ok(mut entries) => entries.next().is_none(),
@@ -107,7 +110,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     };
     let mut shards = Vec::new();
     for shard in directory.shards() {
-        shards.push(ShardSalvage::read(&directory, shard, &mut report)?);
+        shards.push(ShardSalvage::read(&directory, shard, coordinators, &mut report)?);
     }
     mend_catalog(&mut shards, &directory, &mut report)?;
     mend_namespaces(&mut shards, &mut report);
@@ -122,7 +125,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     for shard in &shards {
         prove(&mut LocalBlobs::new(open()?), shard)?;
     }
-    crate::access::keys::copy_master_key(source, target).map_err(CannotRun)?;
+    secrets::keys::copy_master_key(source, target).map_err(CannotRun)?;
     drop(lock);
     report.topics = shards.iter().map(|shard| shard.state.topics.all().count() as u64).sum();
     report.partitions = shards.iter().map(|shard| shard.state.partitions.len() as u64).sum();
@@ -131,6 +134,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
 
 /// One shard's recovered state and record sources.
 struct ShardSalvage {
+    coordinators: Coordinators,
     shard: ShardId,
     shard_count: u32,
     state: State,
@@ -152,9 +156,15 @@ struct ShardSalvage {
 
 impl ShardSalvage {
     /// Loads the checkpoints and replays the WAL as far as possible.
-    fn read(directory: &Directory, shard: ShardId, report: &mut SalvageReport) -> Result<ShardSalvage, CannotRun> {
+    fn read(
+        directory: &Directory,
+        shard: ShardId,
+        coordinators: Coordinators,
+        report: &mut SalvageReport,
+    ) -> Result<ShardSalvage, CannotRun> {
         let mut disk = directory.disk()?;
         let mut one = ShardSalvage {
+            coordinators,
             shard,
             shard_count: directory.shard_count,
             state: State::new(Catalog::of_cell(shard), Vec::new()),
@@ -463,7 +473,8 @@ impl ShardSalvage {
 
     fn keep_note(&mut self, which: u8, note: &Note) {
         let beside = self.state.coordinators.entry(which);
-        let beside = beside.or_insert_with(|| HostedCoordinator { machine: machine(which), last_lsn: Lsn(0) });
+        let beside = beside
+            .or_insert_with(|| HostedCoordinator { machine: machine(which, self.coordinators), last_lsn: Lsn(0) });
         beside.machine.apply(note);
     }
 
@@ -1023,14 +1034,14 @@ fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
         copied_forward: 0,
         torn_at: None,
     };
-    let machines = one.state.coordinators.keys().copied().map(machine);
+    let machines = one.state.coordinators.keys().copied().map(|which| machine(which, one.coordinators));
     Shard::open(config, loaded, opened, machines.collect(), Now::default()).map_err(refused)?;
     Ok(())
 }
 
 /// Prefers the head's real coordinator, which knows the notes to drop when the WAL deletes a topic.
-fn machine(which: u8) -> Box<dyn Coordinator> {
-    let known = heads::coordinators(&settings::defaults()).into_iter().find(|machine| machine.which() == which);
+fn machine(which: u8, coordinators: Coordinators) -> Box<dyn Coordinator> {
+    let known = coordinators().into_iter().find(|machine| machine.which() == which);
     known.unwrap_or_else(|| Box::new(NoteKeeper { which, notes: BTreeMap::new() }))
 }
 

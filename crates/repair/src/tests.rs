@@ -125,8 +125,8 @@ impl Broker {
             };
             let disk = RealDisk::open(dir).unwrap();
             let (wal, opened) = LocalWal::open(disk, options, loaded.wal_from()).map_err(|error| error.to_string())?;
-            let shard = Shard::open(config, loaded, opened, coordinator::machines(&GroupSettings::default()), NOW)
-                .map_err(|error| format!("{error:?}"))?;
+            let shard =
+                Shard::open(config, loaded, opened, coordinators(), NOW).map_err(|error| format!("{error:?}"))?;
             shards.push(OneShard { shard, wal, blobs });
         }
         identity::finish(&mut disk, identity).unwrap();
@@ -440,7 +440,7 @@ fn contents(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 
 /// Salvages a directory. Checks that the result is clean and lacks exactly the records reported as lost.
 fn salvaged(dir: &TestDir) -> (salvage::SalvageReport, u64) {
-    let report = salvage::run(&dir.data(), &dir.out()).unwrap();
+    let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     let checked = fsck::run(&dir.out()).unwrap();
     assert_eq!(checked.damage_count(), 0, "{}", checked.to_text());
     let all = contents(&dir.out());
@@ -462,6 +462,11 @@ fn blob_files(dir: &TestDir, kind: BlobKind) -> Vec<PathBuf> {
     let mut disk = RealDisk::open_read_only(&dir.data()).unwrap();
     let files = blobs_of(&mut disk, ShardId(0), kind).unwrap();
     files.into_iter().map(|(name, _)| dir.data().join(name.to_string())).collect()
+}
+
+/// The coordinators whose notes these tests write.
+fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
+    coordinator::machines(&GroupSettings::default())
 }
 
 #[test]
@@ -516,7 +521,7 @@ fn committed_offsets_are_inspected_and_salvaged() {
     let shown = inspect::run(&newest).unwrap().to_text();
     assert!(shown.contains("group \"billing\": topic "), "{shown}");
     assert!(shown.contains("partition 0 committed 900"), "{shown}");
-    let report = salvage::run(&dir.data(), &dir.out()).unwrap();
+    let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     assert_eq!(report.exit_code(), 0, "{}", report.to_text());
     assert_eq!(fsck::run(&dir.out()).unwrap().exit_code(), 0);
     assert_eq!(Broker::open(&dir.out(), 1).unwrap().committed("billing"), committed);
@@ -643,7 +648,7 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
             flip(&dir.data().join(file.strip_prefix(dir_of(file)).unwrap()), at.min(length - 1), 1);
             let checked = fsck::run(&dir.data()).unwrap();
             assert_ne!(checked.findings.len(), 0, "{} byte {at}", file.display());
-            let report = salvage::run(&dir.data(), &dir.out()).unwrap();
+            let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
             // Every record is saved, possibly under a placeholder topic name.
             assert_eq!(report.records, 4 * END, "{} byte {at}: {}", file.display(), report.to_text());
             let mut broker = Broker::open(&dir.out(), 1).unwrap();
@@ -695,7 +700,7 @@ fn a_flip_anywhere_is_found_or_harmless() {
         if checked.exit_code() == 0 {
             assert_eq!(contents(&copy.copy().data()), whole, "{place}: not found by fsck");
         }
-        let report = salvage::run(&copy.data(), &copy.out()).unwrap();
+        let report = salvage::run(&copy.data(), &copy.out(), coordinators).unwrap();
         let saved = contents_there(&copy.out());
         assert!(saved.iter().all(|(key, value)| whole.get(key) == Some(value)), "{place}");
         let missing = whole.keys().filter(|key| !saved.contains_key(*key)).count() as u64;
@@ -749,7 +754,7 @@ fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
     for file in files_of(&dir.data().join("wal/01")) {
         std::fs::remove_file(file).unwrap();
     }
-    salvage::run(&dir.data(), &dir.out()).unwrap();
+    salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     let mut broker = Broker::open(&dir.out(), 2).unwrap();
     assert_eq!(broker.read(&format!("salvaged-partition-{lost}"), 0), [(0, sent(0))].into());
     assert!(declare(&mut broker) > lost, "the cell issues no id twice");
@@ -762,14 +767,14 @@ fn a_directory_in_use_is_left_alone() {
     let dir = filled(1);
     let lock = DirLock::take(&dir.data()).unwrap();
     assert!(fsck::run(&dir.data()).unwrap_err().0.contains("stop the broker first"));
-    assert!(salvage::run(&dir.data(), &dir.out()).unwrap_err().0.contains("stop the broker first"));
+    assert!(salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err().0.contains("stop the broker first"));
     drop(lock);
     let before: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
     fsck::run(&dir.data()).unwrap();
-    salvage::run(&dir.data(), &dir.out()).unwrap();
+    salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     let after: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
     assert!(before == after, "nothing is changed");
-    let refused = salvage::run(&dir.data(), &dir.out()).unwrap_err();
+    let refused = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err();
     assert!(refused.0.contains("is not an empty directory"), "{refused}");
     assert!(fsck::run(&dir.0).unwrap_err().0.contains("is not a data directory"));
     assert!(fsck::run(&dir.0.join("nothing")).unwrap_err().0.contains("is not a directory"));
@@ -802,7 +807,7 @@ fn every_file_is_identified_by_its_magic_bytes() {
 fn inspect_lists_the_lent_slots_of_a_segment() {
     let dir = filled(1);
     let file = dir.0.join("with_slots");
-    std::fs::write(&file, include_bytes!("../../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
+    std::fs::write(&file, include_bytes!("../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
     let shown = inspect::run(&file).unwrap();
     assert_eq!((shown.kind, shown.exit_code()), ("segment", 0), "{}", shown.to_text());
     assert!(shown.to_text().contains("further batches are in WAL slots 7, 40000;"), "{}", shown.to_text());
@@ -857,7 +862,7 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     let inspected = inspect::run(file).unwrap().to_text();
     assert!(inspected.contains("(shared: run 4)"), "{inspected}");
 
-    let saved = salvage::run(&dir.data(), &dir.out()).unwrap();
+    let saved = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     assert_eq!((saved.lost.len(), saved.records), (0, 5 + 3 * 35), "{}", saved.to_text());
     assert!(
         segment_bytes(&dir.out()) < 2 * segment_bytes(&dir.data()),
@@ -878,5 +883,5 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     // Queue names are lost with the checkpoint, so records are saved by partition.
     blob_files(&dir, BlobKind::Checkpoint).iter().for_each(|file| std::fs::write(file, b"gone").unwrap());
     std::fs::remove_dir_all(dir.out()).unwrap();
-    assert_eq!(salvage::run(&dir.data(), &dir.out()).unwrap().records, 5 + 3 * 35);
+    assert_eq!(salvage::run(&dir.data(), &dir.out(), coordinators).unwrap().records, 5 + 3 * 35);
 }

@@ -7,9 +7,9 @@
 //! - Only the code `NoSuchKey` means that an object is missing. A missing claim renews a lease, so the 404 of a load
 //!   balancer or of a deleted bucket must not count.
 
-use super::location::Location;
-use super::transport::Transport;
-use super::xml::{self, Rejection};
+use crate::location::Location;
+use crate::transport::Transport;
+use crate::xml::{self, Rejection};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -102,7 +102,7 @@ impl Client {
         let url = self.s3.signed_url_opts(http::Method::GET, &root, Duration::from_secs(900), &options).await.ok()?;
         let request = http::Request::get(url.as_str()).body(HttpRequestBody::empty()).ok()?;
         let response = self.transport.exchange(request).await.ok()?;
-        Some(xml::harmful_rules(&String::from_utf8_lossy(response.body()), &self.prefix))
+        xml::harmful_rules(&String::from_utf8_lossy(response.body()), &self.prefix)
     }
 
     /// Fills the library's cache, so that a lack of credentials gets its own message.

@@ -4,9 +4,9 @@
 //! Owns: the order of those steps, and the messages that tell an operator what to do.
 //! Invariant: a tiered node writes nothing under another cluster's prefix, and no cluster starts in a broken store.
 
-use super::handle::Store;
-use crate::process::random;
+use crate::handle::Store;
 use model::base64;
+use secrets::random;
 use std::fmt;
 use storage::bucket::identity::{Agreement, ClusterName, SetupError, Shared};
 use storage::bucket::probe::{Probe, ProbeError};

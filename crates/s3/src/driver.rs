@@ -7,12 +7,12 @@
 //!
 //! The blocking functions panic inside a task, like every blocking call of tokio.
 
-use super::handle::Store;
-use super::lanes::Lane;
-use crate::process::random;
+use crate::handle::Store;
+use crate::lanes::Lane;
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs};
 use ops::Metrics;
 use rustix::time::{ClockId, clock_gettime};
+use secrets::random;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node's handle to its bucket, with the threads that carry out requests.
+//! The handle to a bucket, with the threads that carry out requests.
 //!
 //! Must not know: the machines that send the requests.
 //! Invariant: every request ends in bounded time unless the store keeps sending.
 
-use super::lanes::Lane;
-use super::location::Location;
-use super::s3::{self, Account, Client};
-use super::transport::Transport;
-use crate::settings::Settings;
+use crate::client::{self, Account, Client};
+use crate::lanes::Lane;
+use crate::location::Location;
+use crate::transport::Transport;
 use object_store::aws::AmazonS3Builder;
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
@@ -24,6 +23,24 @@ const CLOUD_PUT_RATE_MAX: u32 = 10;
 /// A request fails after waiting this long for its lane, so that no backlog grows while the store is silent.
 const LANE_WAIT_MAX: Duration = Duration::from_secs(30);
 const CLUSTER_NAME_BYTES_MAX: usize = 255;
+
+/// The settings of a [`Store`]. Errors call each field by the name of its setting, such as `bucket.url`.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// `s3://NAME` or `s3://NAME/PREFIX`.
+    pub url: String,
+    /// Empty for the endpoint of the environment, or else Amazon S3.
+    pub endpoint: String,
+    /// Empty for the region of the environment.
+    pub region: String,
+    /// Must match the name that the bucket stores.
+    pub cluster_name: String,
+    /// Log puts a second for each shard. 0 means no limit, and `None` a limit only where requests cost money.
+    pub put_rate_max: Option<u64>,
+    /// Delays each request, to try a distant store with a near one.
+    pub added_latency_ms: u64,
+    pub prices: Prices,
+}
 
 /// A bucket and a prefix. Clones share connections, budget and counters, and work on any thread or runtime.
 #[derive(Clone)]
@@ -47,36 +64,30 @@ struct Workers {
 }
 
 impl Store {
-    /// Reads the `bucket.` settings and the `AWS_` variables. Sends no request.
+    /// Reads the `AWS_` variables. Sends no request.
     ///
     /// # Errors
     /// The text names the wrong setting or variable.
-    pub fn open(settings: &Settings) -> Result<Store, String> {
-        Store::open_in(s3::environment(), settings)
+    pub fn open(options: &Options) -> Result<Store, String> {
+        Store::open_in(client::environment(), options)
     }
 
-    pub(super) fn open_in(environment: AmazonS3Builder, settings: &Settings) -> Result<Store, String> {
-        if settings.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
+    pub(crate) fn open_in(environment: AmazonS3Builder, options: &Options) -> Result<Store, String> {
+        if options.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
             return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
         }
-        let account =
-            Account::new(environment, &settings.bucket_url, &settings.bucket_endpoint, &settings.bucket_region)?;
-        let prices = Prices {
-            million_puts_cents: settings.bucket_price_puts_cents,
-            million_gets_cents: settings.bucket_price_gets_cents,
-            tib_month_cents: settings.bucket_price_storage_cents,
-        };
-        let metrics = Arc::new(BucketMetrics::new(account.location.to_string(), prices, Instant::now()));
-        let latency = Duration::from_millis(settings.bucket_added_latency_ms);
+        let account = Account::new(environment, &options.url, &options.endpoint, &options.region)?;
+        let metrics = Arc::new(BucketMetrics::new(account.location.to_string(), options.prices, Instant::now()));
+        let latency = Duration::from_millis(options.added_latency_ms);
         let client = || account.client(Transport::new(metrics.clone(), latency));
         let urgent = Workers::start("bucket-log", 1, client()?)?;
         let bulk = Workers::start("bucket-bulk", 2, client()?)?;
-        let put_rate_max = match settings.bucket_put_rate_max {
+        let put_rate_max = match options.put_rate_max {
             Some(rate) => (rate > 0).then_some(rate as u32),
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
         let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
-        let (location, cluster_name) = (account.location, settings.cluster_name.clone());
+        let (location, cluster_name) = (account.location, options.cluster_name.clone());
         Ok(Store(Arc::new(Shared { location, cluster_name, put_rate_max, metrics, lanes, urgent, bulk })))
     }
 
@@ -95,12 +106,12 @@ impl Store {
         Lane::ALL.iter().map(|lane| lane.requests_max() as u64).sum()
     }
 
-    pub(super) fn cluster_name(&self) -> &str {
+    pub(crate) fn cluster_name(&self) -> &str {
         &self.0.cluster_name
     }
 
     /// The endpoint, with the name that the store gives itself.
-    pub(super) fn server(&self) -> String {
+    pub(crate) fn server(&self) -> String {
         let endpoint = self.0.location.endpoint.as_deref().unwrap_or("Amazon S3");
         match [&self.0.urgent, &self.0.bulk].iter().find_map(|workers| workers.client.transport.server()) {
             Some(server) => format!("{endpoint} ({server})"),
@@ -109,16 +120,16 @@ impl Store {
     }
 
     /// The ids of the lifecycle rules that endanger the node's objects, as far as the store shows its rules. Blocks.
-    pub(super) fn harmful_rules(&self) -> Vec<String> {
+    pub(crate) fn harmful_rules(&self) -> Vec<String> {
         self.0.bulk.handle.block_on(self.0.bulk.client.harmful_rules()).unwrap_or_default()
     }
 
-    pub(super) fn threads(&self, lane: Lane) -> &Handle {
+    pub(crate) fn threads(&self, lane: Lane) -> &Handle {
         &self.workers(lane).handle
     }
 
     /// Must run on [`Store::threads`] of the lane.
-    pub(super) async fn execute(self, lane: Lane, request: Request) -> Outcome {
+    pub(crate) async fn execute(self, lane: Lane, request: Request) -> Outcome {
         let outcome = match tokio::time::timeout(LANE_WAIT_MAX, self.0.lanes[lane as usize].acquire()).await {
             Ok(_permit) => self.workers(lane).client.execute(&request).await,
             Err(_) => Err(StoreError::Unavailable("the store is too slow for the node's requests".to_owned())),

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node's client of an S3-compatible store.
+//! The client of an S3-compatible store.
 //!
 //! ```text
-//! machine <-> driver <-> handle: lanes, threads <-> s3: object_store <-> transport: timeouts, counters <-> store
+//! machine <-> driver <-> handle: lanes, threads <-> client: object_store <-> transport: timeouts, counters <-> store
 //! ```
 //! Must not know: the contents of objects, or whether a request may be repeated.
 
+mod client;
 mod connect;
 mod driver;
 mod handle;
 mod lanes;
 mod location;
-mod s3;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -19,4 +19,4 @@ mod xml;
 
 pub use connect::Purpose;
 pub use driver::{Driver, StoreBlobs, now_us};
-pub use handle::Store;
+pub use handle::{Options, Store};

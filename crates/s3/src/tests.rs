@@ -2,12 +2,11 @@
 //! Tests the client against a scripted HTTP server and against a real store.
 
 #[allow(dead_code, reason = "the integration tests use the rest")]
-#[path = "../../../tests/it/s3/mod.rs"]
+#[path = "../../polylog/tests/it/support/s3/mod.rs"]
 mod servers;
 
-use super::lanes::Lane;
-use super::{Purpose, Store};
-use crate::settings::{self, Settings};
+use crate::lanes::Lane;
+use crate::{Options, Purpose, Store};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{ShardEpoch, ShardId};
@@ -25,8 +24,7 @@ const SEGMENT: BlobName = BlobName { shard: ShardId(0), kind: BlobKind::Segment,
 
 fn open(url: String, endpoint: String) -> Store {
     let keys = AmazonS3Builder::new().with_access_key_id(ACCESS_KEY).with_secret_access_key(SECRET_KEY);
-    let defaults = Settings::from_values(&settings::defaults());
-    Store::open_in(keys, &Settings { bucket_url: url, bucket_endpoint: endpoint, ..defaults }).unwrap()
+    Store::open_in(keys, &Options { url, endpoint, ..Options::default() }).unwrap()
 }
 
 fn scripted(respond: impl Fn(Message) -> Option<Message> + Send + Sync + 'static) -> Store {

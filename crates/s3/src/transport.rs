@@ -5,7 +5,7 @@
 //! Invariant: every response other than 2xx becomes a [`Rejection`]. The library would merge 409 with 412, and a
 //! missing bucket with a missing key.
 
-use super::xml::{Rejection, is_whole_list, printable};
+use crate::xml::{Rejection, is_whole_list, printable};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::Method;

@@ -3,6 +3,11 @@
 //!
 //! Source: Amazon S3 API Reference, "Error responses" and "GetBucketLifecycleConfiguration".
 
+use quick_xml::Reader;
+use quick_xml::escape::unescape;
+use quick_xml::events::{BytesStart, Event};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::fmt;
 use storage::bucket::store::StoreError;
 
@@ -24,8 +29,7 @@ pub struct Rejection {
 
 impl Rejection {
     pub fn read(status: u16, body: &[u8]) -> Rejection {
-        let body = String::from_utf8_lossy(body);
-        let field = |name| printable(element(&body, name).unwrap_or_default().trim_end_matches('.'));
+        let field = |name| printable(text_of(body, name).unwrap_or_default().trim_end_matches('.'));
         Rejection { status, code: field("Code"), message: field("Message") }
     }
 
@@ -63,27 +67,76 @@ impl fmt::Display for Rejection {
 
 impl std::error::Error for Rejection {}
 
-/// The ids of the enabled lifecycle rules that may delete or archive current objects under `prefix`.
-pub fn harmful_rules(configuration: &str, prefix: &str) -> Vec<String> {
-    let is_harmful = |rule: &&str| {
-        let scope = element(rule, "Prefix").unwrap_or_default();
-        // A rule that selects by tag never matches, because the node sets no tags.
-        let applies = (prefix.starts_with(scope) || scope.starts_with(prefix)) && !rule.contains("<Tag>");
-        // An expiration without a time removes only delete markers.
-        let expires = |action: &str| action.contains("<Days>") || action.contains("<Date>");
-        let archives = |action: &str| !INSTANT_CLASSES.contains(&element(action, "StorageClass").unwrap_or_default());
-        let acts = sections(rule, "Expiration").into_iter().any(expires)
-            || sections(rule, "Transition").into_iter().any(archives);
-        element(rule, "Status") == Some("Enabled") && applies && acts
-    };
-    let rules = configuration.split("<Rule>").skip(1).filter(is_harmful);
-    rules.map(|rule| printable(element(rule, "ID").unwrap_or("without an id"))).collect()
+#[derive(Deserialize)]
+struct Lifecycle {
+    #[serde(default, rename = "Rule")]
+    rules: Vec<Rule>,
 }
 
-/// Whether the document ends as a page of keys ends. Stores name the root `ListBucketResult` or similarly.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Rule {
+    #[serde(rename = "ID")]
+    id: Option<String>,
+    status: String,
+    /// Older rules have no filter.
+    prefix: String,
+    filter: Filter,
+    expiration: Vec<Action>,
+    transition: Vec<Action>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Filter {
+    prefix: String,
+    tag: Vec<IgnoredAny>,
+    and: Conditions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Conditions {
+    prefix: String,
+    tag: Vec<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Action {
+    days: Option<String>,
+    date: Option<String>,
+    storage_class: String,
+}
+
+impl Rule {
+    fn harms(&self, prefix: &str) -> bool {
+        let Filter { and, tag, .. } = &self.filter;
+        let overlaps = |scope: &String| prefix.starts_with(scope) || scope.starts_with(prefix);
+        // A rule that selects by tag never matches, because the node sets no tags.
+        let has_tags = !tag.is_empty() || !and.tag.is_empty();
+        let applies = !has_tags && [&self.prefix, &self.filter.prefix, &and.prefix].into_iter().all(overlaps);
+        // An expiration without a time removes only delete markers.
+        let expires = self.expiration.iter().any(|action| action.days.is_some() || action.date.is_some());
+        let archives = self.transition.iter().any(|action| !INSTANT_CLASSES.contains(&action.storage_class.as_str()));
+        self.status == "Enabled" && applies && (expires || archives)
+    }
+}
+
+/// The ids of the enabled lifecycle rules that may delete or archive current objects under `prefix`.
+///
+/// `None` means that the document is no lifecycle configuration.
+pub fn harmful_rules(configuration: &str, prefix: &str) -> Option<Vec<String>> {
+    let lifecycle: Lifecycle = quick_xml::de::from_str(configuration).ok()?;
+    let harmful = lifecycle.rules.iter().filter(|rule| rule.harms(prefix));
+    Some(harmful.map(|rule| printable(rule.id.as_deref().unwrap_or("without an id"))).collect())
+}
+
+/// Whether the document is a whole page of keys. Stores name the root `ListBucketResult` or similarly.
 pub fn is_whole_list(body: &[u8]) -> bool {
-    let last_tag = body.trim_ascii_end().rsplit(|letter| *letter == b'<').next().unwrap_or_default();
-    last_tag.starts_with(b"/List") && last_tag.ends_with(b">")
+    let mut reader = Reader::from_reader(body);
+    let root = next_element(&mut reader).filter(|root| root.local_name().as_ref().starts_with(b"List"));
+    root.is_some_and(|root| reader.read_to_end(root.name()).is_ok())
 }
 
 /// Cuts a stranger's text to one short line.
@@ -91,14 +144,23 @@ pub fn printable(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(WORDS_CHARS_MAX).collect()
 }
 
-/// The contents of all elements with this name, including their children.
-fn sections<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
-    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
-    text.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect()
+/// The text of the first element with this name, at any depth. The document may break off after that element.
+fn text_of(body: &[u8], name: &str) -> Option<String> {
+    let mut reader = Reader::from_reader(body);
+    let found =
+        std::iter::from_fn(|| next_element(&mut reader)).find(|element| element.name().as_ref() == name.as_bytes())?;
+    let text = reader.read_text(found.name()).ok()?;
+    Some(unescape(&text.decode().ok()?).ok()?.into_owned())
 }
 
-fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+fn next_element<'a>(reader: &mut Reader<&'a [u8]>) -> Option<BytesStart<'a>> {
+    loop {
+        match reader.read_event().ok()? {
+            Event::Start(element) => return Some(element),
+            Event::Eof => return None,
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -127,6 +189,46 @@ mod tests {
         let rules = rules.map(|(id, status, scope, action)| {
             format!("<Rule><ID>{id}</ID><Status>{status}</Status><Prefix>{scope}</Prefix>{action}</Rule>")
         });
-        assert_eq!(harmful_rules(&rules.concat(), "prod/"), ["everything", "inside"]);
+        assert_eq!(harmful(&rules.concat()), ["everything", "inside"]);
+    }
+
+    #[test]
+    fn a_filter_limits_a_rule_by_prefix_and_by_tag() {
+        let tag = "<Tag><Key>k</Key><Value>v</Value></Tag>";
+        let filters = [
+            ("all", "<Filter/>".to_owned()),
+            ("ours &amp; more", "<Filter><Prefix>pro</Prefix></Filter>".to_owned()),
+            ("other", "<Filter><Prefix>logs/</Prefix></Filter>".to_owned()),
+            ("tagged", format!("<Filter>{tag}</Filter>")),
+            ("both", format!("<Filter><And><Prefix>prod/</Prefix>{tag}{tag}</And></Filter>")),
+            (
+                "large",
+                "<Filter><And><Prefix>prod/</Prefix><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></And></Filter>"
+                    .to_owned(),
+            ),
+        ];
+        let rules = filters.map(|(id, filter)| {
+            format!("<Rule><ID>{id}</ID>{filter}<Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>")
+        });
+        assert_eq!(harmful(&rules.concat()), ["all", "ours & more", "large"]);
+    }
+
+    #[test]
+    fn an_error_is_read_at_any_depth_and_before_a_break() {
+        let body = b"<?xml version=\"1.0\"?><Response><Error><Code>Odd</Code><Message>It&#39;s odd.</Message><Tok";
+        assert_eq!(Rejection::read(403, body).to_string(), "the store answered 403 Odd: It's odd");
+        assert_eq!(Rejection::read(502, b"<html><body>Bad gateway<hr></body></html>").code, "");
+    }
+
+    #[test]
+    fn only_a_complete_list_is_whole() {
+        let list = b"<?xml version=\"1.0\"?>\n<ListBucketResult><Contents><Key>a</Key></Contents></ListBucketResult>";
+        assert!(is_whole_list(list));
+        assert!((0..list.len()).all(|end| !is_whole_list(&list[..end])));
+        assert!(!is_whole_list(b"<html></html>"));
+    }
+
+    fn harmful(rules: &str) -> Vec<String> {
+        harmful_rules(&format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>"), "prod/").unwrap()
     }
 }

@@ -12,9 +12,9 @@
 //! - Hash and encryption both cover the user's name, so a credential is useless in another account.
 //! - The master key is durable before the first credential depends on that key.
 
-use super::passwords::is_same;
-use super::private_file;
-use crate::process::random;
+use crate::passwords::is_same;
+use crate::private_file;
+use crate::random;
 use contract::login::Secret;
 use contract::users::{ACCESS_KEY, TOKEN};
 use kernel::auth::facts::Account;

@@ -4,16 +4,17 @@
 //! Owns: the file `operator.token` in the data directory: the HTTP address, a space, the token.
 //! Each start makes a new token, so a backup holds no lasting secret.
 
-use super::private_file;
-use crate::net::accept;
+use crate::private_file;
 use std::net::SocketAddr;
 use std::path::Path;
 
 const FILE: &str = "operator.token";
 
-/// Writes the file. A full disk must not stop the start, so a failure only causes a warning.
+/// Writes the file. `http` is the address at which this machine reaches the node.
+///
+/// A full disk must not stop the start, so a failure only causes a warning.
 pub fn publish(data_dir: &Path, http: SocketAddr, token: &str) {
-    let line = format!("{} {token}\n", accept::local_address(http));
+    let line = format!("{http} {token}\n");
     if let Err(error) = private_file::write(&data_dir.join(FILE), &line, false) {
         tracing::warn!(%error, "cannot write {FILE}: the command line needs --login");
     }

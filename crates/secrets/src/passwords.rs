@@ -16,7 +16,7 @@
 //!
 //! Argon2 takes tens of milliseconds and 19 MiB by design, so callers run it on a blocking thread.
 
-use crate::process::random;
+use crate::random;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
 use contract::login::Mechanism;

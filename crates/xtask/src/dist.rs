@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const BUILD: &[&str] = &["build", "--profile", "dist", "--locked", "--package", "node"];
+const BUILD: &[&str] = &["build", "--profile", "dist", "--locked", "--package", "polylog"];
 /// A sample of each kind of workload. None needs a peer or a third-party client.
 const LOADS: [(&str, &[&str]); 2] = [
     ("amqp", &["confirmed-1k", "transient-16b", "fanout-100", "calls-direct", "calls-queue-8", "declare"]),

@@ -21,7 +21,7 @@ pub struct Build {
 }
 
 /// The broker as a user builds it.
-pub static BROKER: Build = Build::new("broker", "build --release --package node");
+pub static BROKER: Build = Build::new("broker", "build --release --package polylog");
 /// The fault rigs.
 pub static TORTURE: Build = Build::new("torture", "build --release --package torture");
 /// The benchmarks.

@@ -4,7 +4,6 @@
 //! Owns: the translation between administration's shapes and AMQP's methods, tables and properties.
 //! Must not know: rights, paging, the meaning of an argument.
 
-use crate::process::random;
 use bytes::Bytes;
 use head_amqp::admin::{Message, Operator};
 use head_amqp::errors::Refusal;
@@ -25,6 +24,7 @@ use ops::admin::dialect::{Declaration, Envelope, QueueChange, QueueDialect};
 use ops::admin::host::Pending;
 use ops::admin::policies::{AppliedPolicies, Policy, PolicyKind};
 use ops::admin::{AdminError, ErrorKind, Fields, Result, Scope};
+use secrets::random;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub struct AmqpDialect {
 
 impl QueueDialect for AmqpDialect {
     fn default_route_alias(&self) -> &'static str {
-        head_amqp::DEFAULT_EXCHANGE
+        contract::users::DEFAULT_EXCHANGE
     }
 
     fn built_in_routes(&self) -> Vec<Command> {

@@ -4,13 +4,13 @@
 //! Owns: the translation between administration's shapes and the group coordinator's messages.
 //! Must not know: rights, paging, lag.
 
-use crate::client::consumer_protocol::read_assignment;
-use crate::client::refusal::name_of;
 use contract::Head;
 use head_kafka::coordinator::GROUPS;
 use head_kafka::coordinator::messages::{
     Answer, Ask, Commit, CommitPartition, CommitTopic, Delete, Describe, FetchOffsets, List,
 };
+use head_kafka::wire::consumer_protocol::read_assignment;
+use head_kafka::wire::error_names::name_of;
 use head_kafka::wire::{ErrorCode, Text};
 use kernel::catalog::Topic;
 use kernel::command::TopicSettings;

@@ -13,21 +13,21 @@ mod rocketmq_census;
 pub use kafka::KafkaDialect;
 pub use rocketmq::RocketMqDialect;
 
-use crate::access::{logins, passwords};
-use crate::net::views;
-use crate::node::Node;
-use crate::process::random;
-use crate::shards::asker::{NoReply, ShardClient};
 use contract::view::ConnectionView;
 use head_amqp::stored_policies::PolicyCache;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
-use kernel::{Catalog, Command, Ctx, Reply};
+use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, NodeId, Now, ShardId};
+use node::Node;
+use node::access::logins;
+use node::net::views;
+use node::shards::asker::{NoReply, ShardClient};
+use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, LogDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
-use ops::admin::{AdminError, Result};
+use secrets::{passwords, random};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -124,7 +124,7 @@ impl Host for NodeHost {
     }
 
     fn purges(&self) -> Vec<Command> {
-        crate::heads::purges()
+        self.node.heads.purges()
     }
 
     fn close_connection(&self, holder: HolderId, reason: &str) {
@@ -142,28 +142,5 @@ impl Host for NodeHost {
 
     fn group_dialects(&self) -> Vec<&dyn GroupDialect> {
         vec![&self.kafka, &*self.rocketmq]
-    }
-}
-
-impl Link for ShardClient {
-    fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>>> {
-        Box::pin(async move {
-            let mut replies = vec![None; commands.len()];
-            self.ask_each(commands.len(), |at| commands[at].clone(), |at, reply| replies[at] = Some(reply)).await?;
-            replies.into_iter().collect::<Option<_>>().ok_or_else(AdminError::wrong_reply)
-        })
-    }
-
-    fn tell(&self, shard: ShardId, command: Command) {
-        ShardClient::tell(self, shard, command);
-    }
-}
-
-impl From<NoReply> for AdminError {
-    fn from(cause: NoReply) -> AdminError {
-        AdminError::unavailable(match cause {
-            NoReply::TooLate => "the shards did not answer in time",
-            NoReply::Stopping => "the node is stopping",
-        })
     }
 }

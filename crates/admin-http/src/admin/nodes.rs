@@ -5,10 +5,10 @@
 //!
 //! Must not know: who calls, or how a shard changes hands.
 
-use crate::node::Node;
-use crate::shards::asker::NoReply;
 use cluster::members::{Members, NodeState, NodeView, OrderError, Profile, ShardState, ShardView, View};
 use model::{NodeId, ShardEpoch, ShardId};
+use node::Node;
+use node::shards::asker::NoReply;
 use ops::admin::cluster::{Cluster, ClusterNode, ClusterShard, NodeWord, ShardWord};
 use ops::admin::{AdminError, ErrorKind, Result};
 use std::sync::Arc;

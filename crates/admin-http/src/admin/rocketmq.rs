@@ -5,9 +5,6 @@
 //! Must not know: rights, which the head checks as it does for a client.
 
 use super::{TIMEOUT, rocketmq_census};
-use crate::node::Node;
-use crate::process::random;
-use crate::shards::asker::ShardClient;
 use contract::settings::Values;
 use contract::{Head, NodeInfo};
 use head_rocketmq::clients::{Client, Consumer, Selection, Style};
@@ -19,11 +16,14 @@ use kernel::auth::{Action, Principal};
 use kernel::catalog::Topic;
 use kernel::lease::LedgerFigures;
 use model::{HolderId, NamespaceId};
+use node::Node;
+use node::shards::asker::ShardClient;
 use ops::admin::dialect::{Commits, GroupDialect};
 use ops::admin::groups::{GroupAnswer, GroupSummary, LeaseShape, MemberShape, Resent, Unfinished};
 use ops::admin::host::{Link, Pending};
 use ops::admin::{AdminError, Result, Scope};
 use ops::metrics::rocketmq::Census;
+use secrets::random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;

@@ -6,11 +6,11 @@
 
 use super::exchanges::route_name;
 use super::{Answer, Body, Request, done, merged, not_found};
-use crate::http::query;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
 use ops::admin::{Query, Result};
+use ops::text::query;
 use serde_json::{Value, json};
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {

@@ -10,7 +10,7 @@ use super::{
     Answer, Body, Request, bindings, done, exchanges, limits, merged, not_found, permissions, policies, queues, users,
     vhosts,
 };
-use crate::http::answer;
+use crate::answer;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::limits::Limited;
 use ops::admin::policies::PolicyKind;

@@ -24,7 +24,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 
 /// Paths spell the empty name of the default exchange as `amq.default`.
 pub fn route_name(exchange: &str) -> &str {
-    if exchange == head_amqp::DEFAULT_EXCHANGE { "" } else { exchange }
+    if exchange == contract::users::DEFAULT_EXCHANGE { "" } else { exchange }
 }
 
 pub fn read(body: Body<'_>) -> Result<NewRoute> {

@@ -8,12 +8,13 @@
 //! because tools send parameters that only shape RabbitMQ's graphs.
 
 use super::Answer;
-use crate::http::{answer, query};
+use crate::answer;
 use axum::http::header;
 use axum::response::IntoResponse;
 use kernel::survey::QueueMeasure;
 use ops::admin::listing::{Key, NameFilter, Selector, Sort};
 use ops::admin::{AdminError, Page, Query, Result};
+use ops::text::query;
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
 use std::future::ready;
@@ -211,7 +212,7 @@ mod tests {
         let named: Vec<_> = rows.into_iter().map(|row| (row["name"].as_str().unwrap().to_owned(), row)).collect();
         tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
             let response = Listing::new(query)?.list_named(&named, Value::clone).await?;
-            crate::http::parse_body(&crate::http::body::read(&Default::default(), response.into_body()).await?)
+            crate::parse_body(&crate::body::read(&Default::default(), response.into_body()).await?)
         })
     }
 

@@ -4,7 +4,7 @@
 use super::body::missing;
 use super::exchanges::route_name;
 use super::{Answer, Body, Request, not_found};
-use crate::http::{answer, guard};
+use crate::{answer, guard};
 use ops::admin::messages::{Encoding, Message, NewMessage, Settlement, Take};
 use ops::admin::queues::NewQueue;
 use ops::admin::{AdminError, Result};

@@ -26,13 +26,14 @@ mod vhosts;
 pub use rates::Rates;
 
 use super::answer::{JSON_TYPE, serialized};
-use super::{Pages, parse_body, query};
+use super::{Pages, parse_body};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use body::Body;
 use listing::Listing;
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, ErrorKind, Result, Right, Saved};
+use ops::text::query;
 use serde_json::{Value, json};
 
 struct Request<'a> {

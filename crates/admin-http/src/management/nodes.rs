@@ -3,10 +3,10 @@
 
 use super::overview::churn;
 use super::{Answer, Request, merged, not_found};
-use crate::http::about::{self, DISK_FULL, is_disk_full};
-use crate::http::answer::{self, JSON_TYPE, serialized};
-use crate::process::machine;
+use crate::about::{self, DISK_FULL, is_disk_full};
+use crate::answer::{self, JSON_TYPE, serialized};
 use axum::http::StatusCode;
+use node::process::machine;
 use ops::admin::Query;
 use ops::admin::cluster::NodeWord;
 use serde_json::{Value, json};

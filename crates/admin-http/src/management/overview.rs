@@ -4,7 +4,7 @@
 use super::connections::AMQP;
 use super::rates::Subject;
 use super::{Answer, Request, not_found};
-use crate::http::{about, answer};
+use crate::{about, answer};
 use kernel::shard::Churn;
 use ops::admin::queues::Totals;
 use ops::admin::{Query, Result};

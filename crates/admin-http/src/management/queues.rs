@@ -3,10 +3,10 @@
 
 use super::rates::Subject;
 use super::{Answer, Body, Request, connections, done, merged, not_found, saved};
-use crate::text::moment::write_rfc3339;
 use kernel::survey::QueueMeasure;
 use ops::admin::queues::{NewQueue, Queue};
 use ops::admin::{Query, Result};
+use ops::text::moment::write_rfc3339;
 use serde_json::{Value, json};
 use std::time::Instant;
 

@@ -5,10 +5,10 @@
 
 use super::body::missing;
 use super::{Answer, Body, Request, done, limits, merged, not_found, saved};
-use crate::access::passwords;
 use model::base64;
 use ops::admin::users::{Secret, User};
 use ops::admin::{Admin, AdminError, ErrorKind, Query, Result, Right, Saved};
+use secrets::passwords;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::future::ready;

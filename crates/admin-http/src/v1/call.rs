@@ -3,7 +3,7 @@
 //!
 //! Owns: the query parameters, each with its description and its reader. Must not know: the operations.
 
-use crate::http::{Pages, query};
+use crate::Pages;
 use axum::http::Uri;
 use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -15,6 +15,7 @@ use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::Operation;
 use ops::api::operation::Parameter;
+use ops::text::query;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::str::FromStr;
@@ -116,7 +117,7 @@ impl<'a> Call<'a> {
 
     /// Parses the body. An empty body stands for `{}`.
     pub fn body<T: DeserializeOwned>(&self) -> Result<T> {
-        crate::http::parse_body(&self.body)
+        crate::parse_body(&self.body)
     }
 
     pub fn text(&self, name: &str) -> Option<&str> {

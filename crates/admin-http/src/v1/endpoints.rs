@@ -6,8 +6,8 @@
 
 use super::call::*;
 use super::{Answer, Endpoint, Text};
-use crate::http::management::definitions;
-use crate::http::{about, metrics_text, readyz};
+use crate::management::definitions;
+use crate::{about, metrics_text, readyz};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};

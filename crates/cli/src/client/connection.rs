@@ -11,7 +11,7 @@
 use super::credentials::Credentials;
 use super::refusal::ClientError;
 use super::request::Request;
-use crate::process::interrupt;
+use crate::interrupt;
 use bytes::Bytes;
 use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
 use head_kafka::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
@@ -90,7 +90,7 @@ impl Connection {
     fn negotiate(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),
-            client_software_version: crate::VERSION.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         // A broker that lacks the version responds in the layout of version 0.
         for version in [3, 0] {

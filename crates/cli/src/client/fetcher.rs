@@ -8,10 +8,11 @@
 //!
 //! The fetcher verifies each batch's checksum, decompresses within the model's limits and skips transaction markers.
 
-use super::refusal::{ClientError, is_retriable};
+use super::refusal::ClientError;
 use super::topics::{EARLIEST, LATEST, Topic, millis};
 use super::{Client, Retries, is_ok};
 use bytes::Bytes;
+use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use head_kafka::wire::{ErrorCode, Text};
 use model::batch::{self, CRC_START, HEADER_BYTES, Header, Record, inflate};

@@ -4,9 +4,10 @@
 //! Owns: the retries while a coordinator moves. Must not know: membership (`member.rs`).
 
 use super::connection::PendingRequest;
-use super::refusal::{ClientError, is_retriable};
+use super::refusal::ClientError;
 use super::request::Request;
 use super::{Client, Retries, is_ok};
+use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;
 use head_kafka::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -11,12 +11,12 @@
 //! Heartbeats go out between fetches. If standard output blocks for a whole session timeout, the coordinator evicts the
 //! member.
 
-use super::consumer_protocol::{
-    Subscriber, assign_ranges, read_assignment, read_subscription, write_assignment, write_subscription,
-};
+use super::assignor::{Subscriber, assign_ranges};
 use super::groups::{Committer, TopicPartition};
-use super::refusal::{ClientError, is_retriable};
+use super::refusal::ClientError;
 use super::{Client, PAUSE_MS, is_ok};
+use head_kafka::wire::consumer_protocol::{read_assignment, read_subscription, write_assignment, write_subscription};
+use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::heartbeat::HeartbeatRequest;
 use head_kafka::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use head_kafka::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};

@@ -7,8 +7,8 @@
 //! Must not know: flags, or how results are printed.
 //! Bounds: a response has at most `RESPONSE_BYTES_MAX` bytes. Every wait and every series of retries has a deadline.
 
+pub mod assignor;
 pub mod connection;
-pub mod consumer_protocol;
 pub mod credentials;
 pub mod fetcher;
 pub mod groups;
@@ -21,8 +21,8 @@ pub mod topics;
 
 use connection::Connection;
 use credentials::Credentials;
-use head_kafka::wire::ErrorCode;
 use head_kafka::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use head_kafka::wire::{ErrorCode, error_names};
 use refusal::ClientError;
 use request::Request;
 use std::collections::BTreeMap;
@@ -169,7 +169,7 @@ impl Retries {
 
     /// Backs off and returns `true` if the error is retriable and time remains.
     pub fn again_after(&self, error_code: i16) -> bool {
-        refusal::is_retriable(error_code) && self.again()
+        error_names::is_retriable(error_code) && self.again()
     }
 
     /// Backs off and returns `true` if time remains.

@@ -3,12 +3,12 @@
 
 use super::refusal::ClientError;
 use super::{Client, Retries, is_ok};
-use crate::text::nearest::nearest;
 use head_kafka::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use head_kafka::wire::messages::metadata::MetadataTopic;
 use head_kafka::wire::{ErrorCode, Uuid};
+use ops::text::nearest::nearest;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

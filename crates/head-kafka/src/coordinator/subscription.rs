@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Extracts the subscribed topics from a consumer's member metadata.
 //!
-//! Owns: the prefix of the `consumer` protocol, the only client-side format that the broker parses:
+//! Owns: the prefix of the `consumer` protocol, the only client-side format that the coordinator parses:
 //! ```text
 //! version i16 | topics: count i32, { length i16, name } | user data: length i32 (-1: null), bytes | later fields
 //! ```

@@ -9,7 +9,9 @@
 //! against an independent implementation.
 
 pub mod api_key;
+pub mod consumer_protocol;
 pub mod error_code;
+pub mod error_names;
 pub mod field;
 pub mod frame;
 pub mod messages;

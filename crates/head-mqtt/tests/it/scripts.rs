@@ -43,7 +43,7 @@ scripts!(connecting, sessions, wills, publishing, delivering, subscribing, retai
 #[test]
 fn every_normative_statement_has_a_test_or_a_reason() {
     let statements = include_str!("testdata/statements.txt");
-    let transports = include_str!("../../../node/tests/it/mqtt.rs");
+    let transports = include_str!("../../../polylog/tests/it/head_mqtt/mod.rs");
     for version in ["3.1.1:", "5:"] {
         let listed = |text: &'static str, prefix: &str| -> Vec<&str> {
             let lines = text.lines().filter_map(|line| line.strip_prefix(prefix)?.strip_prefix(version));

@@ -3,15 +3,15 @@
 //!
 //! Must not know: the protocol of the request.
 
-use super::keys::Keyring;
 use super::logins::change_access_as;
-use super::passwords;
 use crate::node::Node;
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::{Action, Resource};
 use ops::admin::{AdminError, ErrorKind};
+use secrets::keys::Keyring;
+use secrets::passwords;
 use std::sync::Arc;
 
 /// An edit starts again if another request changed the same user. After this many attempts the edit fails.

@@ -4,15 +4,15 @@
 //! A new data directory gets one namespace and one administrator: `admin.user`, or else `guest` as in RabbitMQ.
 //! Invariant: a start never changes a user that exists.
 
-use super::logins::{ANONYMOUS, change_access};
-use super::passwords;
+use super::logins::change_access;
 use crate::node::Node;
 use crate::settings::{ADMIN_PASSWORD, Settings};
-use contract::users::GUEST;
+use contract::users::{ANONYMOUS, DEFAULT_EXCHANGE, GUEST};
 use kernel::auth::access::ADMINISTRATOR;
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
 use kernel::auth::registry::{Change, DEFAULT_NAMESPACE};
 use model::NamespaceId;
+use secrets::passwords;
 use std::sync::Arc;
 
 /// # Errors
@@ -58,7 +58,7 @@ fn administrator(settings: &Settings) -> Result<(&str, Vec<Arc<str>>), String> {
 /// Applies `changes`, and adds a user with every permission in the default namespace.
 async fn add(node: &Arc<Node>, name: &str, account: Account, mut changes: Vec<Change>) {
     let [change, write, read] = [".*"; 3].map(Arc::from);
-    let names = NameGrant { change, write, read, nameless_topic: head_amqp::DEFAULT_EXCHANGE.into() };
+    let names = NameGrant { change, write, read, nameless_topic: DEFAULT_EXCHANGE.into() };
     let grant = Grant { names: Some(names), keys: Vec::new() };
     changes.push((FactKey::User(name.into()), Some(Fact::User(account))));
     changes.push((FactKey::Grant(NamespaceId::DEFAULT, name.into()), Some(Fact::Grant(grant))));

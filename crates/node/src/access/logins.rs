@@ -10,15 +10,12 @@
 //! Clients that reconnect therefore skip the slow hash. The cache has one entry for each user.
 
 use crate::access::jwt::Issuer;
-use crate::access::keys::{self, Keyring, MASTER_KEY_FILE};
 use crate::access::login_queue::{LoginQueue, Overloaded};
-use crate::access::passwords;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
-use crate::process::random;
 use crate::settings::{ListenerLogin, Settings};
 use crate::shards::asker::ShardClient;
-use contract::users::{self, GUEST};
+use contract::users::{self, ANONYMOUS, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::registry::{self, ACCESS, Change, Changed};
@@ -27,6 +24,8 @@ use kernel::{Command, Reply};
 use model::{NamespaceId, ShardId};
 use ops::admin::AdminError;
 use parking_lot::Mutex;
+use secrets::keys::{self, Keyring, MASTER_KEY_FILE};
+use secrets::{passwords, random};
 use sha2::Sha256;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -34,8 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The user of remote clients without credentials, if the operator admits such clients. The name is Apache Kafka's.
-pub const ANONYMOUS: &str = "ANONYMOUS";
 /// Timeout for a change to users or permissions.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,7 +55,7 @@ impl Logins {
     /// The master key or the identity provider's keys are unusable.
     pub fn open(settings: &Settings) -> Result<Logins, String> {
         let key_file = match settings.auth_key_file.as_str() {
-            "" => (settings.storage != "memory").then(|| settings.data_dir.join(MASTER_KEY_FILE)),
+            "" => settings.storage.uses_directory().then(|| settings.data_dir.join(MASTER_KEY_FILE)),
             path => Some(path.into()),
         };
         Logins::with_keyring(settings, Keyring::open(key_file)?)

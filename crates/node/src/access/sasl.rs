@@ -5,10 +5,10 @@
 //! Must not know: the frames that carry these messages.
 //! Source: RFC 4616 (PLAIN), RFC 5802 and RFC 7677 (SCRAM), RFC 7628 (OAUTHBEARER).
 
-use super::passwords::{self, SCRAM_ROUNDS};
 use contract::login::{Mechanism, Secret};
 use hmac::{Hmac, KeyInit, Mac};
 use model::base64;
+use secrets::passwords::{self, SCRAM_ROUNDS};
 use sha2::{Digest, Sha256, Sha512};
 use std::sync::Arc;
 

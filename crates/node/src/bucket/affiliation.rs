@@ -4,9 +4,9 @@
 //! A prefix whose objects have all expired looks like a new prefix, and so does a misspelled prefix.
 //! Invariant: a directory that has served one cluster neither founds nor joins another cluster.
 
-use super::store::Store;
-use crate::access::private_file;
 use model::ids::base64_url;
+use s3::Store;
+use secrets::private_file;
 use std::io::ErrorKind;
 use std::path::Path;
 

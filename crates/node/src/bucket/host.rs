@@ -7,13 +7,13 @@
 
 use super::reads::BucketReads;
 use super::shard_task;
-use super::store::Store;
 use crate::node::Node;
 use cluster::members::Closed;
 use contract::settings::Values;
 use kernel::shard::ShardConfig;
 use model::{NodeId, ShardEpoch, ShardId};
 use parking_lot::Mutex;
+use s3::Store;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

@@ -6,5 +6,4 @@ pub mod host;
 pub mod reads;
 mod shard_io;
 mod shard_task;
-pub mod store;
 pub mod tiering;

@@ -4,13 +4,14 @@
 //! Owns: the task that drives the cache. Must not know: who reads.
 //! No thread waits for the bucket. The shards bound their reads, and thereby the task's queue.
 
-use super::store::{Driver, Store};
-use crate::process::{machine, random};
+use crate::process::machine;
 use crate::settings::Settings;
 use contract::settings::{GIB, MIB};
 use kernel::log::read::{BlockRead, VerifiedBlocks};
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, StorageError};
 use ops::Metrics;
+use s3::{Driver, Store};
+use secrets::random;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;

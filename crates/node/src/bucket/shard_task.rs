@@ -12,10 +12,7 @@
 
 use super::host::{Claimant, Host, Order, ShardEvent};
 use super::shard_io::ShardIo;
-use super::store::{Driver, now_us};
-use crate::heads;
 use crate::node::Node;
-use crate::process::random;
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use crate::shards::storage::OpenErrorText;
 use cluster::forward::first_epochs;
@@ -24,6 +21,8 @@ use kernel::shard::{Loaded, Loader, OpenError, ShardConfig};
 use kernel::{Effect, Shard};
 use model::storage::WalOpened;
 use model::{NodeId, ShardId};
+use s3::{Driver, now_us};
+use secrets::random;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -209,7 +208,7 @@ impl ShardTask<'_> {
     fn occupy(&mut self, log: WalOpened) -> Result<(), End> {
         let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else { return Ok(()) };
         let (id, epoch, frames, segments) = (self.config.shard, log.epoch, log.frames.len(), loaded.segments());
-        let (coordinators, clock) = (heads::coordinators(&self.host.resources.values), self.node.clock);
+        let (coordinators, clock) = (self.node.heads.coordinators(&self.host.resources.values), self.node.clock);
         let mut shard = block_in_place(|| Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now()))
             .map_err(|error| End::Damaged(describe(&error)))?;
         shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));

@@ -8,7 +8,7 @@
 //! connection and backs off.
 
 use crate::net::admission::{Admission, Verdict};
-use crate::net::connection::{Bounds, Connection, End, Outcome};
+use crate::net::connection::{Bounds, Connection, ConnectionMemory, End, Outcome};
 use crate::net::driver::{Arrival, Driver};
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
@@ -16,10 +16,10 @@ use crate::net::log_limit::LogLimit;
 use crate::net::request_memory::RequestMemory;
 use crate::net::tls::{Offer, Tls};
 use crate::node::Node;
-use crate::process::random;
 use contract::memory::Charge;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
 use ops::metrics::CloseReason;
+use secrets::random;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -185,8 +185,12 @@ fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Opti
         Some(None) => return counted.ended(End::Fault("cannot set up TLS".to_owned())),
     };
     let shared = counted.shared.clone();
-    let (node, memory) =
-        (shared.node.clone(), (shared.memory.share(), shared.fetch_memory.share(), shared.info.memory.charge()));
+    let node = shared.node.clone();
+    let memory = ConnectionMemory {
+        requests: shared.memory.share(),
+        fetches: shared.fetch_memory.share(),
+        input: shared.info.memory.charge(),
+    };
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
     let open =

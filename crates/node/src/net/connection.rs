@@ -92,6 +92,16 @@ pub enum Outcome {
     Migrates,
 }
 
+/// A connection's parts of the node's memory budgets.
+pub struct ConnectionMemory {
+    /// Large requests that have not arrived whole.
+    pub requests: Share,
+    /// Answers to reads.
+    pub fetches: FetchShare,
+    /// The input buffer.
+    pub input: Charge,
+}
+
 /// One connection, from accept to close.
 pub struct Connection<S: Stream> {
     node: Arc<Node>,
@@ -212,8 +222,9 @@ impl<S: Stream> Connection<S> {
         (stream, tls): (TcpStream, Option<Box<Tls>>),
         driver: Driver<S>,
         bounds: Bounds,
-        (share, fetch_share, input_charge): (Share, FetchShare, Charge),
+        memory: ConnectionMemory,
     ) -> Connection<S> {
+        let ConnectionMemory { requests: share, fetches: fetch_share, input: input_charge } = memory;
         Connection {
             node,
             stream,
@@ -419,9 +430,9 @@ impl<S: Stream> Connection<S> {
         while let Some(submission) = self.driver.poll_command(now) {
             self.unanswered += usize::from(submission.command.is_answered());
             if let Some(bytes_max) = submission.command.fetch_bytes_max() {
-                self.fetch
-                    .leasing
-                    .extend(matches!(submission.command, Command::Acquire(_)).then_some(submission.ticket));
+                if matches!(submission.command, Command::Acquire(_)) {
+                    self.fetch.leasing.push(submission.ticket);
+                }
                 // The reads of one wave together fit into one answer.
                 self.fetch.waiting_bytes += bytes_max;
                 self.fetch.waiting.push(submission);

@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_common_name_is_found_and_bytes_that_are_no_certificate_harm_nobody() {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/testdata/tls/client.pem");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../polylog/tests/it/testdata/tls/client.pem");
         let certificate = certificates(&file).unwrap().remove(0);
         assert_eq!(common_name(&certificate).as_deref(), Some("guest"));
         for end in 0..certificate.len() {

@@ -262,7 +262,7 @@ fn values<'a>(request: &'a str, wanted: &'a str) -> impl Iterator<Item = &'a str
 }
 
 fn is_local(origin: &str) -> bool {
-    let uri = origin.parse::<axum::http::Uri>().ok();
+    let uri = origin.parse::<http::Uri>().ok();
     let host = uri.as_ref().and_then(|uri| uri.host()).unwrap_or_default().trim_matches(['[', ']']);
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -7,12 +7,10 @@
 //! wakeups and drains happen outside the lock. A cell calls in under its token, so no token is taken under the lock.
 
 use super::link::{Link, LinkHandler};
-use crate::heads;
+use crate::budget;
 use crate::net::loops::Sleeper;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
-use crate::process::random;
-use crate::serve::budget;
 use crate::settings::Loaded;
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use bytes::Bytes;
@@ -22,6 +20,7 @@ use kernel::{Effect, Reply};
 use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use ops::metrics::ForwardLevels;
 use parking_lot::Mutex;
+use secrets::random;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -90,7 +89,7 @@ impl Forwarding {
         config.bytes_max = config.bytes_max.min(limits.request_bytes_max as usize);
         // A shard parks half of its tail. The window leaves half of that room for each sender's last read.
         config.routed_bytes_max = (limits.tail_bytes_max as usize / node.shards.len() / 4).max(ROUTED_BYTES_MIN);
-        let router = Router::new(config, &heads::coordinators(&loaded.values));
+        let router = Router::new(config, &loaded.heads.coordinators(&loaded.values));
         let forwarding = Arc::new(Forwarding {
             node: Arc::downgrade(node),
             state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),

@@ -127,7 +127,7 @@ impl Credentials {
         } else if !is_published(caller.clone()).await {
             Some(format!("the bucket does not show this certificate for node {node}"))
         } else if version != lane.version() {
-            Some(format!("Polylog {} speaks link version {}, not {version}", crate::VERSION, lane.version()))
+            Some(format!("Polylog {} speaks link version {}, not {version}", env!("CARGO_PKG_VERSION"), lane.version()))
         } else {
             None
         };

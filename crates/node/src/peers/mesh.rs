@@ -9,13 +9,13 @@
 
 use super::handshake::{Caller, Credentials, Lane, Stream};
 use super::link::{Bounds, Link, LinkHandler};
-use crate::bucket::store::now_us;
 use crate::net::log_limit::LogLimit;
 use bytes::Bytes;
 use cluster::members::{Message, Profile, View};
 use model::NodeId;
 use ops::Metrics;
 use parking_lot::Mutex;
+use s3::now_us;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;

@@ -30,7 +30,7 @@ pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listen
         zone: settings.node_zone.clone(),
         home: format!("{}:{}", host_name(), directory.display()),
         lock: lock_name(&directory).unwrap_or_default(),
-        version: crate::VERSION.to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         address: address(&inner_host, port.unwrap_or(inner.port())),
         http: address(&reachable(&http.ip().to_string()), http.port()),
         listeners: listeners.collect(),

@@ -5,10 +5,7 @@
 
 pub mod clock;
 pub mod failure;
-pub mod interrupt;
 pub mod logging;
 pub mod machine;
 pub mod notify;
-pub mod planted;
-pub mod random;
 pub mod spare_memory;

@@ -5,11 +5,10 @@
 //! Must not know: value syntax (`value.rs`), precedence (`mod.rs`).
 
 use super::SettingsError;
-use super::list;
-use crate::heads;
-use crate::text::nearest::nearest;
+use crate::heads::Heads;
 use contract::Protocol;
 use contract::settings::Kind;
+use ops::text::nearest::nearest;
 use std::ops::Range;
 use std::path::Path;
 use toml::Spanned;
@@ -45,8 +44,8 @@ const LISTENER_KEYS: [&str; 8] =
 ///
 /// # Errors
 /// Invalid TOML or an unknown setting. The error gives the line and suggests a similar name.
-pub fn parse(path: &Path, text: &str) -> Result<File, SettingsError> {
-    let mut reader = Reader { path, text, file: File::default() };
+pub fn parse(heads: Heads, path: &Path, text: &str) -> Result<File, SettingsError> {
+    let mut reader = Reader { heads, path, text, file: File::default() };
     let table = DeTable::parse(text).map_err(|error| {
         let line = error.span().map_or(1, |span| reader.line(&span));
         reader.error(line, error.message().to_owned())
@@ -56,6 +55,7 @@ pub fn parse(path: &Path, text: &str) -> Result<File, SettingsError> {
 }
 
 struct Reader<'a> {
+    heads: Heads,
     path: &'a Path,
     text: &'a str,
     file: File,
@@ -68,25 +68,25 @@ impl Reader<'_> {
             let name =
                 if prefix.is_empty() { key.get_ref().to_string() } else { format!("{prefix}.{}", key.get_ref()) };
             match value.get_ref() {
-                DeValue::Array(array) if listener_protocol(&name).is_some() => {
+                DeValue::Array(array) if listener_protocol(self.heads, &name).is_some() => {
                     for listener in array.iter() {
                         self.listener(line, &name, listener)?;
                     }
                 }
                 DeValue::Table(inner) => {
                     let known = |setting: &str| setting.strip_prefix(&name).is_some_and(|rest| rest.starts_with('.'));
-                    if !list::all().any(|setting| known(setting.name)) {
-                        return Err(self.unknown(line, "section", &name, sections()));
+                    if !self.heads.settings().any(|setting| known(setting.name)) {
+                        return Err(self.unknown(line, "section", &name, sections(self.heads)));
                     }
                     self.table(&name, inner)?;
                 }
                 value => {
-                    let Some(setting) = list::all().find(|setting| setting.name == name) else {
+                    let Some(setting) = self.heads.settings().find(|setting| setting.name == name) else {
                         return Err(self.unknown(
                             line,
                             "setting",
                             &name,
-                            list::all().map(|setting| setting.name.to_owned()),
+                            self.heads.settings().map(|setting| setting.name.to_owned()),
                         ));
                     };
                     let text = self.scalar(line, &name, setting.kind, value)?;
@@ -98,7 +98,7 @@ impl Reader<'_> {
     }
 
     fn listener(&mut self, line: usize, name: &str, listener: &Spanned<DeValue<'_>>) -> Result<(), SettingsError> {
-        let (Some(protocol), DeValue::Table(table)) = (listener_protocol(name), listener.get_ref()) else {
+        let (Some(protocol), DeValue::Table(table)) = (listener_protocol(self.heads, name), listener.get_ref()) else {
             return Err(self.error(line, format!("{name}: write each listener as a table under [[{name}]]")));
         };
         let keys = || LISTENER_KEYS.into_iter().chain(protocol.setting("advertise").map(|_| "advertise"));
@@ -153,9 +153,9 @@ impl Reader<'_> {
 }
 
 /// Finds the protocol of a `[[PROTOCOL.listener]]` table.
-fn listener_protocol(table: &str) -> Option<&'static Protocol> {
+fn listener_protocol(heads: Heads, table: &str) -> Option<&'static Protocol> {
     let name = table.strip_suffix(".listener")?;
-    heads::protocols().find(|protocol| protocol.name == name)
+    heads.protocols().find(|protocol| protocol.name == name)
 }
 
 fn wanted(kind: Kind) -> &'static str {
@@ -169,6 +169,6 @@ fn wanted(kind: Kind) -> &'static str {
     }
 }
 
-fn sections() -> impl Iterator<Item = String> {
-    list::all().filter_map(|setting| setting.name.rsplit_once('.').map(|(section, _)| section.to_owned()))
+fn sections(heads: Heads) -> impl Iterator<Item = String> {
+    heads.settings().filter_map(|setting| setting.name.rsplit_once('.').map(|(section, _)| section.to_owned()))
 }

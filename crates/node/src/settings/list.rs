@@ -1,30 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node's own settings, joined with the settings that each head declares.
+//! The node's own settings. Each head declares its settings itself.
 //!
 //! Must not know: how values are parsed, or which source wins.
 
-use crate::heads;
-use contract::settings::{DAY, Declaration, GIB, Kind, MIB, SECOND, TIB};
+use super::mode::StorageMode;
+use contract::settings::{DAY, GIB, Kind, MIB, SECOND, TIB};
+use ops::metrics::bucket::Prices;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-
-/// Every setting of this binary: the node's own, then those of each head.
-pub fn all() -> impl Iterator<Item = &'static Declaration> {
-    Settings::LIST.iter().chain(heads::protocols().flat_map(|protocol| protocol.settings))
-}
-
-/// The settings that `polylog settings` shows. Debug and release builds show the same list.
-pub fn shown() -> impl Iterator<Item = &'static Declaration> {
-    let protocols = heads::protocols().filter(|protocol| !protocol.is_example);
-    Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings))
-}
 
 contract::declare_settings! {
     pub struct Settings;
 
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
         "Directory for all persistent data. With storage = bucket, only for scratch files and the operator token.";
-    storage: String = "storage", Kind::Choice(&["local", "tiered", "bucket", "memory"]), "local",
+    storage: StorageMode = "storage", Kind::Choice(StorageMode::NAMES), "local",
         Some(("storage", "MODE")),
         "Storage backend. local = files in data_dir, synced before each acknowledgement; tiered = the same, with old \
          segments and a backup in bucket.url; bucket = objects in bucket.url, shared by any number of nodes; \
@@ -181,34 +171,21 @@ contract::declare_settings! {
         "Minimum severity to log.";
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_default_is_a_value_of_its_kind() {
-        for setting in all() {
-            let value = setting.kind.read(setting.default).unwrap_or_else(|why| panic!("{} {why}", setting.name));
-            assert_eq!(setting.kind.write(&value), setting.default, "{}", setting.name);
-        }
-    }
-
-    #[test]
-    fn names_flags_and_variables_are_unique_and_bounds_say_so() {
-        let mut names: Vec<String> = all().map(Declaration::env).collect();
-        names.extend(all().filter_map(|setting| setting.flag).map(|(flag, _)| flag.to_owned()));
-        let count = names.len();
-        names.sort();
-        names.dedup();
-        assert_eq!(names.len(), count);
-        for setting in all() {
-            assert!(setting.meaning.ends_with('.'), "{}", setting.name);
-            let says_unit = |unit: &str| setting.name.split(['.', '_']).any(|word| word == unit);
-            match setting.kind {
-                Kind::Size { .. } | Kind::SizeOrAuto { .. } => assert!(says_unit("bytes"), "{}", setting.name),
-                Kind::Time { .. } => assert!(says_unit("ms") || says_unit("age"), "{}", setting.name),
-                _ => {}
-            }
+impl Settings {
+    /// The options of the bucket's client.
+    pub fn store_options(&self) -> s3::Options {
+        s3::Options {
+            url: self.bucket_url.clone(),
+            endpoint: self.bucket_endpoint.clone(),
+            region: self.bucket_region.clone(),
+            cluster_name: self.cluster_name.clone(),
+            put_rate_max: self.bucket_put_rate_max,
+            added_latency_ms: self.bucket_added_latency_ms,
+            prices: Prices {
+                million_puts_cents: self.bucket_price_puts_cents,
+                million_gets_cents: self.bucket_price_gets_cents,
+                tib_month_cents: self.bucket_price_storage_cents,
+            },
         }
     }
 }

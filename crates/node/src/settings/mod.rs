@@ -5,15 +5,17 @@
 //! Must not know: how the node and the heads use the values.
 
 pub mod file;
-pub mod list;
+mod list;
+mod mode;
 pub mod show;
 
 pub use list::Settings;
+pub use mode::StorageMode;
 
-use crate::heads;
-use crate::text::nearest::nearest;
+use crate::heads::Heads;
 use contract::Protocol;
 use contract::settings::{Declaration, Kind, Value, Values, read_host};
+use ops::text::nearest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -115,8 +117,9 @@ pub struct TlsFiles {
 }
 
 /// The configuration after all sources are merged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Loaded {
+    pub heads: Heads,
     pub settings: Settings,
     /// `PROTOCOL.bind` and `PROTOCOL.advertise` apply to the first listener of each protocol.
     pub listeners: Vec<Listener>,
@@ -140,19 +143,19 @@ pub struct Sources<'a> {
 ///
 /// # Errors
 /// The first unknown or invalid setting.
-pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
+pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     let mut values = BTreeMap::new();
-    for setting in list::all() {
+    for setting in heads.settings() {
         let value = read(setting, setting.default, || "built in".to_owned())?;
         values.insert(setting.name, (value, Source::Default));
     }
 
     let mut file = file::File::default();
     if let Some((path, text)) = sources.file {
-        file = file::parse(path, text)?;
+        file = file::parse(heads, path, text)?;
         for entry in &file.entries {
             let place = || format!("{}:{}", path.display(), entry.line);
-            let value = read(declaration(entry.name), &entry.text, place)?;
+            let value = read(declaration(heads, entry.name), &entry.text, place)?;
             values.insert(entry.name, (value, Source::File { line: entry.line }));
             if let Some((section, key @ ("bind" | "advertise"))) = entry.name.split_once('.')
                 && file.listeners.iter().any(|table| table.protocol == section)
@@ -171,8 +174,8 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
         {
             continue;
         }
-        let Some(setting) = list::all().find(|setting| setting.env() == *variable) else {
-            let names = list::all().map(Declaration::env);
+        let Some(setting) = heads.settings().find(|setting| setting.env() == *variable) else {
+            let names = heads.settings().map(Declaration::env);
             let hint = nearest(variable, names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
             return Err(SettingsError {
                 place: "environment".to_owned(),
@@ -184,7 +187,7 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     }
 
     for (name, text) in &sources.flags {
-        let setting = declaration(name);
+        let setting = declaration(heads, name);
         let flag = setting.flag.map_or("", |(flag, _)| flag);
         let value = read(setting, text, || format!("--{flag}"))?;
         values.insert(setting.name, (value, Source::Flag));
@@ -193,16 +196,16 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     let path = sources.file.map(|(path, _)| path);
     let sources = values.iter().map(|(name, (_, source))| (*name, source.clone())).collect();
     let values = Values(values.into_iter().map(|(name, (value, _))| (name, value)).collect());
-    let mut loaded = Loaded { settings: Settings::from_values(&values), listeners: Vec::new(), values, sources };
-    for protocol in heads::protocols() {
+    let mut loaded = Loaded { heads, settings: Settings::from_values(&values), listeners: Vec::new(), values, sources };
+    for protocol in heads.protocols() {
         loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);
     }
     Ok(loaded)
 }
 
 /// The default of every setting, for tools that open a data directory without serving it.
-pub fn defaults() -> Values {
-    load(&Sources::default()).expect("a test checks that every default is valid").values
+pub fn defaults(heads: Heads) -> Values {
+    load(heads, &Sources::default()).expect("a test checks that every default is valid").values
 }
 
 impl Loaded {
@@ -259,8 +262,8 @@ fn resolve(host_and_port: &str) -> Result<SocketAddr, String> {
     addresses.next().ok_or_else(|| "the host has no address".to_owned())
 }
 
-fn declaration(name: &str) -> &'static Declaration {
-    list::all().find(|setting| setting.name == name).expect("the name comes from the settings list")
+fn declaration(heads: Heads, name: &str) -> &'static Declaration {
+    heads.settings().find(|setting| setting.name == name).expect("the name comes from the settings list")
 }
 
 fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result<Value, SettingsError> {
@@ -339,10 +342,14 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::heads::Row;
+
+    const HEADS: Heads =
+        Heads(&[Row::of::<head_kafka::Kafka>(), Row::of::<head_amqp::Amqp>(), Row::of::<head_rocketmq::RocketMq>()]);
 
     fn load_file(text: &str) -> Result<Loaded, String> {
         let sources = Sources { file: Some((Path::new("polylog.toml"), text)), ..Sources::default() };
-        load(&sources).map_err(|error| error.to_string())
+        load(HEADS, &sources).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -359,11 +366,11 @@ mod tests {
             ],
             flags: vec![("kafka.bind", "127.0.0.1:3".into())],
         };
-        let loaded = load(&sources).unwrap();
+        let loaded = load(HEADS, &sources).unwrap();
         assert_eq!(loaded.values.get::<SocketAddr>("kafka.bind").port(), 3);
         assert_eq!(loaded.settings.shards, Some(2));
         assert_eq!(loaded.values.get::<u64>("kafka.default_partitions"), 3);
-        assert_eq!(loaded.settings.storage, "memory");
+        assert_eq!(loaded.settings.storage, StorageMode::Memory);
         assert_eq!(loaded.values.get::<u64>("kafka.idle_ms_max"), 600_000);
         assert_eq!(loaded.sources["kafka.bind"], Source::Flag);
         assert_eq!(loaded.sources["kafka.default_partitions"], Source::File { line: 4 });
@@ -407,7 +414,7 @@ mod tests {
     fn a_wrong_variable_or_flag_is_named() {
         let with_env = |name: &str, text: &str| {
             let env = vec![(name.to_owned(), text.to_owned())];
-            load(&Sources { env, ..Sources::default() }).unwrap_err().to_string()
+            load(HEADS, &Sources { env, ..Sources::default() }).unwrap_err().to_string()
         };
         assert_eq!(
             with_env("POLYLOG_KAFKA_DEFAULT_PARTITION", "3"),
@@ -419,7 +426,7 @@ mod tests {
             "environment: POLYLOG_SHARDS: shards must be a whole number (auto, or 1 to 64), not \"many\""
         );
         let flags = vec![("storage", "tape".to_owned())];
-        let error = load(&Sources { flags, ..Sources::default() }).unwrap_err();
+        let error = load(HEADS, &Sources { flags, ..Sources::default() }).unwrap_err();
         assert_eq!(error.to_string(), "--storage: storage must be local or tiered or bucket or memory, not \"tape\"");
     }
 
@@ -449,7 +456,7 @@ bind = \"127.0.0.1:9093\"
 advertise = \"broker.example:19093\"
 ";
         let flags = vec![("kafka.advertise", "localhost".to_owned())];
-        let loaded = load(&Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
+        let loaded = load(HEADS, &Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
         let [inside, outside] = loaded.listeners_of("kafka").collect::<Vec<_>>()[..] else {
             panic!("{:?}", loaded.listeners)
         };
@@ -478,7 +485,8 @@ advertise = \"broker.example:19093\"
     fn amqp_is_served_unless_it_is_switched_off_and_must_be_if_somebody_asked_for_it() {
         let listeners = |text: &str, flags: &[(&'static str, &str)]| {
             let flags = flags.iter().map(|(name, text)| (*name, (*text).to_owned())).collect();
-            let loaded = load(&Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
+            let loaded =
+                load(HEADS, &Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
             let shown = |listener: Listener| (listener.name, listener.bind.port(), listener.is_wanted);
             loaded.listeners_of("amqp").cloned().map(shown).collect::<Vec<_>>()
         };

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog settings` prints all settings as a table or as JSON.
 
-use super::Loaded;
-use super::list;
+use super::{Loaded, Settings};
+use contract::settings::Declaration;
 use serde::Serialize;
 use std::fmt::Write;
 
 /// Formats each setting as one table row with its description underneath.
 pub fn table(loaded: &Loaded) -> String {
-    let rows: Vec<[String; 4]> = list::shown()
+    let rows: Vec<[String; 4]> = shown(loaded)
         .map(|setting| {
             let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
-            let mut shown = quoted(&setting.kind.write(value));
+            let mut value_text = quoted(&setting.kind.write(value));
             if *source != super::Source::Default {
-                let _ = write!(shown, " ({source}; default {})", quoted(setting.default));
+                let _ = write!(value_text, " ({source}; default {})", quoted(setting.default));
             }
             let flag =
                 setting.flag.map_or(String::new(), |(flag, value)| format!("--{flag} {value}").trim_end().to_owned());
-            [setting.name.to_owned(), shown, setting.kind.range(), flag]
+            [setting.name.to_owned(), value_text, setting.kind.range(), flag]
         })
         .collect();
     let headings = ["SETTING", "VALUE", "ALLOWED", "FLAG"].map(str::to_owned);
@@ -35,7 +35,7 @@ pub fn table(loaded: &Loaded) -> String {
         }
     };
     line(&headings, "");
-    for (row, setting) in rows.iter().zip(list::shown()) {
+    for (row, setting) in rows.iter().zip(shown(loaded)) {
         line(row, setting.meaning);
     }
     text.push_str(
@@ -46,6 +46,12 @@ pub fn table(loaded: &Loaded) -> String {
          clients that name none, and require_login = true refuses clients without credentials.\n",
     );
     text
+}
+
+/// Leaves out the example protocol, so that debug and release builds show the same list.
+fn shown(loaded: &Loaded) -> impl Iterator<Item = &'static Declaration> {
+    let protocols = loaded.heads.protocols().filter(|protocol| !protocol.is_example);
+    Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings))
 }
 
 fn quoted(text: &str) -> String {
@@ -70,7 +76,7 @@ struct Row {
 /// # Errors
 /// Serialization errors, which plain strings never cause.
 pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
-    let rows: Vec<Row> = list::shown()
+    let rows: Vec<Row> = shown(loaded)
         .map(|setting| {
             let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
             Row {

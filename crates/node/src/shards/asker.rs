@@ -16,6 +16,8 @@ use contract::Submission;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, ShardId, Ticket};
+use ops::admin::AdminError;
+use ops::admin::host::{Link, Pending};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -32,6 +34,15 @@ pub enum NoReply {
     TooLate,
     /// The node is shutting down.
     Stopping,
+}
+
+impl From<NoReply> for AdminError {
+    fn from(cause: NoReply) -> AdminError {
+        AdminError::unavailable(match cause {
+            NoReply::TooLate => "the shards did not answer in time",
+            NoReply::Stopping => "the node is stopping",
+        })
+    }
 }
 
 /// An in-process client of the shards.
@@ -160,6 +171,20 @@ impl Drop for ShardClient {
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.leave(&self.node, self.holder, Vec::new());
         }
+    }
+}
+
+impl Link for ShardClient {
+    fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>, AdminError>> {
+        Box::pin(async move {
+            let mut replies = vec![None; commands.len()];
+            self.ask_each(commands.len(), |at| commands[at].clone(), |at, reply| replies[at] = Some(reply)).await?;
+            replies.into_iter().collect::<Option<_>>().ok_or_else(AdminError::wrong_reply)
+        })
+    }
+
+    fn tell(&self, shard: ShardId, command: Command) {
+        ShardClient::tell(self, shard, command);
     }
 }
 

@@ -22,7 +22,6 @@
 //! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
 //! reading while the mailbox exceeds `MAILBOX_BYTES_MAX` or `STILL_MAIL_MAX`.
 
-use crate::bucket::store;
 use crate::net::loops::Sleeper;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
@@ -131,7 +130,7 @@ struct Occupant {
 
 /// One epoch of a shard whose log is in a bucket.
 struct Tenure {
-    /// The shard stands still from this reading of [`store::now_us`] on.
+    /// The shard stands still from this reading of [`s3::now_us`] on.
     lease_end_us: u64,
     /// Takes the shard's storage operations and computations.
     io: UnboundedSender<Effect>,
@@ -200,7 +199,7 @@ impl ShardMailbox {
         *token = Some(Occupant { shard, tenure: Some(Tenure { lease_end_us: 0, io }) });
     }
 
-    /// Lets the shard run until [`store::now_us`] reaches `end_us`. Call `drain` afterwards.
+    /// Lets the shard run until [`s3::now_us`] reaches `end_us`. Call `drain` afterwards.
     pub fn set_lease(&self, end_us: u64) {
         if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
             tenure.lease_end_us = end_us;
@@ -325,7 +324,7 @@ impl ShardMailbox {
         let stopped = loop {
             let mut mailbox = self.mailbox.lock();
             // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
-            if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= store::now_us()) {
+            if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= s3::now_us()) {
                 self.is_crowded.store(mailbox.len() > STILL_MAIL_MAX, Ordering::Relaxed);
                 break Stopped::NoLease;
             }
@@ -507,6 +506,7 @@ impl Drop for PanicIsFatal<'_> {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use crate::heads::Heads;
     use crate::net::loops::Loops;
     use crate::net::mailbox::ConnectionMailbox;
     use crate::node::Parts;
@@ -562,6 +562,7 @@ pub mod tests {
         shard.hello(clock.now(), epochs);
         let health = Arc::new(Health::default());
         let parts = Parts {
+            heads: Heads(&[]),
             clock,
             metrics: Arc::new(Metrics::default()),
             failure: Failure::new(health.clone()),
@@ -569,8 +570,8 @@ pub mod tests {
             runtime: runtime.handle().clone(),
             loops,
         };
-        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults());
-        settings.storage = "memory".to_owned();
+        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[])));
+        settings.storage = crate::settings::StorageMode::Memory;
         let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![Some(shard)]);
         node.health.ready();
         Rig { runtime, node }
@@ -580,7 +581,7 @@ pub mod tests {
         let (holder, mailbox) = node.holders.join();
         let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
         let command = Command::DeclareTopic(DeclareTopic {
-            topic: TopicId::from_random(crate::process::random::bytes()),
+            topic: TopicId::from_random(secrets::random::bytes()),
             name: Arc::from(name),
             partition_count: 1,
             settings: TopicSettings::default(),
@@ -617,7 +618,7 @@ pub mod tests {
         let (cell, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
         cell.start(&node);
         cell.occupy(cell.vacate().unwrap(), io);
-        cell.set_lease(store::now_us());
+        cell.set_lease(s3::now_us());
         cell.send(&node, declare(&node, "t").1);
         assert_eq!((cell.has_mail(), cell.timeout_us(), effects.len()), (true, None, 0));
         cell.set_lease(u64::MAX);

@@ -11,11 +11,10 @@
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
 use crate::bucket::affiliation;
-use crate::bucket::store::{Purpose, Store};
 use crate::bucket::tiering::Completion;
-use crate::heads;
+use crate::heads::Heads;
 use crate::process::clock::Clock;
-use crate::process::random;
+use crate::settings::StorageMode;
 use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
@@ -25,6 +24,8 @@ use model::limits::BLOCK_BYTES;
 use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
 use ops::Health;
+use s3::{Purpose, Store};
+use secrets::random;
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage::disk::real::{DirLock, RealDisk};
@@ -47,7 +48,7 @@ const SCRATCH_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 /// The settings that storage and recovery need.
 #[derive(Clone, Debug)]
 pub struct StorageSettings {
-    pub mode: String,
+    pub mode: StorageMode,
     pub data_dir: PathBuf,
     /// The requested count, which must match an existing directory.
     pub shards: Option<u32>,
@@ -63,6 +64,7 @@ pub struct StorageSettings {
     pub producer_expiry_ms: u64,
     /// Total for all shards.
     pub producers_max: u32,
+    pub heads: Heads,
     /// Configures the heads' coordinators.
     pub values: Values,
 }
@@ -152,7 +154,7 @@ impl Storage {
     /// # Errors
     /// The directory is unusable. The message is meant for the operator.
     pub fn open(settings: &StorageSettings) -> Result<Storage, String> {
-        if settings.mode == "memory" {
+        if settings.mode == StorageMode::Memory {
             return Ok(Storage {
                 cluster_id: base64_url(&random::bytes::<16>()),
                 settings: settings.clone(),
@@ -209,7 +211,7 @@ impl Storage {
     /// The directory's identity and a disk handle, if segments move to a bucket.
     pub fn tiered(&self) -> Option<(Identity, RealDisk)> {
         let Medium::Local { identity, disk, .. } = &self.medium else { return None };
-        (self.mode() == "tiered").then(|| (*identity, disk.another()))
+        (self.mode() == StorageMode::Tiered).then(|| (*identity, disk.another()))
     }
 
     pub fn has_local_log(&self) -> bool {
@@ -217,8 +219,8 @@ impl Storage {
     }
 
     /// The value of the `storage` setting.
-    pub fn mode(&self) -> &str {
-        &self.settings.mode
+    pub fn mode(&self) -> StorageMode {
+        self.settings.mode
     }
 
     /// Recovers every shard, then gives each shard the epochs of all shards.
@@ -310,7 +312,7 @@ impl Storage {
         let (frames, log_bytes) =
             (opened.frames.len(), opened.frames.iter().map(|(_, body)| body.len()).sum::<usize>());
         let (objects, segments, runs) = (loaded.objects(), loaded.segments(), loaded.runs());
-        let machines = heads::coordinators(&self.settings.values);
+        let machines = self.settings.heads.coordinators(&self.settings.values);
         let opened_shard = Shard::open(config, loaded, opened, machines, clock.now())
             .map_err(|error| failed(&OpenErrorText(&error)))?;
         // These figures determine the startup time. docs/internals/recovery.md has the formula.
@@ -411,7 +413,7 @@ fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), Str
     } else if identity::read(disk) == Ok(None) {
         Err("the file `identity` is missing. After an interrupted restore, restore again into an empty directory"
             .into())
-    } else if settings.mode != "tiered" {
+    } else if settings.mode != StorageMode::Tiered {
         Err("old records may be only in a bucket. Start with storage = \"tiered\", or make a local directory with \
              `polylog restore --detach`"
             .into())

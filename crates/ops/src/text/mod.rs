@@ -1,7 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Text forms that settings, the HTTP API and the command line share.
+//! Text that people type and read: times, sizes, query strings, and suggestions for a misspelt name.
 //!
-//! Must not know: a running node.
+//! Must not know: the clock, or where a text is shown.
 
 pub mod moment;
 pub mod nearest;
+pub mod query;
+
+/// `1.5 GiB`.
+pub fn bytes(number: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = number as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{number} B") } else { format!("{value:.1} {}", UNITS[unit]) }
+}

@@ -3,10 +3,8 @@
 //!
 //! Owns: RFC 3339, relative times, offsets.
 //! Must not know: the clock; `now_ms` is an argument.
-//!
-//! Dates use the proleptic Gregorian calendar. The conversion counts days from 1 March of year 0, which puts each leap
-//! day at the end of a year.
 
+use chrono::{DateTime, Datelike, SecondsFormat};
 use contract::settings::{Kind, Value};
 
 /// A position in each partition.
@@ -81,92 +79,17 @@ pub fn read_duration_ms(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Parses a time with its zone, or a date, which means midnight in UTC.
 fn read_rfc3339(text: &str) -> Option<i64> {
-    let digits = |from: usize, to: usize| -> Option<i64> {
-        let part = text.get(from..to)?;
-        part.bytes().all(|byte| byte.is_ascii_digit()).then(|| part.parse().ok())?
-    };
-    let sign = |at: usize, letter: u8| (text.as_bytes().get(at) == Some(&letter)).then_some(());
-    let (year, month, day) = (digits(0, 4)?, digits(5, 7)?, digits(8, 10)?);
-    sign(4, b'-')?;
-    sign(7, b'-')?;
-    if !(1..=12).contains(&month) || !(1..=days_of_month(year, month)).contains(&day) {
-        return None;
-    }
-    let date_ms = days_from_1970(year, month, day) * DAY_MS;
-    if text.len() == 10 {
-        return Some(date_ms);
-    }
-    matches!(text.as_bytes()[10], b'T' | b't' | b' ').then_some(())?;
-    let (hour, minute, second) = (digits(11, 13)?, digits(14, 16)?, digits(17, 19)?);
-    sign(13, b':')?;
-    sign(16, b':')?;
-    if hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    let mut rest = text.get(19..)?;
-    let mut fraction_ms = 0;
-    if let Some(after) = rest.strip_prefix('.') {
-        let length = after.bytes().take_while(u8::is_ascii_digit).count();
-        if length == 0 {
-            return None;
-        }
-        let thousandths: String = after[..length].chars().chain("00".chars()).take(3).collect();
-        fraction_ms = thousandths.parse().ok()?;
-        rest = &after[length..];
-    }
-    let zone_minutes = match rest.as_bytes() {
-        [b'Z' | b'z'] => 0,
-        [plus @ (b'+' | b'-'), _, _, b':', _, _] => {
-            let number = |part: &str| -> Option<i64> {
-                part.bytes().all(|byte| byte.is_ascii_digit()).then(|| part.parse().ok())?
-            };
-            let (hours, minutes) = (number(&rest[1..3])?, number(&rest[4..6])?);
-            (if *plus == b'-' { -1 } else { 1 }) * (hours * 60 + minutes)
-        }
-        _ => return None,
-    };
-    Some(date_ms + ((hour * 60 + minute - zone_minutes) * 60 + second) * 1000 + fraction_ms)
+    let time =
+        DateTime::parse_from_rfc3339(text).or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z")));
+    Some(time.ok()?.timestamp_millis())
 }
 
 /// Formats a time as `2026-11-25T08:00:00.000Z`. Returns `None` outside the years 0 to 9999.
 pub fn write_rfc3339(ms: i64) -> Option<String> {
-    let (days, in_day) = (ms.div_euclid(DAY_MS), ms.rem_euclid(DAY_MS));
-    let (year, month, day) = date_from_1970(days);
-    if !(0..=9999).contains(&year) {
-        return None;
-    }
-    let (seconds, thousandths) = (in_day / 1000, in_day % 1000);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    Some(format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{thousandths:03}Z"))
-}
-
-/// Days in 400 years. `EPOCH_DAYS` counts from 1 March 0000 to 1 January 1970.
-const ERA_DAYS: i64 = 146_097;
-const EPOCH_DAYS: i64 = 719_468;
-
-fn days_from_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    // From March, months have 31 30 31 30 31 | 31 30 31 30 31 | 31 days: 153 days per five months.
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * ERA_DAYS + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - EPOCH_DAYS
-}
-
-fn date_from_1970(days: i64) -> (i64, i64, i64) {
-    let days = days + EPOCH_DAYS;
-    let (era, day_of_era) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
-    (era * 400 + year_of_era + i64::from(month <= 2), month, day)
-}
-
-fn days_of_month(year: i64, month: i64) -> i64 {
-    let (next_year, next_month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    days_from_1970(next_year, next_month, 1) - days_from_1970(year, month, 1)
+    let time = DateTime::from_timestamp_millis(ms).filter(|time| (0..=9999).contains(&time.year()))?;
+    Some(time.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! "Did you mean" suggestions.
 
+use strsim::levenshtein;
+
 /// Returns the candidate with the smallest edit distance, if it is close enough.
 pub fn nearest(wrong: &str, candidates: impl IntoIterator<Item = String>) -> Option<String> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
@@ -8,29 +10,13 @@ pub fn nearest(wrong: &str, candidates: impl IntoIterator<Item = String>) -> Opt
         .into_iter()
         .map(|candidate| {
             // A missing or wrong section counts as one edit.
-            let whole = distance(wrong, &candidate);
-            let without_section = 1 + distance(&last(wrong), &last(&candidate));
+            let whole = levenshtein(wrong, &candidate);
+            let without_section = 1 + levenshtein(&last(wrong), &last(&candidate));
             (whole.min(without_section), whole, candidate)
         })
         .min()
         .filter(|(edits, _, candidate)| *edits <= 2 + candidate.len() / 5)
         .map(|(_, _, candidate)| candidate)
-}
-
-/// Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (index, letter) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for column in 0..b.len() {
-            let replaced = diagonal + usize::from(b[column] != letter);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! Owns: splitting and percent-decoding.
 //! Must not know: the parameters of each operation.
 
-use ops::admin::AdminError;
+use crate::admin::AdminError;
 
 /// Parses `name=value&name=value` and accepts only `names`.
 ///

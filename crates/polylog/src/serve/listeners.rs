@@ -3,18 +3,17 @@
 //!
 //! Owns: the limits that all listeners share.
 
-use crate::bucket::store::Store;
-use crate::heads::{self, HEADS};
-use crate::net::accept::Shared;
-use crate::net::admission::Admission;
-use crate::net::fetch_memory::FetchMemory;
-use crate::net::listener::{Bound, Endpoint};
-use crate::net::request_memory::RequestMemory;
-use crate::node::Node;
-use crate::settings::{Loaded, Settings};
 use contract::{NodeInfo, Protocol};
+use node::Node;
+use node::net::accept::Shared;
+use node::net::admission::Admission;
+use node::net::fetch_memory::FetchMemory;
+use node::net::listener::{Bound, Endpoint};
+use node::net::request_memory::RequestMemory;
+use node::settings::{Loaded, Settings};
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
+use s3::Store;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -71,12 +70,12 @@ pub fn share(
 /// # Errors
 /// A required listener cannot be opened. Another broker on an optional default port only causes a warning.
 pub fn bind_all(loaded: &Loaded) -> Result<(Vec<Listening>, Vec<Vec<Bound>>), String> {
-    heads::protocols().map(|protocol| bind(protocol, loaded)).collect()
+    loaded.heads.protocols().map(|protocol| bind(protocol, loaded)).collect()
 }
 
 /// Starts to serve the sockets from [`bind_all`].
 pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) -> Result<(), String> {
-    for (row, sockets) in HEADS.iter().zip(sockets) {
+    for (row, sockets) in loaded.heads.0.iter().zip(sockets) {
         // Registering makes the protocol's series appear before its first client.
         shared.node.metrics.protocol(row.protocol.name);
         (row.serve)(&loaded.values, sockets, shared)?;

@@ -9,17 +9,17 @@
 
 use super::listeners::Listening;
 use super::stop::until;
-use crate::access::first_users;
-use crate::access::keys::{Keyring, MASTER_KEY_FILE, read_master_key};
-use crate::bucket::host::{Host, Resources};
-use crate::bucket::reads::{self, BucketReads};
-use crate::bucket::store::Store;
-use crate::node::Node;
-use crate::peers::Peers;
-use crate::process::random;
-use crate::settings::{Loaded, Settings};
-use crate::shards::storage::Storage;
 use cluster::members::Members;
+use node::Node;
+use node::access::first_users;
+use node::bucket::host::{Host, Resources};
+use node::bucket::reads::{self, BucketReads};
+use node::peers::Peers;
+use node::settings::{Loaded, Settings};
+use node::shards::storage::Storage;
+use s3::Store;
+use secrets::keys::{Keyring, MASTER_KEY_FILE, read_master_key};
+use secrets::random;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -6,36 +6,39 @@
 //!
 //! Must not know: how the parts work, or any particular protocol.
 
-pub mod budget;
 mod listeners;
 mod member;
 mod report;
 mod stop;
 mod threads;
 
-use crate::access::logins::Logins;
-use crate::access::{first_users, jwks, operator_token};
-use crate::bucket::store::Store;
-use crate::bucket::tiering::{self, Tiering};
-use crate::http::{self, About, Pages};
-use crate::net::loops::Loops;
-use crate::node::{Node, Parts};
-use crate::process::clock::Clock;
-use crate::process::failure::Failure;
-use crate::process::notify::Notify;
-use crate::process::{machine, spare_memory};
-use crate::quotas::fairness;
-use crate::settings::{Loaded, Settings};
-use crate::shards::storage::{Storage, StorageSettings};
-use crate::shards::{directory_watch, timers, volume};
+use admin_http::{About, Pages};
 use contract::NodeInfo;
 use contract::memory::Budget;
 use listeners::Listening;
 use member::Member;
+use node::access::logins::Logins;
+use node::access::{first_users, jwks};
+use node::bucket::tiering::{self, Tiering};
+use node::budget;
+use node::heads::Heads;
+use node::net::accept;
+use node::net::loops::Loops;
+use node::process::clock::Clock;
+use node::process::failure::Failure;
+use node::process::notify::Notify;
+use node::process::{machine, spare_memory};
+use node::quotas::fairness;
+use node::settings::{Loaded, Settings, StorageMode};
+use node::shards::storage::{Storage, StorageSettings};
+use node::shards::{directory_watch, timers, volume};
+use node::{Node, Parts};
 use ops::health::Phase;
 use ops::metrics::Limits;
 use ops::{Health, Metrics};
 use report::Report;
+use s3::Store;
+use secrets::operator_token;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -55,7 +58,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let runtime = runtime()?;
     let _inside = runtime.enter();
     let mut signals = Signals::listen()?;
-    let parts = parts(&runtime, notify.clone())?;
+    let parts = parts(loaded.heads, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
     let memory = Budget::new(limits.session_bytes_max as usize);
@@ -66,8 +69,8 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         started_at_ms: parts.clock.now().wall_ms,
         started,
         memory,
-        storage: storage.mode().to_owned(),
-        data_dir: (storage.mode() != "memory").then(|| settings.data_dir.clone()),
+        storage: storage.mode(),
+        data_dir: storage.mode().uses_directory().then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
     };
@@ -85,8 +88,8 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     }
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node, &storage, settings);
-    if storage.mode() != "memory" {
-        operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
+    if storage.mode().uses_directory() {
+        operator_token::publish(&settings.data_dir, accept::local_address(http), &node.logins.operator_token);
     }
 
     let (protocols, sockets) = listeners::bind_all(loaded)?;
@@ -111,7 +114,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         node_id,
         cluster_id: storage.cluster_id.clone(),
         shards: node.shards.len(),
-        storage: storage.mode().to_owned(),
+        storage: storage.mode(),
         protocols,
         http,
         start_ms: started.elapsed().as_millis() as u64,
@@ -132,7 +135,7 @@ fn runtime() -> Result<Runtime, String> {
         .map_err(|error| format!("cannot start threads: {error}"))
 }
 
-fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
+fn parts(heads: Heads, runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
     let health = Arc::new(Health::default());
     health.tell(move |phase| {
         // `Ready` and `Stopping` are reported separately, with more detail.
@@ -141,6 +144,7 @@ fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
         }
     });
     Ok(Parts {
+        heads,
         clock: Clock::start(),
         metrics: Arc::new(Metrics::default()),
         health: health.clone(),
@@ -155,7 +159,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
     let wanted = StorageSettings {
-        mode: settings.storage.clone(),
+        mode: settings.storage,
         data_dir: settings.data_dir.clone(),
         shards: settings.shards.map(|shards| shards as u32),
         tail_bytes_max: limits.tail_bytes_max,
@@ -167,13 +171,14 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         retention_check_ms: settings.retention_check_ms,
         producer_expiry_ms: settings.producer_expiry_ms,
         producers_max: producers_max as u32,
+        heads: loaded.heads,
         values: loaded.values.clone(),
     };
-    if !settings.bucket_url.is_empty() && matches!(settings.storage.as_str(), "local" | "memory") {
+    if !settings.bucket_url.is_empty() && !settings.storage.uses_bucket() {
         tracing::warn!("no data reaches bucket.url: set --storage to tiered or bucket");
     }
-    let storage = match settings.storage.as_str() {
-        "bucket" => Storage::open_bucket(&wanted, Store::open(settings)?)?,
+    let storage = match settings.storage {
+        StorageMode::Bucket => Storage::open_bucket(&wanted, Store::open(&settings.store_options())?)?,
         _ => Storage::open(&wanted)?,
     };
     let limits = Limits { tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()), ..limits };
@@ -183,7 +188,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
 fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeInfo {
     let mut info = NodeInfo {
         cluster_id: storage.cluster_id.as_str().into(),
-        location: storage.mode().into(),
+        location: storage.mode().name().into(),
         ..NodeInfo::default()
     };
     if storage.has_local_log() {
@@ -197,9 +202,9 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
 fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<Pages>, SocketAddr), String> {
     let lag_series_max = settings.metrics_group_lag_series_max as usize;
     let pages = Arc::new(Pages::new(parts.health.clone(), parts.metrics.clone(), about, lag_series_max));
-    let http_address = http::start(settings.http_bind, pages.clone())?;
+    let http_address = admin_http::start(settings.http_bind, pages.clone())?;
     if let Some(address) = settings.amqp_management_bind
-        && let Err(why) = http::start(address, pages.clone())
+        && let Err(why) = admin_http::start(address, pages.clone())
     {
         tracing::warn!("{why}; the RabbitMQ management API is still available at {http_address}");
     }
@@ -222,8 +227,8 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
     node.runtime.spawn(node.clock.log_jumps());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });
-    for cell in &node.shards {
-        cell.start(node);
+    for mailbox in &node.shards {
+        mailbox.start(node);
     }
 }
 

@@ -4,10 +4,10 @@
 //! Must not know: any particular protocol. Each head supplies its own lines through `contract::Protocol`.
 
 use super::listeners::Listening;
-use crate::net::accept;
-use crate::net::listener::Endpoint;
-use crate::process::notify::Notify;
-use crate::settings::Settings;
+use node::net::accept;
+use node::net::listener::Endpoint;
+use node::process::notify::Notify;
+use node::settings::{Settings, StorageMode};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ pub struct Report {
     pub node_id: i32,
     pub cluster_id: String,
     pub shards: usize,
-    pub storage: String,
+    pub storage: StorageMode,
     pub protocols: Vec<Listening>,
     pub http: SocketAddr,
     pub start_ms: u64,
@@ -52,21 +52,21 @@ impl Report {
         let listeners: Vec<String> =
             endpoints.map(|endpoint| format!("{}://{}", endpoint.protocol.name, endpoint.address)).collect();
         let Report { cluster_id, shards, storage, http, start_ms, .. } = self;
-        tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage, shards, start_ms, "serving");
+        tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage = storage.name(), shards, start_ms, "serving");
     }
 
     fn print(&self, settings: &Settings) {
         let mut text = format!("Polylog {} is ready.\n\n", crate::VERSION);
-        let kept = match self.storage.as_str() {
-            "memory" => "in memory only: all data is lost on exit".to_owned(),
-            "bucket" => format!("{} (in the bucket before anything is acknowledged)", settings.bucket_url),
+        let kept = match self.storage {
+            StorageMode::Memory => "in memory only: all data is lost on exit".to_owned(),
+            StorageMode::Bucket => format!("{} (in the bucket before anything is acknowledged)", settings.bucket_url),
             _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
         };
         let mut rows = vec![("data", kept)];
-        if self.storage == "tiered" {
+        if self.storage == StorageMode::Tiered {
             rows.push(("bucket", format!("{} (old segments and a backup)", settings.bucket_url)));
         }
-        if self.storage == "bucket" {
+        if self.storage == StorageMode::Bucket {
             rows.push(("node", format!("{} (`polylog node list` shows the nodes and their shards)", self.node_id)));
         }
         for listening in &self.protocols {
@@ -112,7 +112,7 @@ impl Report {
             "cluster_id": self.cluster_id,
             "node_id": self.node_id,
             "shards": self.shards,
-            "storage": self.storage,
+            "storage": self.storage.name(),
             "http": self.http,
             "start_ms": self.start_ms,
         });

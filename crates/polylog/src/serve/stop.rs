@@ -8,15 +8,14 @@
 
 use super::member::Member;
 use super::threads::Threads;
-use crate::heads;
-use crate::net::accept::Shared;
-use crate::node::Node;
-use crate::process::failure;
-use crate::process::notify::Notify;
-use crate::settings::Loaded;
-use crate::shards::mailbox::Mail;
 use kernel::Shard;
 use model::nodes::NodeTable;
+use node::Node;
+use node::net::accept::Shared;
+use node::process::failure;
+use node::process::notify::Notify;
+use node::settings::Loaded;
+use node::shards::mailbox::Mail;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -116,7 +115,7 @@ impl Signals {
 /// Keeps forwarding for the clients that learn only by polling that this node leaves, if another node stays.
 async fn outlast_routes(node: &Node, loaded: &Loaded) {
     let began = Instant::now();
-    for protocol in heads::protocols() {
+    for protocol in loaded.heads.protocols() {
         let Some(setting) = protocol.setting("stop_delay_ms") else { continue };
         let (delay_ms, metrics) = (loaded.values.get(setting.name), node.metrics.protocol(protocol.name));
         let is_needless = || metrics.connections() == 0 || !has_staying_peer(node.catalog.load().nodes());

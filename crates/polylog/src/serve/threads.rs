@@ -2,9 +2,9 @@
 //! Starts and stops the blocking threads: log, spill, cold reads and batch inspection.
 
 use super::stop::STOP_POLL;
-use crate::node::Node;
-use crate::shards::storage::{self, Storage};
-use crate::shards::{jobs, wal_thread};
+use node::Node;
+use node::shards::storage::{self, Storage};
+use node::shards::{jobs, wal_thread};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;

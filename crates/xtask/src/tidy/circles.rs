@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Import circles in the kernel: sets of files in which every file depends on every other, directly or not.
+//! Import circles: sets of one crate's files in which every file depends on every other, directly or not.
 //!
 //! A file depends on the file that defines an item which it names, in a `use` or in a path. Re-exports are followed to
 //! the definition, so a `pub use` hides nothing. Tests, `mod` lines and re-exports that a file does not use itself are
@@ -9,7 +9,8 @@ use super::source::{code_only, without_tests};
 use super::{Findings, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
-const ROOT: &str = "crates/kernel/src/";
+/// The kernel's top-level modules form layers.
+const LAYERED: &str = "crates/kernel/src/";
 /// The size of the largest circle. Lower this number when the circle shrinks.
 const CIRCLE_FILES_MAX: usize = 13;
 /// Resolution follows this many re-exports. Only code that does not compile has an endless chain.
@@ -27,36 +28,39 @@ struct Module<'a> {
     paths: Vec<Path<'a>>,
 }
 
-/// Prints the largest circle. Fails if that circle has grown, or if any circle joins two top-level modules.
+/// Fails if a circle in any crate is too large, or if a circle in the kernel joins two top-level modules.
 pub fn check(texts: &[Text]) -> Findings {
-    let circles = circles(texts);
-    if let Some(largest) = circles.iter().max_by_key(|circle| circle.len()) {
-        println!("tidy: the kernel's largest import circle has {} files: {}", largest.len(), largest.join(" "));
-    }
+    let roots = texts.iter().filter_map(|text| Some(text.path.strip_suffix("/Cargo.toml")?.to_owned() + "/src/"));
     let mut findings = Vec::new();
-    for circle in &circles {
-        let files = circle.join(" ");
-        if circle.len() > CIRCLE_FILES_MAX {
-            findings.push(format!("{} files import each other, at most {CIRCLE_FILES_MAX} may: {files}", circle.len()));
-        }
-        if circle.windows(2).any(|pair| module_path(&pair[0]).first() != module_path(&pair[1]).first()) {
-            findings.push(format!("files of different top-level modules import each other: {files}"));
+    for root in roots {
+        for circle in circles(&root, texts) {
+            let (count, files) = (circle.len(), circle.join(" "));
+            if count > CIRCLE_FILES_MAX {
+                findings
+                    .push(format!("{root}: {count} files import each other, at most {CIRCLE_FILES_MAX} may: {files}"));
+            }
+            let is_across =
+                circle.windows(2).any(|pair| module_path(&pair[0]).first() != module_path(&pair[1]).first());
+            if is_across && root == LAYERED {
+                findings.push(format!("{root}: files of different top-level modules import each other: {files}"));
+            }
         }
     }
     findings
 }
 
-fn circles(texts: &[Text]) -> BTreeSet<Vec<String>> {
+fn circles(root: &str, texts: &[Text]) -> BTreeSet<Vec<String>> {
     let sources: Vec<(&str, String)> = texts
         .iter()
-        .filter_map(|text| Some((text.path.strip_prefix(ROOT)?, &text.text)))
+        .filter_map(|text| Some((text.path.strip_prefix(root)?, &text.text)))
         .filter(|(file, _)| file.ends_with(".rs") && !module_path(file).contains(&"tests"))
         .map(|(file, text)| (file, without_tests(&code_only(text))))
         .collect();
     let modules: Modules<'_> = sources.iter().map(|(file, code)| (module_path(file), parse(file, code))).collect();
     let mut edges = BTreeMap::new();
     for (from, module) in &modules {
-        let targets = module.paths.iter().flat_map(|path| resolve(&modules, from.clone(), path, HOPS_MAX));
+        let targets =
+            module.paths.iter().flat_map(|path| resolve(&modules, from.clone(), path, HOPS_MAX, &mut BTreeSet::new()));
         edges.insert(module.file, targets.collect());
     }
     let reach: BTreeMap<_, _> = edges.keys().map(|file| (*file, reachable(&edges, file))).collect();
@@ -75,11 +79,19 @@ fn reachable<'a>(edges: &BTreeMap<&'a str, BTreeSet<&'a str>>, from: &'a str) ->
 }
 
 fn module_path(file: &str) -> Path<'_> {
-    file.trim_end_matches(".rs").split('/').filter(|part| !matches!(*part, "mod" | "lib")).collect()
+    file.trim_end_matches(".rs").split('/').filter(|part| !matches!(*part, "mod" | "lib" | "main")).collect()
 }
 
 /// The files that may define `path` as seen from the module `at`: one file, or several behind a glob.
-fn resolve<'a>(modules: &Modules<'a>, mut at: Path<'a>, path: &[&'a str], hops: usize) -> Vec<&'a str> {
+///
+/// `globbed` lists the modules whose globs this search has followed already, because globs may form a circle.
+fn resolve<'a>(
+    modules: &Modules<'a>,
+    mut at: Path<'a>,
+    path: &[&'a str],
+    hops: usize,
+    globbed: &mut BTreeSet<Path<'a>>,
+) -> Vec<&'a str> {
     let Some(module) = modules.get(&at).filter(|_| hops > 0) else { return Vec::new() };
     let Some((first, rest)) = path.split_first() else { return vec![module.file] };
     match *first {
@@ -88,17 +100,19 @@ fn resolve<'a>(modules: &Modules<'a>, mut at: Path<'a>, path: &[&'a str], hops: 
         "self" => {}
         name if modules.contains_key(&[&at[..], &[name]].concat()) => at.push(name),
         name => {
-            let follow =
-                |import: &Path<'a>, rest| resolve(modules, at.clone(), &[&import[..], rest].concat(), hops - 1);
-            if let Some((_, import)) = module.imports.iter().find(|(imported, _)| *imported == name) {
+            let import = module.imports.iter().find(|(imported, _)| *imported == name);
+            let follows_globs = import.is_none() && globbed.insert(at.clone());
+            let mut follow = |import: &Path<'a>, rest| {
+                resolve(modules, at.clone(), &[&import[..], rest].concat(), hops - 1, globbed)
+            };
+            if let Some((_, import)) = import {
                 return follow(import, rest);
             }
-            let globs =
-                module.imports.iter().filter(|(imported, glob)| *imported == "*" && glob.first() != Some(&name));
+            let globs = module.imports.iter().filter(|(imported, _)| follows_globs && *imported == "*");
             return globs.flat_map(|(_, glob)| follow(glob, path)).chain([module.file]).collect();
         }
     }
-    resolve(modules, at, rest, hops)
+    resolve(modules, at, rest, hops, globbed)
 }
 
 fn parse<'a>(file: &'a str, code: &'a str) -> Module<'a> {
@@ -182,6 +196,8 @@ mod tests {
     use super::*;
     use crate::tidy::made_up;
 
+    const ROOT: &str = "crates/any/src/";
+
     /// The circle when `b.rs` depends on `a.rs`, which has this code.
     fn circle_with(code: &str) -> Vec<String> {
         let files = [
@@ -191,7 +207,9 @@ mod tests {
             ("c/mod.rs", "pub(crate) use crate::{Renamed, b::{self as inner}};"),
             ("d.rs", "pub use crate::b::*;"),
         ];
-        circles(&files.map(|(file, code)| made_up(&format!("{ROOT}{file}"), code))).pop_first().unwrap_or_default()
+        circles(ROOT, &files.map(|(file, code)| made_up(&format!("{ROOT}{file}"), code)))
+            .pop_first()
+            .unwrap_or_default()
     }
 
     #[test]
@@ -216,21 +234,31 @@ mod tests {
         }
     }
 
+    #[test]
+    fn globs_of_other_crates_end_the_search() {
+        assert!(
+            circle_with("use one::*; use two::*; use three::*; use four::*; use five::*; fn f() { x::y() }").is_empty()
+        );
+    }
+
     /// The number of findings for `count` files in `folder` that form a ring.
-    fn ring_findings(folder: &str, count: usize) -> usize {
+    fn ring_findings(root: &str, folder: &str, count: usize) -> usize {
         let code = |at: usize| format!("use super::m{}::A as B;", (at + 1) % count);
-        let mut texts: Vec<_> = (0..count).map(|at| made_up(&format!("{ROOT}{folder}m{at}.rs"), &code(at))).collect();
-        texts.push(made_up(&format!("{ROOT}{folder}mod.rs"), ""));
+        let mut texts: Vec<_> = (0..count).map(|at| made_up(&format!("{root}{folder}m{at}.rs"), &code(at))).collect();
+        texts.push(made_up(&format!("{root}{folder}mod.rs"), ""));
+        texts.push(made_up(&root.replace("src/", "Cargo.toml"), ""));
         check(&texts).len()
     }
 
     #[test]
-    fn a_circle_that_grows_fails() {
-        assert_eq!((ring_findings("a/", CIRCLE_FILES_MAX), ring_findings("a/", CIRCLE_FILES_MAX + 1)), (0, 1));
+    fn a_circle_that_grows_fails_in_every_crate() {
+        for root in [LAYERED, ROOT, "bench/src/"] {
+            assert_eq!([CIRCLE_FILES_MAX, CIRCLE_FILES_MAX + 1].map(|count| ring_findings(root, "a/", count)), [0, 1]);
+        }
     }
 
     #[test]
-    fn a_circle_between_top_level_modules_fails() {
-        assert_eq!(ring_findings("", 2), 1);
+    fn a_circle_between_the_kernels_layers_fails() {
+        assert_eq!(ring_findings(LAYERED, "", 2), 1);
     }
 }

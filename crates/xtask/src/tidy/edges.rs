@@ -14,7 +14,31 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("cluster", &["model", "storage", "kernel"]),
     ("head", &["model", "kernel", "contract"]),
     ("ops", &["model", "kernel", "contract"]),
-    ("node", &["model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
+    ("secrets", &["model", "kernel", "contract", "ops"]),
+    ("s3", &["model", "storage", "ops", "secrets"]),
+    ("node", &["model", "storage", "kernel", "cluster", "contract", "ops", "secrets", "s3"]),
+    ("admin-http", &["model", "kernel", "cluster", "contract", "head", "ops", "secrets", "node"]),
+    ("kafka-client", &["model", "contract", "head", "secrets"]),
+    ("cli", &["model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),
+    ("repair", &["model", "storage", "kernel", "head", "ops", "secrets", "s3"]),
+    (
+        "polylog",
+        &[
+            "model",
+            "storage",
+            "kernel",
+            "cluster",
+            "contract",
+            "head",
+            "ops",
+            "secrets",
+            "s3",
+            "node",
+            "admin-http",
+            "cli",
+            "repair",
+        ],
+    ),
     ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
     ("checker", &["model"]),
     ("rig", &["model", "checker"]),
@@ -23,6 +47,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("specs", &[]),
     ("xtask", &[]),
 ];
+
+/// Further workspace crates that only a crate's tests may use.
+const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[("node", &["head"]), ("polylog", &["kafka-client", "rig"])];
 
 /// Crates that must be deterministic.
 const PURE: &[&str] = &["model", "kernel", "contract", "head"];
@@ -46,6 +73,7 @@ const UNREACHABLE: &[&str] = &[
 struct Edge {
     from: String,
     to: String,
+    is_for_tests: bool,
 }
 
 /// Checks dependencies between workspace crates, including dev-dependencies.
@@ -54,7 +82,8 @@ pub fn between_crates(metadata: &Value) -> Result<Findings, String> {
     for package in members(metadata)? {
         for dependency in list(package, "dependencies")? {
             if !dependency["path"].is_null() {
-                edges.push(Edge { from: text(package, "name")?, to: text(dependency, "name")? });
+                let is_for_tests = dependency["kind"] == "dev";
+                edges.push(Edge { from: text(package, "name")?, to: text(dependency, "name")?, is_for_tests });
             }
         }
     }
@@ -66,22 +95,23 @@ pub fn between_crates(metadata: &Value) -> Result<Findings, String> {
 fn wrong_edges(crates: &[String], edges: &[Edge]) -> Findings {
     let mut findings = Vec::new();
     for name in crates {
-        if allowed(name).is_none() {
+        if allowed(ALLOWED, name).is_none() {
             findings.push(format!(
                 "crate {name}: its allowed dependencies are not listed in crates/xtask/src/tidy/edges.rs"
             ));
         }
     }
     for edge in edges {
-        if !allowed(&edge.from).is_some_and(|targets| targets.contains(&role(&edge.to))) {
+        let is_in = |table| allowed(table, &edge.from).is_some_and(|targets| targets.contains(&role(&edge.to)));
+        if !(is_in(ALLOWED) || edge.is_for_tests && is_in(ALLOWED_IN_TESTS)) {
             findings.push(format!("{} -> {}: not an allowed edge", edge.from, edge.to));
         }
     }
     findings
 }
 
-fn allowed(name: &str) -> Option<&'static [&'static str]> {
-    ALLOWED.iter().find(|(from, _)| *from == role(name)).map(|(_, targets)| *targets)
+fn allowed<'a>(table: &[(&str, &'a [&'a str])], name: &str) -> Option<&'a [&'a str]> {
+    table.iter().find(|(from, _)| *from == role(name)).map(|(_, targets)| *targets)
 }
 
 fn role(name: &str) -> &str {
@@ -162,17 +192,23 @@ mod tests {
     use super::*;
 
     fn edge(from: &str, to: &str) -> Edge {
-        Edge { from: from.to_string(), to: to.to_string() }
+        Edge { from: from.to_string(), to: to.to_string(), is_for_tests: false }
     }
 
     #[test]
     fn a_head_may_know_the_kernel_and_never_another_head() {
         let crates = ["model", "kernel", "head-kafka", "head-mqtt", "node"].map(str::to_string);
-        let good = [edge("head-kafka", "kernel"), edge("node", "head-mqtt"), edge("kernel", "model")];
+        let good = [edge("head-kafka", "kernel"), edge("polylog", "head-mqtt"), edge("kernel", "model")];
         assert_eq!(wrong_edges(&crates, &good), Findings::new());
         let bad =
             [edge("head-kafka", "head-mqtt"), edge("kernel", "storage"), edge("model", "kernel"), edge("sim", "node")];
         assert_eq!(wrong_edges(&crates, &bad).len(), 4);
+    }
+
+    #[test]
+    fn only_the_tests_of_node_may_know_a_head() {
+        assert_eq!(wrong_edges(&[], &[edge("node", "head-mqtt"), edge("cli", "node")]).len(), 2);
+        assert_eq!(wrong_edges(&[], &[Edge { is_for_tests: true, ..edge("node", "head-mqtt") }]), Findings::new());
     }
 
     #[test]

@@ -14,15 +14,15 @@
 //! line. Earlier records of that partition, and accepted records of other partitions, are still written.
 
 use super::connection::PendingRequest;
-use super::refusal::{self, ClientError};
+use super::refusal::ClientError;
 use super::topics::{Topic, millis};
 use super::{Client, PAUSE_MS, Retries, is_ok};
 use bytes::Bytes;
-use head_kafka::wire::ErrorCode;
 use head_kafka::wire::messages::init_producer_id::InitProducerIdRequest;
 use head_kafka::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
+use head_kafka::wire::{ErrorCode, error_names};
 use model::batch::{self, NewRecord, Numbering, sequence_plus};
 use model::compression::Compression;
 use model::partitioner::place_of;
@@ -141,7 +141,7 @@ impl Producer {
     /// Creates a producer. With `acks=all`, also obtains a producer id.
     pub fn new(client: &mut Client, topic: Topic, wanted: ProducerOptions) -> Result<Producer, ClientError> {
         let numbering = if wanted.acks == -1 { Some(producer_id(client)?) } else { None };
-        let unkeyed = crate::process::random::seed() as usize % topic.partitions.len().max(1);
+        let unkeyed = secrets::random::seed() as usize % topic.partitions.len().max(1);
         Ok(Producer {
             topic,
             wanted,
@@ -429,15 +429,15 @@ impl Producer {
         let follows_gap = code == Some(ErrorCode::OutOfOrderSequenceNumber) && !self.again.is_empty();
         // The topic may be new or may have moved.
         let stale = code == Some(ErrorCode::UnknownTopicOrPartition) || code == Some(ErrorCode::UnknownTopicId);
-        if refusal::is_retriable(error_code) || follows_gap || stale {
+        if error_names::is_retriable(error_code) || follows_gap || stale {
             if !follows_gap {
-                self.why_again = refusal::name_of(error_code);
+                self.why_again = error_names::name_of(error_code);
             }
             self.again.push(batch);
             return Ok(());
         }
         if code == Some(ErrorCode::MessageTooLarge) && batch.records.len() > 1 {
-            self.why_again = refusal::name_of(error_code);
+            self.why_again = error_names::name_of(error_code);
             return self.halve(batch);
         }
         let named = result.record_errors.first();

@@ -16,7 +16,6 @@ pub use completion::Completion;
 pub use plan::Plan;
 
 use super::reads::BucketReads;
-use super::store::{self, Purpose};
 use crate::node::Node;
 use crate::shards::jobs::answer;
 use crate::shards::mailbox::Mail;
@@ -24,6 +23,7 @@ use kernel::Shard;
 use kernel::log::read::BlockRead;
 use model::ShardId;
 use model::storage::{BlobDone, BlobName, BlobOp, BlobTag};
+use s3::{self, Purpose};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Tiering {
 
     async fn wait(&self, patience: Duration, outage_us: u64, is_done: fn(&Status) -> bool) -> Result<(), StoreError> {
         let is_hopeless = |(since_us, error): &(u64, StoreError)| {
-            matches!(error, StoreError::Refused(_)) || since_us + outage_us <= store::now_us()
+            matches!(error, StoreError::Refused(_)) || since_us + outage_us <= s3::now_us()
         };
         let mut watched = self.status.clone();
         let ends = watched.wait_for(|status| is_done(status) || status.outage.as_ref().is_some_and(is_hopeless));

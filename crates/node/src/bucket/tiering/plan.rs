@@ -4,16 +4,15 @@
 //! Owns: the division of `tier.local_bytes_max`. Must not know: how the machine runs.
 
 use super::Completion;
-use crate::access::keys;
 use crate::bucket::reads;
-use crate::bucket::store::Store;
-use crate::offline::bytes;
-use crate::process::random;
 use crate::settings::Settings;
 use crate::shards::storage::Storage;
 use contract::settings::MIB;
 use kernel::segments::segment_index;
 use model::ShardId;
+use ops::text::bytes;
+use s3::Store;
+use secrets::{keys, random};
 use storage::disk::real::RealDisk;
 use storage::identity::Identity;
 use storage::tiered::{self, TierConfig};
@@ -57,7 +56,15 @@ impl Plan {
         };
         let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
         let completion = Completion::of(&settings.data_dir);
-        Ok(Some(Plan { store: Store::open(settings)?, disk, identity, is_new, completion, cache_bytes_max, config }))
+        Ok(Some(Plan {
+            store: Store::open(&settings.store_options())?,
+            disk,
+            identity,
+            is_new,
+            completion,
+            cache_bytes_max,
+            config,
+        }))
     }
 }
 

@@ -4,12 +4,12 @@
 //! Owns: the routing of the machine's events, and its metrics. Must not know: the reasons for those events.
 
 use super::plan::Plan;
-use crate::bucket::store::Driver;
 use crate::node::Node;
 use crate::shards::jobs::{Job, answer};
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use model::ShardId;
 use model::storage::{BlobDone, BlobOp, BlobTag};
+use s3::Driver;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;

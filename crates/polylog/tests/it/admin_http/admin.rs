@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Administration through `/v1` and the management API: results, rights, forged requests, and the cost of a page.
 
-use crate::amqp_client::AmqpClient;
-use crate::client::Client;
-use crate::process::{LONG, Node, TestDir};
-use crate::schema;
+use crate::support::amqp_client::AmqpClient;
+use crate::support::kafka_client::Client;
+use crate::support::process::{LONG, Node, TestDir};
+use crate::support::schema;
 use head_amqp::wire::methods::{ChannelOpen, QueueDeclare};
 use model::base64;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     let document = broker.ok("GET /v1/openapi.json");
     // A drain needs a second node, so a drain succeeds only in `cluster_members.rs`.
     let (mut succeeded, mut binding) = (BTreeSet::from([json!("drain_node").to_string()]), String::new());
-    for line in include_str!("testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let line = line.replace("CONNECTION", &connection).replace("BINDING", &binding);
         let [user, request, status, expected] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}")

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The reads of `/v1`: their answers follow the OpenAPI document and are true.
 
-use crate::client::Client;
-use crate::process::{AS_GUEST, LONG, Node, TestDir, serve};
-use crate::schema;
+use crate::support::kafka_client::Client;
+use crate::support::process::{AS_GUEST, LONG, Node, TestDir, serve};
+use crate::support::schema;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};

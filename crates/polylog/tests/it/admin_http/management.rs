@@ -4,8 +4,8 @@
 //! Each `VERB path [body]` line is followed by the indented status and response. `*` replaces values that vary between
 //! runs.
 
-use crate::amqp_client::AmqpClient;
-use crate::process::{LONG, Node, TestDir};
+use crate::support::amqp_client::AmqpClient;
+use crate::support::process::{LONG, Node, TestDir};
 use head_amqp::wire::methods::{BasicConsume, QueueDeclare};
 use serde_json::{Value, json};
 use std::fmt::Write as _;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs the client commands as a script would, and checks their output and exit codes.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::process::{LONG, Node, TestDir, polylog, serve};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::process::{LONG, Node, TestDir, polylog, serve};
 use head_amqp::wire::Method;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

@@ -2,9 +2,9 @@
 //! AMQP against the real binary: confirmed messages survive, unacknowledged messages return, and stalled consumers harm
 //! nobody.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::management;
-use crate::process::{Node, TestDir, polylog};
+use crate::admin_http::management;
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::process::{Node, TestDir, polylog};
 use head_amqp::wire::methods::{ChannelOpen, ConnectionCloseOk, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter};
 use std::net::TcpListener;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Fine points of RabbitMQ 4.0.5 that applications and monitoring tools rely on.
 
-use crate::amqp_client::{AmqpClient, Received, message_frames};
-use crate::management::{GUEST, ask};
-use crate::process::{Node, TestDir};
+use crate::admin_http::management::{GUEST, ask};
+use crate::support::amqp_client::{AmqpClient, Received, message_frames};
+use crate::support::process::{Node, TestDir};
 use head_amqp::wire::methods::{BasicAck, BasicGet, BasicQos, QueueBind, QueueDelete, QueuePurge};
 use head_amqp::wire::{Method, Properties, frame};
 use std::io::Write;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Bindings between Kafka topics and AMQP queues behave alike with one shard and with four, through kills.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::{Client, fetch_request};
-use crate::management::{GUEST, ask};
-use crate::process::{Node, TestDir};
+use crate::admin_http::management::{GUEST, ask};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::{Client, fetch_request};
+use crate::support::process::{Node, TestDir};
 use head_amqp::wire::Method;
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Consumer groups against the real binary: state survives a kill, and pending joins do not block a close.
 
-use crate::client::Client;
-use crate::process::{Node, TestDir};
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;

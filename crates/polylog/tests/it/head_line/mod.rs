@@ -2,9 +2,9 @@
 //! The example protocol, and through it the parts of the contract that Kafka and AMQP do not use.
 #![cfg(debug_assertions)]
 
-use crate::client::Client as KafkaClient;
-use crate::management::{GUEST, ask};
-use crate::process::{LONG, Node, TestDir};
+use crate::admin_http::management::{GUEST, ask};
+use crate::support::kafka_client::Client as KafkaClient;
+use crate::support::process::{LONG, Node, TestDir};
 use hmac::{Hmac, KeyInit, Mac};
 use model::base64;
 use serde_json::{Value, json};

@@ -3,10 +3,10 @@
 //!
 //! The head's completeness check reads the statement ids in the comments of this file.
 
-use crate::client::Client;
-use crate::mqtt_client::{MqttClient, address, socket};
-use crate::process::{Node, TestDir, serve};
-use crate::tls;
+use crate::node::tls;
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::{MqttClient, address, socket};
+use crate::support::process::{Node, TestDir, serve};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use tungstenite::{ClientRequestBuilder, Message, WebSocket};

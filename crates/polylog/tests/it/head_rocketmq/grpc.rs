@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! RocketMQ's gRPC on raw HTTP/2 frames: one port for all protocols, and floods beside a well-behaved client.
 
-use crate::process::{LONG, Node, TestDir, serve};
+use crate::support::process::{LONG, Node, TestDir, serve};
 use contract::grpc::Framed;
 use head_rocketmq::grpc::Code;
 use head_rocketmq::grpc::messages::*;
@@ -201,17 +201,17 @@ fn start(listeners: &[&str]) -> (Node, TestDir) {
 
 #[test]
 fn one_port_serves_both_protocols_and_plaintext_only_where_allowed() {
-    let [certificate, key] = ["server.pem", "server.key"].map(crate::tls::file);
+    let [certificate, key] = ["server.pem", "server.key"].map(crate::node::tls::file);
     let strict = format!("tls_certificate = {certificate:?}\ntls_key = {key:?}\n");
     let (node, _dir) = start(&[&format!("{strict}allow_plaintext = true"), &strict, "require_login = true"]);
-    create_topic_by_remoting(crate::tls::connect(address(&node, 0), false));
+    create_topic_by_remoting(crate::node::tls::connect(address(&node, 0), false));
     for listener in [0, 1] {
-        Client::over(crate::tls::connect(address(&node, listener), false), WIDE).send(b"sealed");
+        Client::over(crate::node::tls::connect(address(&node, listener), false), WIDE).send(b"sealed");
     }
     assert_eq!(connect(&node).receive("billing").body, "sealed");
     Client::over(socket(&node, 1), WIDE).expect_expulsion(&[]);
     assert!(Client::over(socket(&node, 2), WIDE).status("Heartbeat", &()).is(Code::Unauthorized));
-    let distrust = crate::tls::connect(address(&node, 2), false).write_all(b"PRI ").unwrap_err();
+    let distrust = crate::node::tls::connect(address(&node, 2), false).write_all(b"PRI ").unwrap_err();
     assert!(distrust.to_string().contains("UnknownIssuer"), "the listener has a certificate of its own: {distrust}");
 }
 

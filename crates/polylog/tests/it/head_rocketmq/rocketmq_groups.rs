@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! RocketMQ's groups on the command line, in `/v1` and in the metrics, and the way back for dead letters.
 
-use crate::process::{LONG, Node, TestDir, polylog};
-use crate::rocketmq_client::{RocketMqClient, request};
+use crate::support::process::{LONG, Node, TestDir, polylog};
+use crate::support::rocketmq_client::{RocketMqClient, request};
 use head_rocketmq::remoting::wire::Frame;
 use head_rocketmq::remoting::wire::stored::{self, Decoded};
 use serde_json::{Value, json};

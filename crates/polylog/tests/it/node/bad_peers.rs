@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Silent, slow and stalled peers get disconnected, other clients keep working, and memory stays bounded.
 
-use crate::client::{Client, fetch_request, fetch_request_from, frame};
-use crate::process::{LONG, Node, TestDir};
+use crate::support::kafka_client::{Client, fetch_request, fetch_request_from, frame};
+use crate::support::process::{LONG, Node, TestDir};
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -286,7 +286,8 @@ fn the_log_names_the_address_request_and_version_of_a_client_that_is_too_old() {
     use std::process::Stdio;
 
     let dir = TestDir::new();
-    let mut child = crate::process::serve(&dir.data()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child =
+        crate::support::process::serve(&dir.data()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let ready = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let ready: serde_json::Value = serde_json::from_str(&ready).unwrap();
     let mut peer = TcpStream::connect(ready["kafka"][0]["address"].as_str().unwrap()).unwrap();

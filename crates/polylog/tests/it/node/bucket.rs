@@ -3,12 +3,12 @@
 //!
 //! Every process gets an empty directory, so everything that survives has come through the bucket.
 
-use crate::amqp_client::{AmqpClient, Received, routed_frames};
-use crate::cells::must;
-use crate::client::{Client, fetch_request, produce_request};
-use crate::groups;
-use crate::process::{Node, TestDir, polylog, refused, serve, until};
-use crate::s3::{Bucket, Fault};
+use crate::head_kafka::groups;
+use crate::node::cells::must;
+use crate::support::amqp_client::{AmqpClient, Received, routed_frames};
+use crate::support::kafka_client::{Client, fetch_request, produce_request};
+use crate::support::process::{Node, TestDir, polylog, refused, serve, until};
+use crate::support::s3::{Bucket, Fault};
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};

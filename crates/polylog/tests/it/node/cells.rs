@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Vhosts on different shards of the real binary.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::management::{GUEST, ask};
-use crate::process::{Node, TestDir, polylog};
+use crate::admin_http::management::{GUEST, ask};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::process::{Node, TestDir, polylog};
 use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter, Value};
 use serde_json::json;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Sessions and administration on one real node, with their shards on other nodes.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::cells::must;
-use crate::client::Client;
-use crate::cluster_members::{cli, column, counts, member, until};
-use crate::management::{GUEST, ask};
-use crate::mqtt_client::MqttClient;
-use crate::process::{Node, TestDir};
-use crate::s3::Bucket;
+use crate::admin_http::management::{GUEST, ask};
+use crate::node::cells::must;
+use crate::node::cluster_members::{cli, column, counts, member, until};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::{Node, TestDir};
+use crate::support::s3::Bucket;
 use head_amqp::wire::Method;
 use serde_json::json;
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Membership and placement among real nodes: joining, moving, draining, dying, and the cluster port.
 
-use crate::client::Client;
-use crate::process::{LONG, Node, TestDir, refused, run, serve};
-use crate::s3::Bucket;
+use crate::support::kafka_client::Client;
+use crate::support::process::{LONG, Node, TestDir, refused, run, serve};
+use crate::support::s3::Bucket;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Logins over real connections: mechanisms, keys, tokens, namespaces, the first run, and hostile input.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::Client;
-use crate::mqtt_client::{self, MqttClient};
-use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
-use crate::tls::hear;
+use crate::node::tls::hear;
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::{self, MqttClient};
+use crate::support::process::{LONG, Node, TestDir, polylog, refused, serve};
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Memory budgets and quotas against the real binary. Timing assertions give only lower bounds.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::{Client, fetch_request, fetch_request_from, produce_request};
-use crate::management::{self, GUEST};
-use crate::process::{LONG, Node, TestDir, polylog};
+use crate::admin_http::management::{self, GUEST};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::{Client, fetch_request, fetch_request_from, produce_request};
+use crate::support::process::{LONG, Node, TestDir, polylog};
 use head_amqp::wire::methods::{BasicConsume, ChannelOpen, QueueDeclare, QueueDelete};
 use head_amqp::wire::{Method, TableWriter, Value};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tiered storage against a real S3 server: eviction, outages, restores, and changes of the storage mode.
 
-use crate::amqp_client::AmqpClient;
-use crate::client::{Client, FETCH_VERSION, fetch_request};
-use crate::process::{Node, TestDir, polylog, refused, run, serve, until};
-use crate::s3::{Bucket, Fault};
+use crate::support::amqp_client::AmqpClient;
+use crate::support::kafka_client::{Client, FETCH_VERSION, fetch_request};
+use crate::support::process::{Node, TestDir, polylog, refused, run, serve, until};
+use crate::support::s3::{Bucket, Fault};
 use std::io::{BufRead, BufReader};
 use std::ops::Range;
 use std::path::Path;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! TLS and client certificates on the listeners of every protocol. The keys in `testdata/tls/` are for tests only.
 
-use crate::client::frame;
-use crate::process::{LONG, Node, TestDir, polylog, serve};
+use crate::support::kafka_client::frame;
+use crate::support::process::{LONG, Node, TestDir, polylog, serve};
 use bytes::BytesMut;
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame as amqp};

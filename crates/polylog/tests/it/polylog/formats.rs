@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Stored formats as clients and operators meet them: origins, names, and directories of an older format.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::{Client, produce_request};
-use crate::process::{Node, TestDir, polylog, refused, serve};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::{Client, produce_request};
+use crate::support::process::{Node, TestDir, polylog, refused, serve};
 use head_amqp::wire::methods::{BasicConsume, BasicQos, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter};
 use kafka_protocol::messages::MetadataRequest;
@@ -39,7 +39,7 @@ fn a_stream_believes_the_amqp_header_only_from_amqp_publishers() {
     for request in
         ["POST bindings/%2F/e/amq.fanout/q/genuine {}", &format!("POST exchanges/%2F/amq.fanout/publish {message}")]
     {
-        let (status, answer) = crate::management::ask(&node, request, crate::management::GUEST);
+        let (status, answer) = crate::admin_http::management::ask(&node, request, crate::admin_http::management::GUEST);
         assert!(status < 300, "{request}: {answer}");
     }
     let headers = vec![("amqp".into(), Some("\0\0\x0aamq.fanout".into()))];

@@ -2,17 +2,17 @@
 //! The golden data directory: this build must read what an earlier build of the same format wrote.
 //!
 //! After a release, nobody edits a fixture. A new format gets a new `FIXTURE` path and a new directory:
-//! `cargo test -p node --test it write_the_golden_directory -- --ignored`.
+//! `cargo test -p polylog --test it write_the_golden_directory -- --ignored`.
 //!
 //! Two runs of the broker wrote the same kinds of objects. The run `spilled` stopped cleanly, so its objects lie in
 //! checkpoints and segments. The run `logged` was killed, so its objects lie only in the WAL.
 //! The fixture omits the trailing zeros of WAL slots.
 
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::Client;
-use crate::formats::{declare_stream, first_of_stream};
-use crate::management::{GUEST, ask};
-use crate::process::{Node, TestDir, polylog};
+use crate::admin_http::management::{GUEST, ask};
+use crate::polylog::formats::{declare_stream, first_of_stream};
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir, polylog};
 use head_amqp::wire::Method;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Start, serve, stop, and start again.
 
-use crate::client::Client;
-use crate::process::{Node, TestDir, refused, serve};
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir, refused, serve};
 use bytes::Bytes;
 use std::fs;
 use std::process::Command;

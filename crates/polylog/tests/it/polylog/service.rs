@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The node as a service: service manager notifications and health checks.
 
-use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
+use crate::support::process::{LONG, Node, TestDir, polylog, refused, serve};
 use std::os::unix::net::UnixDatagram;
 
 fn receive(manager: &UnixDatagram) -> String {
@@ -26,7 +26,7 @@ fn the_service_manager_is_told_of_recovery_readiness_and_the_stop() {
         message = receive(&manager);
     }
     let amqp = node.ready["amqp"][0]["address"].as_str().unwrap();
-    let mqtt = crate::mqtt_client::address(&node, 0);
+    let mqtt = crate::support::mqtt_client::address(&node, 0);
     let ready = format!(
         "READY=1\nSTATUS=serving Kafka clients on {}, AMQP clients on {amqp}, MQTT clients on {mqtt}, HTTP on {}\n",
         node.kafka, node.http

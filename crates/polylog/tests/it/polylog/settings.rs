@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The settings list matches its snapshot, and an invalid setting stops the start with its location.
 
-use crate::process::{Node, TestDir, polylog, refused, run, serve};
+use crate::support::process::{Node, TestDir, polylog, refused, run, serve};
 use std::fs;
 use std::path::Path;
 
@@ -78,7 +78,7 @@ fn listeners_of_the_file_are_bound_and_told_to_clients() {
     assert_eq!(listeners[1]["advertised"], "broker.example:19092");
     let told = |listener: usize| {
         let address = listeners[listener]["address"].as_str().unwrap().parse().unwrap();
-        let answer = crate::client::Client::connect(address).make_topic("t");
+        let answer = crate::support::kafka_client::Client::connect(address).make_topic("t");
         (answer.brokers[0].host.to_string(), answer.brokers[0].port)
     };
     assert_eq!(told(0), ("127.0.0.1".to_owned(), i32::from(node.kafka.port())));
@@ -92,13 +92,13 @@ fn an_ipv4_address_may_be_written_as_an_ipv6_one() {
     command.args(["--kafka", "[::ffff:127.0.0.1]:0", "--http", "[::ffff:127.0.0.1]:0"]);
     let node = Node::from(command);
     assert_eq!((node.kafka.ip().to_string(), node.http.ip().to_string()), ("127.0.0.1".into(), "127.0.0.1".into()));
-    let answer = crate::client::Client::connect(node.kafka).make_topic("t");
+    let answer = crate::support::kafka_client::Client::connect(node.kafka).make_topic("t");
     assert_eq!(answer.brokers[0].host.as_str(), "127.0.0.1");
 }
 
 #[test]
 fn guest_stays_on_loopback_unless_its_own_switch_is_set() {
-    use crate::amqp_client::{AmqpClient, Received};
+    use crate::support::amqp_client::{AmqpClient, Received};
     use head_amqp::wire::Method;
     use std::net::{SocketAddr, UdpSocket};
 
@@ -117,7 +117,7 @@ fn guest_stays_on_loopback_unless_its_own_switch_is_set() {
         let node = Node::from(command);
         let (_, answer) = AmqpClient::log_in(outward(node.amqp()), "guest", "guest");
         assert_eq!(matches!(answer, Received::Method(Method::ConnectionTune(_))), is_allowed, "{answer:?}");
-        let listed = crate::process::run(&["user", "list", "--api", &outward(node.http).to_string()]);
+        let listed = crate::support::process::run(&["user", "list", "--api", &outward(node.http).to_string()]);
         assert_eq!(listed.status.success(), is_allowed, "{listed:?}");
     }
 }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A wrong or misbehaving store yields a message that says what to do, and never a lost record.
 
-use crate::client::{Client, fetch_request, produce_request};
-use crate::process::{Node, TestDir, polylog, refused, serve, until};
-use crate::s3::wire::ECHOED_TOKEN;
-use crate::s3::{Bucket, Fault, SECRET_KEY, Server};
+use crate::support::kafka_client::{Client, fetch_request, produce_request};
+use crate::support::process::{Node, TestDir, polylog, refused, serve, until};
+use crate::support::s3::wire::ECHOED_TOKEN;
+use crate::support::s3::{Bucket, Fault, SECRET_KEY, Server};
 use kafka_protocol::messages::ProduceRequest;
 use std::fs::{self, File};
 use std::net::TcpListener;

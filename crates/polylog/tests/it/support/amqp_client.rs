@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A small AMQP client for tests, on a plain socket.
 
-use crate::process::LONG;
+use crate::support::process::LONG;
 use bytes::{Bytes, BytesMut};
 use head_amqp::wire::methods::{
     BasicConsume, BasicGet, BasicPublish, ChannelOpen, ConfirmSelect, ConnectionOpen, ConnectionStartOk,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A small Kafka client for tests, on a plain socket.
 
-use crate::process::LONG;
+use crate::support::process::LONG;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;

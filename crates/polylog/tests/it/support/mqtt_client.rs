@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A blocking MQTT client that sends and receives the lines of the head's own tests.
 
-#[path = "../../../head-mqtt/tests/it/lines.rs"]
+#[path = "../../../../head-mqtt/tests/it/lines.rs"]
 pub mod lines;
 
-use crate::process::{LONG, Node};
+use crate::support::process::{LONG, Node};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 

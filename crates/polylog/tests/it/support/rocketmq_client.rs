@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A small client of RocketMQ's Remoting protocol for tests, on a plain socket.
 
-use crate::process::{LONG, Node};
+use crate::support::process::{LONG, Node};
 use bytes::BytesMut;
 use head_rocketmq::remoting::wire::{Frame, RESPONSE, code};
 use std::io::{Read, Write};

@@ -2,10 +2,10 @@
 //! The rows of the matrix for AMQP, and the paths on which the broker acts later for a user.
 
 use super::{Case, OWN_EXCHANGE, OWN_QUEUE, SECRET, add_user, administer, check, create, grant, start};
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::Client;
-use crate::mqtt_client::{self, MqttClient};
-use crate::process::Node;
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::{self, MqttClient};
+use crate::support::process::Node;
 use bytes::BytesMut;
 use head_amqp::wire::methods::*;
 use head_amqp::wire::{ContentHeader, Method, Properties, Table, frame};

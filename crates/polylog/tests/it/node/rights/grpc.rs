@@ -2,7 +2,7 @@
 //! RocketMQ's gRPC methods, with signed calls.
 
 use super::{Case, OWN_TOPIC, SECRET, check, start};
-use crate::grpc::{connect, named};
+use crate::head_rocketmq::grpc::{connect, named};
 use head_rocketmq::grpc::Code;
 use head_rocketmq::grpc::messages::*;
 

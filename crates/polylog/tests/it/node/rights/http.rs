@@ -2,7 +2,7 @@
 //! The rows of the matrix for `/v1` and the management API. Each row spells out its request.
 
 use super::{Case, SECRET, check, start};
-use crate::process::{LONG, Node};
+use crate::support::process::{LONG, Node};
 use model::base64;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -2,8 +2,8 @@
 //! The rows of the matrix for Kafka. Each refusal must carry the error code of its resource type.
 
 use super::{Case, OWN_TOPIC, SECRET, add_user, administer, check, create, grant, start};
-use crate::client::{Client, fetch_request, produce_request};
-use crate::process::Node;
+use crate::support::kafka_client::{Client, fetch_request, produce_request};
+use crate::support::process::Node;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;

@@ -11,8 +11,8 @@ mod mqtt;
 mod remoting;
 mod views;
 
-use crate::client::Client;
-use crate::process::{Node, TestDir};
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ type Attempt = fn(&Case<'_>) -> Result<bool, String>;
 
 /// Returns the lines of the table that begin with `kind`, without that column.
 fn lines<const N: usize>(kind: &str) -> Vec<[&'static str; N]> {
-    let lines = include_str!("../testdata/rights.txt").lines();
+    let lines = include_str!("../../testdata/rights.txt").lines();
     let lines = lines.map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
     lines.filter(|columns| columns[0] == kind).map(|columns| columns[1..].try_into().unwrap()).collect()
 }

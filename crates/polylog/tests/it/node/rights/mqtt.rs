@@ -2,9 +2,9 @@
 //! The rows of the matrix for MQTT. Each row spells out its packet.
 
 use super::{Case, SECRET, add_user, administer, check, grant, start};
-use crate::client::Client;
-use crate::mqtt_client::{MqttClient, socket};
-use crate::process::{LONG, Node, TestDir};
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::{MqttClient, socket};
+use crate::support::process::{LONG, Node, TestDir};
 use std::time::Instant;
 
 fn attempt(case: &Case<'_>) -> Result<bool, String> {

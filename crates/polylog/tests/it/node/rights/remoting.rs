@@ -4,7 +4,7 @@
 //! Each row spells out its request: the code, fields as `name=value`, and a JSON body without spaces.
 
 use super::{Case, SECRET, add_user, check, grant, start};
-use crate::rocketmq_client::RocketMqClient;
+use crate::support::rocketmq_client::RocketMqClient;
 use head_rocketmq::remoting::wire::{Frame, code, stored};
 use ring::hmac;
 use std::collections::BTreeMap;

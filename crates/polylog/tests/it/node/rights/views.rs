@@ -5,8 +5,8 @@ use super::kafka::{
     ANY, LITERAL, MATCH, PREFIXED, TOPIC_DENIED, connect, create_acls, delete_acls, describe_acls, reading, text,
 };
 use super::{add_user, administer, create, grant, start};
-use crate::client::{Client, fetch_request};
-use crate::process::{Node, polylog};
+use crate::support::kafka_client::{Client, fetch_request};
+use crate::support::process::{Node, polylog};
 use serde_json::json;
 
 const DENY: i8 = 2;

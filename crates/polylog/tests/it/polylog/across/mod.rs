@@ -8,10 +8,10 @@
 mod read;
 mod write;
 
-use crate::client::Client;
-use crate::mqtt_client::MqttClient;
-use crate::process::{Node, TestDir, polylog};
-use crate::rocketmq_client::RocketMqClient;
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::{Node, TestDir, polylog};
+use crate::support::rocketmq_client::RocketMqClient;
 
 const PARTITIONS: usize = 4;
 const MESSAGES: usize = 2 * PARTITIONS;

@@ -2,11 +2,11 @@
 //! The readers. A line shows a time as `stated` or `arrival`, and a binary value as `…`.
 
 use super::{MESSAGES, Names, PARTITIONS, STATED_MS, Seen};
-use crate::amqp_client::{AmqpClient, Received};
-use crate::client::{Client, fetch_request_from};
-use crate::mqtt_client::MqttClient;
-use crate::process::{LONG, Node};
-use crate::rocketmq_client::RocketMqClient;
+use crate::support::amqp_client::{AmqpClient, Received};
+use crate::support::kafka_client::{Client, fetch_request_from};
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::{LONG, Node};
+use crate::support::rocketmq_client::RocketMqClient;
 use head_amqp::wire::methods::{BasicConsume, BasicQos, QueueBind};
 use head_amqp::wire::{Method, Properties, TableWriter};
 use head_rocketmq::remoting::wire::Frame;

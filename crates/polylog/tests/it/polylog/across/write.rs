@@ -4,11 +4,11 @@
 //! A sparse message has only a key to be routed by, and headers that must not disturb the other protocols.
 
 use super::{MESSAGES, PARTITIONS, STATED_MS};
-use crate::amqp_client::{AmqpClient, Received, routed_frames};
-use crate::client::{Client, produce_request_to};
-use crate::mqtt_client::MqttClient;
-use crate::process::Node;
-use crate::rocketmq_client::RocketMqClient;
+use crate::support::amqp_client::{AmqpClient, Received, routed_frames};
+use crate::support::kafka_client::{Client, produce_request_to};
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::Node;
+use crate::support::rocketmq_client::RocketMqClient;
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use model::batch::{self, NewRecord, Numbering};
 use std::io::Write;

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Drives shards and sessions with real sockets, threads, disks and time.
+//!
+//! Owns: everything that the kernel and the heads must not know: clocks, threads, sockets, file paths.
+//! Must not know: any head (the binary passes its table as [`heads::Heads`]), or the meaning of commands.
+//!
+//! Start with `net/connection.rs` for one client. `shards/mailbox.rs` shows how threads share a shard, and
+//! `docs/internals/threads.md` gives the overview.
+
+pub mod access;
+pub mod bucket;
+pub mod budget;
+pub mod heads;
+pub mod net;
+mod node;
+pub mod peers;
+pub mod process;
+pub mod quotas;
+pub mod settings;
+pub mod shards;
+
+pub use node::{Node, Parts};

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests of `/v1` and of RabbitMQ's management API.
+
+mod admin;
+mod http;
+pub mod management;

@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests of RocketMQ against the real binary.
+
+pub mod grpc;
+mod rocketmq_groups;

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests of the parts that all protocols share: logins, rights, quotas, TLS, buckets and clusters.
+
+mod bad_peers;
+mod bucket;
+pub mod cells;
+mod cluster_forwarding;
+pub mod cluster_members;
+mod logins;
+mod quotas;
+mod rights;
+mod tiered;
+pub mod tls;

@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests of the whole binary: start and stop, settings, stored formats, and messages across protocols.
+
+mod across;
+pub mod formats;
+mod golden;
+mod life;
+mod service;
+mod settings;
