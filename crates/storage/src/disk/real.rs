@@ -616,11 +616,12 @@ mod tests {
     #[test]
     fn a_data_directory_below_a_dangling_symlink_is_an_error() {
         let dir = TempDir::new();
+        std::fs::create_dir_all(dir.path()).unwrap();
         let (target, link) = (dir.path().join("unmounted"), dir.path().join("link"));
         std::os::unix::fs::symlink(&target, &link).unwrap();
         let root = link.join("polylog/data");
-        for told in [DirLock::take(&root).err().unwrap().to_string(), RealDisk::open(&root).err().unwrap().to_string()]
-        {
+        let (locked, opened) = (DirLock::take(&root).err().unwrap(), RealDisk::open(&root).err().unwrap());
+        for told in [locked.to_string(), opened.to_string()] {
             assert!(told.contains(&root.display().to_string()), "{told}");
         }
         std::fs::create_dir(&target).unwrap();
