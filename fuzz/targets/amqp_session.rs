@@ -158,6 +158,7 @@ impl Kernel {
             room_bytes: record.len() as u32,
             record,
             origin: if self.count % 3 == 0 { Origin::VERBATIM } else { head_amqp::ORIGIN },
+            topic: None,
             deaths: None,
         })
     }
