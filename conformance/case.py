@@ -139,7 +139,8 @@ def run_all(cases, results_path, lanes_max):
                     file.writelines(json.dumps(results[each]) + "\n" for each in cases if each in results)
                 last = result["reason"].strip().splitlines()[-1:]
                 because = "".join(", because " + line for line in last)
-                print(f"{result['outcome']:8} {result['took_ms']:6} ms  {case.name}{because}", flush=True)
+                count = f"{len(results):3}/{len(cases)}"
+                print(f"{count} {result['outcome']:8} {result['took_ms']:6} ms  {case.name}{because}", flush=True)
 
     lanes = {}
     for case in cases:

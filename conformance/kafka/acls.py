@@ -56,7 +56,7 @@ class Fixture:
 
 def cases(shared):
     """The cases, for run.py."""
-    missing = shared.absent.get("apache-kafka")
+    missing = shared.absent.get("apache-kafka") or shared.absent.get("openssl")
     for title, run in ALL:
 
         def one(run=run):

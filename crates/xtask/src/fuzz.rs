@@ -4,6 +4,7 @@
 //! `fuzz/` is a separate workspace, because only it may require a nightly compiler and `cargo-fuzz`. This command
 //! installs `cargo-fuzz`. `cargo xtask test` skips fuzzing instead, since the installation takes minutes.
 
+use crate::missing::{Missing, Remedy};
 use crate::process;
 use crate::programs;
 use crate::report::Report;
@@ -45,18 +46,17 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         targets = known;
     }
     programs::install(workspace, "cargo-fuzz")?;
-    crate::counted(|report| run(workspace, seconds, None, &targets, report))
+    crate::counted(workspace, |report| run(workspace, seconds, None, &targets, report))
 }
 
 fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String], report: &mut Report) {
     let missing = missing_tool(workspace);
     for target in targets {
         let name = format!("fuzz {target}");
-        if let Some(reason) = &missing {
-            report.skip(&name, reason);
+        if let Some(missing) = &missing {
+            report.missing(&name, missing.clone());
             continue;
         }
-        println!("{name}: {seconds} s");
         // corpus/seeds is committed and read-only. New inputs go to corpus/found.
         let found = format!("fuzz/corpus/found/{target}");
         if let Err(why) = std::fs::create_dir_all(workspace.root.join(&found)) {
@@ -72,21 +72,27 @@ fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String
             .env_remove("CARGO")
             .current_dir(&workspace.root);
         programs::with_installed(workspace, &mut command);
-        let kept = process::keep(&mut command, &workspace.log(&name), |_| {});
+        let kept = process::keep(&mut command, &workspace.log(&name));
         report.check(&name, kept.into_check());
     }
 }
 
 /// Why the targets cannot run here, if they cannot.
-fn missing_tool(workspace: &Workspace) -> Option<String> {
-    let nightly = process::answer(Command::new("cargo").args(["+nightly", "--version"]).env_remove("RUSTUP_TOOLCHAIN"));
-    if nightly.is_err() {
-        return Some("there is no nightly toolchain".to_string());
-    }
-    let mut fuzz = Command::new("cargo");
-    fuzz.args(["+nightly", "fuzz", "--version"]).env_remove("RUSTUP_TOOLCHAIN");
-    programs::with_installed(workspace, &mut fuzz);
-    process::answer(&mut fuzz).is_err().then(|| "cargo-fuzz is not installed (cargo install cargo-fuzz)".to_string())
+fn missing_tool(workspace: &Workspace) -> Option<Missing> {
+    let works = |words: &[&str]| {
+        let mut cargo = Command::new("cargo");
+        cargo.arg("+nightly").args(words).env_remove("RUSTUP_TOOLCHAIN").env("RUSTUP_AUTO_INSTALL", "0");
+        programs::with_installed(workspace, &mut cargo);
+        process::answer(&mut cargo).is_ok()
+    };
+    let (reason, remedy) = if !works(&["--version"]) {
+        ("there is no nightly toolchain", "rustup toolchain install nightly && cargo install --locked cargo-fuzz")
+    } else if !works(&["fuzz", "--version"]) {
+        ("cargo-fuzz is not installed", "cargo install --locked cargo-fuzz")
+    } else {
+        return None;
+    };
+    Some(Missing::optional(reason).mended_by(Remedy::Command(remedy)))
 }
 
 /// The targets named in the fuzz workspace's manifest.

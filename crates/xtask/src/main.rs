@@ -6,14 +6,17 @@
 //!
 //! It uses only the standard library and serde_json, so that it compiles in a few seconds.
 
+mod checked;
 mod conformance;
 mod deploy;
 mod dist;
 mod fuzz;
+mod missing;
 mod mutants;
 mod nightly;
 mod process;
 mod programs;
+mod progress;
 mod readme;
 mod report;
 mod test;
@@ -21,19 +24,20 @@ mod tidy;
 mod tools;
 mod workspace;
 
+use missing::Policy;
 use report::Report;
 use std::process::ExitCode;
 use workspace::Workspace;
 
 const USAGE: &str = "\
-cargo xtask COMMAND
+cargo xtask COMMAND [--install]
 
-  test [--list] [--seed N] [--only STEP]...
+  test [--list] [--seed N] [--only STEP[:PART]]...
                                       run every check; the last line counts the results
-  test --quick                        format, tidy, and the lints and tests of the changed crates
+  test --quick [PATH]...              run the checks that suit the changed files, or the named paths
   tidy                                check the repository's rules
   dist [--fresh]                      build the profile-optimized broker: target/profiled/polylog
-  sim [ARGS]                          run the simulator (cargo xtask sim --help)
+  sim [--release] [ARGS]              run the simulator (cargo xtask sim --help)
   torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check
   torture kill-rocketmq [--rounds N]  kill -9 while half messages, delays and leases are open
   torture power --cuts N [ARGS]       check for data loss after power cuts in QEMU
@@ -56,31 +60,37 @@ cargo xtask COMMAND
   bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
   bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
-  conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer|--cluster]
+  conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer|--cluster] [--release]
                                       test the broker with real clients; results are in docs/compat/;
                                       --peer tests the original broker instead, and --cluster three nodes
   peer rabbitmq [--port N] [--management PORT] [--data DIR]
                                       install RabbitMQ and run it in the foreground (as root)
   stores                              run the bucket tests against a second S3 server and a broken one
-  readme [PAGE]                       run the code blocks of README.md and docs/user/
+  readme [PAGE] [--release]           run the code blocks of README.md and docs/user/
   fuzz [--seconds N] [TARGET]...      run the fuzz targets (needs a nightly toolchain)
   mutants [--count N] [--seed N] [--minutes N] [--fresh]
                                       mutation-test the WAL and spill code
   nightly [--fresh] [--part N] [--list]
                                       run all data-loss tests for hours, or one Nth as long; resumes if
                                       interrupted; the report is target/nightly/COMMIT/report.md
+
+--install lets a command install missing system packages. CI=true implies that, and fails on a missing client.
 ";
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if checked::is_compiler_wrapper() {
+        return checked::run_compiler();
+    }
+    let (install, arguments): (Vec<String>, Vec<_>) = std::env::args().skip(1).partition(|word| word == "--install");
+    let policy = Policy::new(std::env::var("CI").ok().as_deref(), !install.is_empty());
     let Some((command, rest)) = arguments.split_first() else {
         eprint!("{USAGE}");
         return ExitCode::from(2);
     };
-    let outcome = Workspace::find().and_then(|workspace| match command.as_str() {
+    let outcome = Workspace::find(policy).and_then(|workspace| match command.as_str() {
         "test" => test::run(&workspace, rest),
-        "tidy" => counted(|report| tidy::run(&workspace, report)),
-        "stores" => counted(|report| test::other_stores(&workspace, report)),
+        "tidy" => counted(&workspace, |report| tidy::run(&workspace, report)),
+        "stores" => counted(&workspace, |report| test::other_stores(&workspace, report)),
         "dist" => dist::command(&workspace, rest),
         "sim" => programs::sim(&workspace, rest),
         "torture" => programs::torture(&workspace, rest),
@@ -107,10 +117,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs checks and prints the totals.
-fn counted(run: impl FnOnce(&mut Report)) -> Result<bool, String> {
-    let mut report = Report::default();
-    run(&mut report);
-    println!("{}", report.last_line());
+/// Runs checks with progress reports, and prints the summary.
+fn counted(workspace: &Workspace, run: impl FnOnce(&mut Report)) -> Result<bool, String> {
+    let mut report = Report::new(workspace.policy);
+    progress::shown(|| run(&mut report));
+    println!("{}", report.summary());
     Ok(report.clean())
 }

@@ -50,21 +50,22 @@ impl Step {
 }
 
 const STEPS: &[Step] = &[
-    step(45, "test"),
-    step(10, "sim --planted"),
-    more(25, "sim kernel --require-sometimes", "--seeds", 400_000),
-    more(3, "sim tiered --shards 2 --require-sometimes", "--seeds", 3_000),
-    more(8, "sim kernel --shards 2 --require-sometimes", "--seeds", 100_000),
-    more(6, "sim kafka --require-sometimes", "--seeds", 20_000),
-    more(10, "sim groups --shards 2 --require-sometimes", "--seeds", 8_000),
-    more(5, "sim compaction --shards 2 --require-sometimes", "--seeds", 15_000),
-    more(4, "sim rot --require-sometimes", "--seeds", 50_000),
-    more(6, "sim queues --require-sometimes", "--seeds", 40_000),
-    more(7, "sim amqp --shards 2 --require-sometimes", "--seeds", 30_000),
-    more(2, "sim bucket --require-sometimes", "--seeds", 10_000),
-    more(2, "sim owners --shards 2", "--seeds", 2_000),
-    more(6, "sim cluster --require-sometimes", "--seeds", 8_000),
-    more(4, "sim meta", "--seeds", 1_000),
+    step(35, "test"),
+    step(10, "readme --release"),
+    step(10, "sim --release --planted"),
+    more(25, "sim --release kernel --require-sometimes", "--seeds", 400_000),
+    more(3, "sim --release tiered --shards 2 --require-sometimes", "--seeds", 3_000),
+    more(8, "sim --release kernel --shards 2 --require-sometimes", "--seeds", 100_000),
+    more(6, "sim --release kafka --require-sometimes", "--seeds", 20_000),
+    more(10, "sim --release groups --shards 2 --require-sometimes", "--seeds", 8_000),
+    more(5, "sim --release compaction --shards 2 --require-sometimes", "--seeds", 15_000),
+    more(4, "sim --release rot --require-sometimes", "--seeds", 50_000),
+    more(6, "sim --release queues --require-sometimes", "--seeds", 40_000),
+    more(7, "sim --release amqp --shards 2 --require-sometimes", "--seeds", 30_000),
+    more(2, "sim --release bucket --require-sometimes", "--seeds", 10_000),
+    more(2, "sim --release owners --shards 2", "--seeds", 2_000),
+    more(6, "sim --release cluster --require-sometimes", "--seeds", 8_000),
+    more(4, "sim --release meta", "--seeds", 1_000),
     more(12, "torture kill", "--rounds", 200),
     more(8, "torture power", "--cuts", 10),
     step(1, "torture kill-mqtt --rounds 50"),
@@ -73,8 +74,8 @@ const STEPS: &[Step] = &[
     step(7, "stores"),
     more(9, "torture bucket --unrecorded", "--percent", 40),
     step(10, "torture flood"),
-    step(10, "conformance amqp"),
-    step(60, "conformance --cluster"),
+    step(20, "conformance kafka amqp --release"),
+    step(60, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),
     more(25, "fuzz", "--seconds", 120),
     more(17, "mutants --minutes 10", "--count", 100),
@@ -170,11 +171,10 @@ fn with_seed(command: &str, seed: u128) -> String {
 
 /// Fails if there are uncommitted changes, because a report must refer to a commit.
 fn commit(workspace: &Workspace) -> Result<String, String> {
-    let git = |words: &[&str]| process::answer(Command::new("git").args(words).current_dir(&workspace.root));
-    if !git(&["status", "--porcelain"])?.trim().is_empty() {
+    if !workspace.git("status --porcelain")?.trim().is_empty() {
         return Err("commit your changes first: a report refers to a commit".to_owned());
     }
-    Ok(git(&["rev-parse", "--short", "HEAD"])?.trim().to_owned())
+    Ok(workspace.git("rev-parse --short HEAD")?.trim().to_owned())
 }
 
 fn place(folder: &Path, command: &str) -> PathBuf {
@@ -187,9 +187,10 @@ fn run(workspace: &Workspace, itself: &Path, words: &str, minutes_max: u64) -> S
     command
         .args(["--signal=INT", &format!("--kill-after={GRACE_S}"), &(minutes_max * 60).to_string()])
         .arg(itself)
+        .args(workspace.policy.may_install.then_some("--install"))
         .args(words.split(' '))
         .current_dir(&workspace.root);
-    let kept = process::keep(&mut command, &workspace.log(&format!("nightly {words}")), |_| {});
+    let kept = process::keep(&mut command, &workspace.log(&format!("nightly {words}")));
     let took = begun.elapsed();
     let said = kept.output.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or("nothing");
     let over = took >= Duration::from_secs(minutes_max * 60);
@@ -258,7 +259,7 @@ mod tests {
         ended[0] = Some(StepResult { passed: false, seconds: 2, said: "1 failed".to_owned() });
         let commands: Vec<String> = STEPS.iter().map(|step| step.command(1)).collect();
         let text = report("abc", &commands, &ended);
-        assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2700 | 1 failed |"), "{text}");
-        assert!(text.contains("| `cargo xtask sim --planted` | not started | | |"), "{text}");
+        assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2100 | 1 failed |"), "{text}");
+        assert!(text.contains("| `cargo xtask sim --release --planted` | not started | | |"), "{text}");
     }
 }

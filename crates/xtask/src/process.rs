@@ -1,25 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs programs, either passing their output through or capturing it.
 
+use crate::progress::Activity;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
-
-/// Why a third-party program is not available.
-#[derive(Clone)]
-pub enum Missing {
-    /// The toolchain is missing, so the cases are skipped.
-    Absent(String),
-    /// The installation failed.
-    Broken(String),
-}
 
 /// The exit status and captured output of a program.
 pub struct Captured {
     pub ok: bool,
-    /// Standard output and standard error, interleaved by line.
+    /// Standard output and standard error, in the order of writing.
     pub output: String,
 }
 
@@ -30,54 +21,64 @@ impl Captured {
     }
 }
 
-/// Runs a program, capturing its output in `log` and in memory. Calls `each_line` as lines arrive.
+/// Runs a program, capturing its output in `log` and in memory. The progress reports show the log's name and last line.
 ///
 /// A failure to start is reported as a failed run, with the reason as its output.
-pub fn keep(command: &mut Command, log: &Path, mut each_line: impl FnMut(&str) + Send) -> Captured {
+pub fn keep(command: &mut Command, log: &Path) -> Captured {
+    watch(command, log, |line| Some(line.to_owned()))
+}
+
+/// Like [`keep`], but `status_of` reads each line as the line arrives, and may return a new status for the reports.
+pub fn watch(command: &mut Command, log: &Path, status_of: impl FnMut(&str) -> Option<String>) -> Captured {
     let shown = shown(command);
-    let failed = |why: String| Captured { ok: false, output: format!("{shown}: {why}") };
-    let mut file = match File::create(log) {
-        Ok(file) => file,
-        Err(why) => return failed(format!("cannot write {}: {why}", log.display())),
-    };
-    let _ = writeln!(file, "$ {shown}");
-    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = match child {
-        Ok(child) => child,
-        Err(why) => return failed(why.to_string()),
-    };
-    let (out, err) = (child.stdout.take(), child.stderr.take());
     let mut output = String::new();
-    let sink = Mutex::new((&mut file, &mut output, &mut each_line));
-    let copy = |pipe: Option<Box<dyn Read + Send>>| {
-        let Some(pipe) = pipe else { return };
-        let mut reader = BufReader::new(pipe);
-        let mut line = Vec::new();
-        while reader.read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
-            let text = String::from_utf8_lossy(&line);
-            let mut sink = sink.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-            let _ = sink.0.write_all(text.as_bytes());
-            sink.1.push_str(&text);
-            (sink.2)(text.trim_end());
-            drop(sink);
+    let ended = File::create(log).and_then(|mut file| {
+        writeln!(file, "$ {shown}")?;
+        let (pipe, writer) = std::io::pipe()?;
+        let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn();
+        // The pipe ends only when the command has dropped its copies of the writer too.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let activity = Activity::begin(&log.file_stem().unwrap_or_default().to_string_lossy());
+        output = copy(BufReader::new(pipe), &mut file, &activity, status_of);
+        child?.wait()
+    });
+    match &ended {
+        Ok(status) if status.success() => {}
+        Ok(status) => output.push_str(&format!("({shown}: {status})\n")),
+        Err(why) => output.push_str(&format!("({shown} > {}: {why})\n", log.display())),
+    }
+    Captured { ok: ended.is_ok_and(|status| status.success()), output }
+}
+
+/// Copies lines into the log and returns them. A line that ends in a lone carriage return is a progress bar: only
+/// `status_of` sees such a line.
+fn copy(
+    pipe: impl BufRead,
+    log: &mut File,
+    activity: &Activity,
+    mut status_of: impl FnMut(&str) -> Option<String>,
+) -> String {
+    let (mut output, mut line) = (String::new(), Vec::new());
+    let mut bytes = pipe.bytes().map_while(Result::ok).peekable();
+    while let Some(byte) = bytes.next() {
+        line.push(byte);
+        // A bar is shown before the next byte arrives, which may take minutes.
+        if matches!(byte, b'\n' | b'\r')
+            && let Some(status) = status_of(String::from_utf8_lossy(&line).trim_end())
+            && !status.is_empty()
+        {
+            activity.set_status(&status);
+        }
+        if byte == b'\n' || bytes.peek().is_none() {
+            // A full disk must not hide the program's result.
+            let _ = log.write_all(&line);
+            output.push_str(&String::from_utf8_lossy(&line));
+            line.clear();
+        } else if byte == b'\r' && bytes.peek() != Some(&b'\n') {
             line.clear();
         }
-    };
-    std::thread::scope(|scope| {
-        let out = out.map(|pipe| Box::new(pipe) as Box<dyn Read + Send>);
-        let err = err.map(|pipe| Box::new(pipe) as Box<dyn Read + Send>);
-        scope.spawn(|| copy(err));
-        copy(out);
-    });
-    match child.wait() {
-        Ok(status) => {
-            if !status.success() {
-                output.push_str(&format!("({shown}: {status})\n"));
-            }
-            Captured { ok: status.success(), output }
-        }
-        Err(why) => failed(why.to_string()),
     }
+    output
 }
 
 /// Runs a program with inherited output. Returns true if it succeeded.
@@ -126,11 +127,15 @@ mod tests {
     #[test]
     fn output_is_kept_in_both_places_and_a_bad_end_is_seen() {
         let log = std::env::temp_dir().join(format!("xtask-process-{}", std::process::id()));
-        let mut lines = 0;
-        let kept = keep(Command::new("sh").args(["-c", "echo one; echo two >&2; exit 3"]), &log, |_| lines += 1);
+        let mut lines = Vec::new();
+        let script = "echo one; printf 'bar\\r'; echo two >&2; printf end; exit 3";
+        let kept = watch(Command::new("sh").args(["-c", script]), &log, |line| {
+            lines.push(line.to_owned());
+            None
+        });
         assert!(!kept.ok);
-        assert!(kept.output.contains("one\n") && kept.output.contains("two\n"));
-        assert_eq!(lines, 2);
+        assert!(kept.output.starts_with("one\ntwo\nend"), "{}", kept.output);
+        assert_eq!(lines, ["one", "bar", "two"]);
         let written = std::fs::read_to_string(&log).expect("the log is there");
         assert!(written.starts_with("$ sh -c") && written.contains("two"));
         std::fs::remove_file(&log).expect("the log is ours");
@@ -139,7 +144,7 @@ mod tests {
     #[test]
     fn a_program_that_does_not_exist_is_an_outcome() {
         let log = std::env::temp_dir().join(format!("xtask-missing-{}", std::process::id()));
-        assert!(!keep(&mut Command::new("no-such-program-here"), &log, |_| {}).ok);
+        assert!(!keep(&mut Command::new("no-such-program-here"), &log).ok);
         std::fs::remove_file(&log).expect("the log is ours");
         assert!(which("no-such-program-here").is_none());
         assert!(which("sh").is_some());

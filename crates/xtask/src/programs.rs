@@ -1,61 +1,68 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Builds and runs the project's programs (broker, simulator, load generator) and installs missing cargo tools.
+//! Builds and runs the project's programs (broker, simulator, rigs, benchmarks) and installs missing cargo tools.
 //!
-//! All three programs use the `release` profile, so their libraries compile once. Benchmarks use `dist.rs` instead.
+//! The release builds are here. `checked.rs` has the build of the tests, and `dist.rs` the broker of the benchmarks.
 
-use crate::dist;
-use crate::process;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
+use crate::{checked, dist, process};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
-/// A cargo build that runs at most once in this process.
-///
-/// Even a build with nothing to do takes cargo's directory lock, and would wait for the other test lane's compiler.
-pub struct Build {
-    name: &'static str,
-    arguments: &'static str,
-    outcome: OnceLock<Result<(), String>>,
-}
+/// A release build.
+pub struct Build(&'static str);
 
 /// The broker as a user builds it.
-pub static BROKER: Build = Build::new("broker", "build --release --package polylog");
+pub const BROKER: Build = Build("--package polylog");
 /// The fault rigs.
-pub static TORTURE: Build = Build::new("torture", "build --release --package torture");
+pub const TORTURE: Build = Build("--package torture");
 /// The benchmarks.
-pub static BENCH: Build = Build::new("bench", "build --release --package bench");
-/// The simulator with its planted bugs. Debug assertions are on in our crates only, so libraries need no rebuild.
-pub static SIM: Build = Build::new(
-    "sim",
-    "build --release --package sim --features planted \
+pub const BENCH: Build = Build("--package bench");
+/// The simulator for long runs. Debug assertions are on in our crates only, so libraries need no rebuild.
+const SIM: Build = Build(
+    "--package sim --features planted \
      --config profile.release.debug-assertions=true --config profile.release.package.'*'.debug-assertions=false",
 );
-/// The test programs and the debug broker.
-pub static TESTS: Build = Build::new("tests", "test --workspace --no-run");
 
 impl Build {
-    const fn new(name: &'static str, arguments: &'static str) -> Build {
-        Build { name, arguments, outcome: OnceLock::new() }
-    }
-
     /// The cargo command of this build.
     pub fn command(&self, workspace: &Workspace) -> Command {
-        workspace.cargo(&self.arguments.split(' ').chain(["--locked"]).collect::<Vec<_>>())
-    }
-
-    /// Builds quietly, or waits for the lane that is building already.
-    ///
-    /// # Errors
-    /// Cargo's output.
-    pub fn ensure(&self, workspace: &Workspace) -> Result<(), String> {
-        let log = workspace.log(&format!("{} build", self.name));
-        self.outcome.get_or_init(|| process::keep(&mut self.command(workspace), &log, |_| {}).into_check()).clone()
+        let mut command = workspace.cargo(&["build", "--release", "--locked"]);
+        command.args(self.0.split_whitespace());
+        command
     }
 }
 
-/// The path of the built broker.
+/// The build that a command tests.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Profile {
+    /// The build of `cargo xtask test`.
+    #[default]
+    Checked,
+    Release,
+}
+
+impl Profile {
+    /// Separates `--release` from the other arguments.
+    pub fn among(arguments: &[String]) -> (Profile, Vec<String>) {
+        let rest: Vec<String> = arguments.iter().filter(|word| *word != "--release").cloned().collect();
+        (if rest.len() < arguments.len() { Profile::Release } else { Profile::Checked }, rest)
+    }
+
+    /// Builds the broker quietly, and returns its path.
+    ///
+    /// # Errors
+    /// The build failed.
+    pub fn broker(self, workspace: &Workspace) -> Result<PathBuf, String> {
+        if self == Profile::Checked {
+            return checked::broker(workspace);
+        }
+        process::keep(&mut BROKER.command(workspace), &workspace.log("build release")).into_check()?;
+        Ok(broker(workspace))
+    }
+}
+
+/// The path of the release broker.
 pub fn broker(workspace: &Workspace) -> PathBuf {
     workspace.program("release", "polylog")
 }
@@ -65,17 +72,15 @@ pub fn bench_program(workspace: &Workspace) -> PathBuf {
     workspace.program("release", "polylog-bench")
 }
 
-/// The path of the built simulator.
-pub fn sim_program(workspace: &Workspace) -> PathBuf {
-    workspace.program("release", "polylog-sim")
-}
-
-/// `cargo xtask sim ARGS`.
+/// `cargo xtask sim [--release] ARGS`.
 pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    if !process::pass_through(&mut SIM.command(workspace))? {
-        return Ok(false);
-    }
-    process::pass_through(Command::new(sim_program(workspace)).args(arguments).current_dir(&workspace.root))
+    let (profile, arguments) = Profile::among(arguments);
+    let (mut build, folder) = match profile {
+        Profile::Checked => (checked::build(workspace, &["--bin=polylog-sim"])?, checked::PROFILE),
+        Profile::Release => (SIM.command(workspace), "release"),
+    };
+    let mut sim = Command::new(workspace.program(folder, "polylog-sim"));
+    Ok(process::pass_through(&mut build)? && process::pass_through(sim.args(arguments).current_dir(&workspace.root))?)
 }
 
 /// `cargo xtask bench ARGS`.
@@ -137,8 +142,10 @@ pub fn torture_command(workspace: &Workspace, broker: &Path, arguments: &[String
 fn rig_command(workspace: &Workspace, program: &Path, broker: &Path, arguments: &[String]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments).arg("--polylog").arg(broker).current_dir(&workspace.root);
-    if arguments.first().is_some_and(|word| word.contains("bucket")) {
-        MINIO.offer(workspace, &mut command);
+    if arguments.first().is_some_and(|word| word.contains("bucket"))
+        && let Err(missing) = MINIO.offer(workspace, &mut command)
+    {
+        println!("MinIO is not available, because {}", missing.reason);
     }
     command
 }

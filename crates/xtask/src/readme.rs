@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the code blocks of README.md and `docs/user/` exactly as written.
+//! Runs the code blocks of README.md and `docs/user/`.
 //!
 //! A comment before each block says how it is checked:
 //! ```text
@@ -14,16 +14,18 @@
 //! Every block in README.md needs such a comment. In other pages, only `sh` blocks do.
 //!
 //! The blocks use default ports and process names. Each page therefore runs in its own network and process namespaces,
-//! with its own `POLYLOG_DATA_DIR` and with `polylog` in `PATH`.
+//! with its own `POLYLOG_DATA_DIR` and with `polylog` in `PATH`. A page runs up to its first block with a missing tool.
+//!
+//! A release build would take minutes, so the checked broker stands in for `cargo run --release` and `target/release`.
+//! The step `release` checks that this command compiles. With `--release`, as at night, the blocks run unchanged.
 
-use crate::conformance::{self, Missing};
-use crate::process;
-use crate::programs;
+use crate::missing::{Missing, SystemProgram};
+use crate::programs::Profile;
 use crate::report::Report;
 use crate::tidy::Text;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
-use std::ffi::OsString;
+use crate::{conformance, process};
 use std::fs::File;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -33,15 +35,39 @@ use std::time::{Duration, Instant};
 const PAGE: &str = "README.md";
 /// Pages in this directory are run if they have tested blocks.
 const MORE_PAGES: &str = "docs/user/";
-/// Other programs that blocks use, and their system packages.
-const SYSTEM_PROGRAMS: [(&str, &str); 3] =
-    [("kcat", "kcat"), ("amqp-publish", "amqp-tools"), ("mosquitto_pub", "mosquitto-clients")];
+const CURL: SystemProgram = SystemProgram::new("curl", "curl");
+/// A text in a block, and the program that such a block needs.
+const SYSTEM_PROGRAMS: &[(&str, SystemProgram)] = &[
+    ("amqp-", SystemProgram::new("amqp-publish", "amqp-tools")),
+    ("curl ", CURL),
+    ("jq ", SystemProgram::new("jq", "jq")),
+    ("kcat ", SystemProgram::new("kcat", "kcat")),
+    ("mosquitto_", SystemProgram::new("mosquitto_pub", "mosquitto-clients")),
+    ("openssl ", SystemProgram::new("openssl", "openssl")),
+    ("pkill ", SystemProgram::new("pkill", "procps")),
+    (CLUSTER_DEMO, CURL),
+];
+/// Every page needs these programs.
+const NAMESPACE_PROGRAMS: [SystemProgram; 3] = [
+    SystemProgram::new("bash", "bash"),
+    SystemProgram::new("unshare", "util-linux"),
+    SystemProgram::new("ip", "iproute2"),
+];
+/// A block with this script gets a `python3` that has RocketMQ's client.
+const ROCKETMQ_DEMO: &str = "rocketmq_demo.py";
+/// A block with this script gets `minio` in `PATH`.
+const CLUSTER_DEMO: &str = "cluster_demo.sh";
+/// Texts that name the release broker, and their replacements for the checked broker. Longer texts come first.
+const STAND_INS: [(&str, &str); 6] = [
+    ("cargo run --release --quiet --", "polylog"),
+    ("cargo run --release --", "polylog"),
+    ("cargo run --release", "polylog"),
+    ("./target/release/polylog", "polylog"),
+    ("target/release/polylog", "polylog"),
+    ("target/release", "target/checked"),
+];
 const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
-/// On a page that names this package, `python3` has the package.
-const PYTHON_PACKAGE: &str = "rocketmq-python-client";
-/// On a page with this command, `minio` is in `PATH`.
-const MINIO_COMMAND: &str = "cluster_demo.sh store";
 const SERVER_ADDRESS: &str = "127.0.0.1:9092";
 /// Allows time for a first build.
 const SERVER_READY_S_MAX: u64 = 900;
@@ -164,142 +190,137 @@ fn shown_after(blocks: &[Block], at: usize) -> Option<&str> {
     blocks.get(at + 1).filter(|block| !block.is_shell).map(|block| block.text.as_str())
 }
 
-/// The step of `cargo xtask test`.
-pub fn step(workspace: &Workspace, report: &mut Report) {
-    run_pages(workspace, report, None);
+/// The step of `cargo xtask test`, for the pages that `includes` accepts.
+pub fn step(workspace: &Workspace, profile: Profile, includes: &dyn Fn(&str) -> bool, report: &mut Report) {
+    match pages(workspace) {
+        Ok(pages) => {
+            let included = pages.iter().filter(|(path, _)| includes(path));
+            // The installations come first, because they need not wait for the broker's build.
+            let prepared: Vec<_> = included.filter_map(|(path, text)| prepare(workspace, path, text, report)).collect();
+            for page in prepared {
+                if let Err(why) = run_in_namespaces(workspace, profile, &page, report) {
+                    report.fail(page.path, &why);
+                }
+            }
+        }
+        Err(why) => report.fail("readme", &why),
+    }
 }
 
-/// `cargo xtask readme [PAGE]`; `--inside PAGE` is how it calls itself in the namespaces.
+/// `cargo xtask readme [PAGE] [--release]`; `--inside PAGE BLOCKS` is how it calls itself in the namespaces.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    match arguments {
-        [inside_word, page] if inside_word == "--inside" => inside(workspace, page),
-        [] => crate::counted(|report| step(workspace, report)),
-        [page] => crate::counted(|report| run_pages(workspace, report, Some(page))),
-        _ => Err("readme takes one page at most".to_string()),
+    let (profile, arguments) = Profile::among(arguments);
+    match &arguments[..] {
+        [word, page, count] if word == "--inside" => {
+            inside(workspace, profile, page, count.parse().map_err(|_| "--inside needs a number of blocks")?)
+        }
+        [] => crate::counted(workspace, |report| step(workspace, profile, &|_| true, report)),
+        [page] if pages(workspace)?.iter().any(|(path, _)| path == page) => {
+            crate::counted(workspace, |report| step(workspace, profile, &|path| path == page, report))
+        }
+        _ => Err("readme takes at most one page, and that page needs a tested block".to_string()),
     }
 }
 
-fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
-    let mut pages = match pages(workspace) {
-        Ok(pages) => pages,
-        Err(why) => return report.fail("readme", &why),
+/// A page whose tools are installed.
+struct Prepared<'a> {
+    path: &'a str,
+    /// So many blocks from the top have all their tools.
+    block_count: usize,
+    /// Programs outside the system's `PATH`.
+    programs: Vec<PathBuf>,
+    /// Arguments of `unshare`.
+    namespaces: Vec<&'static str>,
+}
+
+/// Finds the tools of a page, and reports each missing tool. Returns `None` if no block can run.
+fn prepare<'a>(workspace: &Workspace, path: &'a str, text: &str, report: &mut Report) -> Option<Prepared<'a>> {
+    let blocks = blocks(text);
+    let is_run = |block: &Block| !matches!(block.judged, None | Some(Expectation::NotRun));
+    let first_with = |word: &str| blocks.iter().position(|block| is_run(block) && block.text.contains(word));
+    let mut block_count = blocks.len();
+    let mut need = |word: &str, find: &dyn Fn() -> Result<PathBuf, Missing>| {
+        let at = first_with(word)?;
+        let program = report.needs(&format!("{path} from line {}", blocks[at].line), find());
+        if program.is_none() {
+            block_count = block_count.min(at);
+        }
+        program
     };
-    pages.retain(|(path, _)| only.is_none_or(|only| path == only));
-    if pages.is_empty() {
-        return report.fail("readme", "no page of that name has a tested block");
+    for (word, program) in SYSTEM_PROGRAMS {
+        need(word, &|| program.find(workspace));
     }
-    // Look up each program once, and only if a page needs it.
-    let needed = SYSTEM_PROGRAMS.iter().filter(|(name, _)| pages.iter().any(|(_, text)| text.contains(name)));
-    let mut found: Vec<_> = needed.map(|(name, package)| (*name, conformance::system_program(name, package))).collect();
-    if pages.iter().any(|(_, text)| text.contains(PYTHON_PACKAGE)) {
-        found.push((PYTHON_PACKAGE, python(workspace)));
-    }
-    if pages.iter().any(|(_, text)| text.contains(MINIO_COMMAND)) {
-        found.push((MINIO_COMMAND, MINIO.program(workspace)));
-    }
-    for (path, text) in &pages {
-        let missing = found.iter().filter(|(name, _)| text.contains(name));
-        let missing = missing.filter_map(|(name, found)| Some((name, found.as_ref().err()?))).next();
-        match missing {
-            Some((_, Missing::Absent(reason))) => {
-                report.skip(path, reason);
-                continue;
-            }
-            Some((name, Missing::Broken(why))) => {
-                report.fail(&format!("{path}: {name}"), why);
-                continue;
-            }
-            None => {}
-        }
-        match namespaces() {
-            Ok(mut command) => run_in_namespaces(workspace, &mut command, path, report),
-            Err(reason) => report.skip(path, &reason),
-        }
-    }
+    let python = need(ROCKETMQ_DEMO, &|| conformance::python_environment(workspace, "rocketmq", "grpc-python"));
+    let minio = need(CLUSTER_DEMO, &|| MINIO.program(workspace));
+    let programs = python.into_iter().chain(minio).collect();
+    let namespaces = report.needs(path, namespaces(workspace))?;
+    blocks[..block_count].iter().any(is_run).then_some(Prepared { path, block_count, programs, namespaces })
 }
 
-fn python(workspace: &Workspace) -> Result<PathBuf, Missing> {
-    conformance::python_environment(workspace, "rocketmq", "grpc-python")
-}
-
-/// The `PATH` of a page's blocks. `run_pages` has already installed the page's programs.
-fn search_path(workspace: &Workspace, text: &str) -> Result<OsString, String> {
-    let mut programs = vec![programs::broker(workspace)];
-    if text.contains(PYTHON_PACKAGE) {
-        programs.push(python(workspace).map_err(|(Missing::Absent(why) | Missing::Broken(why))| why)?);
-    }
-    if text.contains(MINIO_COMMAND) {
-        programs.push(MINIO.program(workspace).map_err(|(Missing::Absent(why) | Missing::Broken(why))| why)?);
-    }
-    let own = programs.iter().filter_map(|program| program.parent()).map(Path::to_path_buf);
-    let inherited = std::env::var_os("PATH").unwrap_or_default();
-    std::env::join_paths(own.chain(std::env::split_paths(&inherited))).map_err(|why| why.to_string())
-}
-
-/// Finds a working command for running a program in new namespaces.
-fn namespaces() -> Result<Command, String> {
+/// Finds arguments with which `unshare` runs a program in new namespaces.
+fn namespaces(workspace: &Workspace) -> Result<Vec<&'static str>, Missing> {
+    NAMESPACE_PROGRAMS.iter().try_for_each(|program| program.find(workspace).map(drop))?;
     let fresh = ["--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
-    let ways: [&[&str]; 2] = [&[], &["--user", "--map-root-user"]];
     let mut reason = String::new();
-    for way in ways {
-        let words: Vec<&str> = way.iter().chain(&fresh).copied().collect();
+    for way in [&[][..], &["--user", "--map-root-user"]] {
+        let words = [way, &fresh].concat();
         match process::answer(Command::new("unshare").args(&words).args(["ip", "link", "set", "lo", "up"])) {
-            Ok(_) => {
-                let mut command = Command::new("unshare");
-                command.args(words);
-                return Ok(command);
-            }
-            Err(why) => reason = why.trim().replace('\n', " "),
+            Ok(_) => return Ok(words),
+            Err(why) => reason = why.lines().last().unwrap_or_default().to_owned(),
         }
     }
-    Err(format!("cannot create private namespaces ({reason})"))
+    Err(Missing::absent(format!("this user cannot create namespaces ({reason})")))
 }
 
-fn run_in_namespaces(workspace: &Workspace, command: &mut Command, page: &str, report: &mut Report) {
+fn run_in_namespaces(
+    workspace: &Workspace,
+    profile: Profile,
+    page: &Prepared,
+    report: &mut Report,
+) -> Result<(), String> {
     // A fresh network namespace reaches no registry, so the build runs outside.
-    if let Err(why) = programs::BROKER.ensure(workspace) {
-        return report.fail("readme: broker build", &why);
-    }
-    let this = match std::env::current_exe() {
-        Ok(this) => this,
-        Err(why) => return report.fail("readme", &why.to_string()),
-    };
-    command.arg(this).args(["readme", "--inside", page]).current_dir(&workspace.root);
-    let mut counted = 0;
-    let mut failed: Vec<String> = Vec::new();
-    let kept = process::keep(command, &workspace.log(&format!("readme {page}")), |line| {
-        if line.starts_with("passed: ") {
-            counted += 1;
-        } else if let Some(name) = line.strip_prefix("failed: ") {
-            failed.push(name.to_string());
-        }
+    let broker = profile.broker(workspace)?;
+    let own = page.programs.iter().chain([&broker]).filter_map(|program| program.parent()).map(Path::to_path_buf);
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(own.chain(std::env::split_paths(&inherited))).map_err(|why| why.to_string())?;
+    let mut command = Command::new("unshare");
+    command.args(&page.namespaces).arg(std::env::current_exe().map_err(|why| why.to_string())?);
+    command.args(["readme", "--inside", page.path, &page.block_count.to_string()]);
+    command.args((profile == Profile::Release).then_some("--release")).env("PATH", path).current_dir(&workspace.root);
+    let kept = process::watch(&mut command, &workspace.log(&format!("readme {}", page.path)), |line| {
+        line.starts_with("passed: ").then(|| line.to_owned())
     });
-    report.pass(counted);
-    for name in &failed {
-        report.fail(name, &kept.output);
-    }
-    if failed.is_empty() && (!kept.ok || counted == 0) {
-        report.fail(page, &kept.output);
-    }
+    let named = |outcome| kept.output.lines().filter_map(move |line| line.strip_prefix(outcome));
+    let (passed, failed) = (named("passed: ").count(), named("failed: ").count());
+    report.pass(passed);
+    named("failed: ").for_each(|name| report.fail(name, &kept.output));
+    if failed == 0 && (!kept.ok || passed == 0) { Err(kept.output.clone()) } else { Ok(()) }
 }
 
-fn inside(workspace: &Workspace, page: &str) -> Result<bool, String> {
+/// The text of a block, for the broker of `profile`.
+fn script(block: &Block, profile: Profile) -> String {
+    let stand_ins = if profile == Profile::Checked { &STAND_INS[..] } else { &[] };
+    stand_ins.iter().fold(block.text.clone(), |text, (release, checked)| text.replace(release, checked))
+}
+
+fn inside(workspace: &Workspace, profile: Profile, page: &str, block_count: usize) -> Result<bool, String> {
     process::answer(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let data = workspace.scratch.join("readme-data");
     if data.exists() {
         std::fs::remove_dir_all(&data).map_err(|why| format!("{}: {why}", data.display()))?;
     }
+    // Blocks write into `target/`, which is absent if cargo builds elsewhere.
+    std::fs::create_dir_all(workspace.root.join("target")).map_err(|why| format!("target: {why}"))?;
     let mut server: Option<Child> = None;
     let mut well = true;
     let text = workspace.read(page)?;
-    let path = search_path(workspace, &text)?;
     let blocks = blocks(&text);
-    for (at, block) in blocks.iter().enumerate() {
+    for (at, block) in blocks.iter().enumerate().take(block_count) {
         let first = block.text.lines().next().unwrap_or_default();
         let name = format!("{page}:{} {first}", block.line);
         let mut shell = Command::new("bash");
-        shell.args(["-euo", "pipefail", "-c", &block.text]);
-        shell.env("POLYLOG_DATA_DIR", &data).env("PATH", &path);
+        shell.args(["-euo", "pipefail", "-c", &script(block, profile)]);
+        shell.env("POLYLOG_DATA_DIR", &data);
         shell.current_dir(&workspace.root).stdin(Stdio::null());
         let outcome = match block.judged {
             // Tidy checks which blocks may be skipped.
@@ -434,6 +455,13 @@ not run
         let prints = "<!-- tested: prints -->\n```sh\necho a\n```\n";
         assert_eq!(other(prints).len(), 1);
         assert!(other(&format!("{prints}```text\na\n```\n")).is_empty());
+    }
+
+    #[test]
+    fn the_checked_broker_stands_in_for_the_release_build() {
+        let block = &blocks("```sh\ncargo run --release -- ready\nPATH=$PWD/target/release\n```\n")[0];
+        assert_eq!(script(block, Profile::Checked), "polylog ready\nPATH=$PWD/target/checked\n");
+        assert_eq!(script(block, Profile::Release), block.text);
     }
 
     #[test]

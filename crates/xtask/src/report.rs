@@ -1,41 +1,59 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Collects passes, failures and skips with their reasons.
+//! Collects passes, failures and skips, and sums a run up.
 
+use crate::missing::{self, Missing, Policy};
 use std::fmt::Write as _;
 
 /// Maximum lines printed per failure. The step's log has the rest.
 const DETAIL_LINES_MAX: usize = 120;
+/// Maximum names printed for one reason to skip. A missing client skips dozens of cases.
+const SKIPPED_NAMES_MAX: usize = 3;
 
-/// Counts results, and prints failures and skips immediately.
-#[derive(Default)]
+/// Counts results, and prints failures immediately.
 pub struct Report {
+    policy: Policy,
     pub passed: usize,
     pub failed: Vec<String>,
-    pub skipped: Vec<(String, String)>,
+    skipped: Vec<(String, Missing)>,
 }
 
 impl Report {
+    pub fn new(policy: Policy) -> Report {
+        Report { policy, passed: 0, failed: Vec::new(), skipped: Vec::new() }
+    }
+
     pub fn pass(&mut self, count: usize) {
         self.passed += count;
     }
 
     /// Counts a failure and prints the end of its output, where tools report errors.
     pub fn fail(&mut self, name: &str, detail: &str) {
-        println!("failed: {name}");
+        let mut text = format!("failed: {name}\n");
         let lines: Vec<&str> = detail.trim_end().lines().collect();
         let from = lines.len().saturating_sub(DETAIL_LINES_MAX);
         if from > 0 {
-            println!("    ({from} earlier lines omitted)");
+            let _ = writeln!(text, "    ({from} earlier lines omitted)");
         }
         for line in &lines[from..] {
-            println!("    {line}");
+            let _ = writeln!(text, "    {line}");
         }
+        // One call keeps the lines of other lanes out.
+        print!("{text}");
         self.failed.push(name.to_string());
     }
 
-    pub fn skip(&mut self, name: &str, reason: &str) {
-        println!("{}", skip_line(name, reason));
-        self.skipped.push((name.to_string(), reason.to_string()));
+    /// Records a check that cannot run. The policy decides between a skip and a failure.
+    pub fn missing(&mut self, name: &str, missing: Missing) {
+        if self.policy.forgives(missing.cause) {
+            self.skipped.push((name.to_owned(), missing));
+        } else {
+            self.fail(name, &format!("{}\n{}", missing.reason, missing::install_line(missing.remedy.iter())));
+        }
+    }
+
+    /// Returns the tool that the check `name` needs, or records why the check cannot run.
+    pub fn needs<T>(&mut self, name: &str, tool: Result<T, Missing>) -> Option<T> {
+        tool.map_err(|missing| self.missing(name, missing)).ok()
     }
 
     /// One check that passed or failed.
@@ -50,6 +68,10 @@ impl Report {
         self.failed.is_empty()
     }
 
+    pub fn has_skips(&self) -> bool {
+        !self.skipped.is_empty()
+    }
+
     /// Merges another report into this one.
     pub fn absorb(&mut self, other: Report) {
         self.passed += other.passed;
@@ -62,39 +84,67 @@ impl Report {
         format!("{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped.len())
     }
 
-    /// Lists the skips and failures again, for the end of a long log.
-    pub fn recapitulation(&self) -> String {
+    /// The end of a run: the skips by reason, the line that installs the missing tools, the failures, and the counts.
+    pub fn summary(&self) -> String {
+        let mut by_reason: Vec<(&str, Vec<&str>)> = Vec::new();
+        for (name, missing) in &self.skipped {
+            match by_reason.iter_mut().find(|(reason, _)| *reason == missing.reason) {
+                Some((_, names)) => names.push(name),
+                None => by_reason.push((&missing.reason, vec![name])),
+            }
+        }
         let mut text = String::new();
-        for (name, reason) in &self.skipped {
-            let _ = writeln!(text, "{}", skip_line(name, reason));
+        for (reason, names) in by_reason {
+            let (shown, rest) = names.split_at(names.len().min(SKIPPED_NAMES_MAX));
+            let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+            let _ = writeln!(text, "skipped: {}{more}, because {reason}", shown.join(", "));
+        }
+        let line = missing::install_line(self.skipped.iter().filter_map(|(_, missing)| missing.remedy.as_ref()));
+        if !line.is_empty() {
+            let _ = writeln!(text, "This line installs the missing tools on Debian or Ubuntu:\n    {line}");
         }
         for name in &self.failed {
             let _ = writeln!(text, "failed: {name}");
         }
-        text
+        text + &self.last_line()
     }
-}
-
-fn skip_line(name: &str, reason: &str) -> String {
-    format!("skipped: {name}, because {reason}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::missing::Remedy;
+
+    fn no_kcat() -> Missing {
+        Missing::absent("kcat is not installed").mended_by(Remedy::Package("kcat".to_owned()))
+    }
 
     #[test]
-    fn the_last_line_counts_and_a_failure_is_not_clean() {
-        let mut report = Report::default();
+    fn the_summary_groups_skips_and_ends_with_the_counts() {
+        let mut report = Report::new(Policy::default());
         report.pass(3);
-        report.skip("kcat", "it is not installed");
+        ["a", "b", "c", "d", "e"].into_iter().for_each(|name| report.missing(name, no_kcat()));
         assert!(report.clean());
-        assert_eq!(report.last_line(), "3 passed, 0 failed, 1 skipped");
-        let mut step = Report::default();
+        let mut step = Report::new(Policy::default());
         step.check("tidy: edges", Err("kernel -> node".to_string()));
         report.absorb(step);
         assert!(!report.clean());
-        assert_eq!(report.last_line(), "3 passed, 1 failed, 1 skipped");
-        assert_eq!(report.recapitulation(), "skipped: kcat, because it is not installed\nfailed: tidy: edges\n");
+        let summary = [
+            "skipped: a, b, c and 2 more, because kcat is not installed",
+            "This line installs the missing tools on Debian or Ubuntu:",
+            "    sudo apt-get update && sudo apt-get install -y kcat",
+            "failed: tidy: edges",
+            "3 passed, 1 failed, 5 skipped",
+        ];
+        assert_eq!(report.summary(), summary.join("\n"));
+    }
+
+    #[test]
+    fn ci_fails_on_a_missing_client_and_skips_the_container_image() {
+        let mut report = Report::new(Policy::new(Some("true"), false));
+        assert_eq!(report.needs::<()>("kcat", Err(no_kcat())), None);
+        report.missing("container image", Missing::optional("no builder works"));
+        assert_eq!(report.failed, ["kcat"]);
+        assert_eq!(report.last_line(), "0 passed, 1 failed, 1 skipped");
     }
 }

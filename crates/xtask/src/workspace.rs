@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Locates the workspace root, the build directory, cargo's metadata and the project's files.
 
+use crate::missing::Policy;
 use crate::process;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -15,11 +16,13 @@ pub struct Workspace {
     pub scratch: PathBuf,
     /// `cargo metadata`, with dependencies.
     pub metadata: Value,
+    /// The rules for missing tools.
+    pub policy: Policy,
 }
 
 impl Workspace {
     /// Finds the workspace this program was built from.
-    pub fn find() -> Result<Workspace, String> {
+    pub fn find(policy: Policy) -> Result<Workspace, String> {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root = here.ancestors().nth(2).ok_or("the workspace has no root")?.to_path_buf();
         let text = process::answer(
@@ -29,13 +32,18 @@ impl Workspace {
         let target = PathBuf::from(metadata["target_directory"].as_str().ok_or("cargo metadata: no target directory")?);
         let scratch = target.join("xtask");
         std::fs::create_dir_all(&scratch).map_err(|why| format!("{}: {why}", scratch.display()))?;
-        Ok(Workspace { root, target, scratch, metadata })
+        Ok(Workspace { root, target, scratch, metadata, policy })
     }
 
     /// A `cargo` command that runs in the workspace root.
     pub fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(cargo());
         command.args(arguments).current_dir(&self.root);
+        // `cargo run` describes xtask in these variables. Ring's build script would see a change, and build again.
+        let is_about_xtask = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_about_xtask)) {
+            command.env_remove(name);
+        }
         command
     }
 
@@ -44,22 +52,46 @@ impl Workspace {
         self.scratch.join(format!("{}.log", name.replace([' ', '/'], "-")))
     }
 
-    /// The path of a program built with `profile` (`release` or `debug`).
+    /// The path of a program built with `profile` (`release` or `checked`).
     pub fn program(&self, profile: &str, name: &str) -> PathBuf {
         self.target.join(profile).join(name)
     }
 
-    /// The sorted relative paths of all files that Git tracks or does not ignore.
+    /// Runs git in the root, and returns its output.
+    ///
+    /// # Errors
+    /// Git failed, or the root is no repository. A source archive may lie inside a stranger's repository.
+    pub fn git(&self, words: &str) -> Result<String, String> {
+        if !self.root.join(".git").exists() {
+            return Err(format!("{} is not a git repository", self.root.display()));
+        }
+        process::answer(Command::new("git").args(words.split(' ')).current_dir(&self.root))
+    }
+
+    /// The sorted relative paths of all files that git tracks or does not ignore. Without git, `.gitignore` decides.
     pub fn files(&self) -> Result<Vec<String>, String> {
-        let text = process::answer(
-            Command::new("git")
-                .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-                .current_dir(&self.root),
-        )?;
-        let mut files: Vec<String> =
-            text.lines().filter(|file| self.root.join(file).is_file()).map(str::to_string).collect();
+        let mut files = match self.git("ls-files --cached --others --exclude-standard") {
+            Ok(text) => text.lines().map(str::to_string).collect(),
+            Err(_) => self.walk(&self.read(".gitignore")?).map_err(|why| format!("cannot list the files: {why}"))?,
+        };
+        files.retain(|file| self.root.join(file).is_file());
         files.sort();
         files.dedup();
+        Ok(files)
+    }
+
+    fn walk(&self, gitignore: &str) -> std::io::Result<Vec<String>> {
+        let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(self.root.join(&folder))? {
+                let entry = entry?;
+                let path = format!("{folder}{}", entry.file_name().to_string_lossy());
+                if path == ".git" || entry.path() == self.target || is_ignored(gitignore, &path) {
+                    continue;
+                }
+                if entry.file_type()?.is_dir() { folders.push(path + "/") } else { files.push(path) }
+            }
+        }
         Ok(files)
     }
 
@@ -71,4 +103,26 @@ impl Workspace {
 
 fn cargo() -> String {
     std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_string())
+}
+
+/// Knows the two forms that our `.gitignore` uses: `/a/path/` from the root, and `name/` at any depth.
+fn is_ignored(gitignore: &str, path: &str) -> bool {
+    gitignore.lines().map(|line| line.trim_end_matches('/')).any(|pattern| match pattern.strip_prefix('/') {
+        Some(from_root) => path == from_root,
+        None => path.rsplit('/').next() == Some(pattern),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_archive_ignores_what_git_would_ignore() {
+        let gitignore = include_str!("../../../.gitignore");
+        assert!(!gitignore.contains(['*', '?', '[', '!']), "`is_ignored` knows no wildcards");
+        let ignored = ["target", "fuzz/corpus/found", "conformance/kafka/__pycache__"];
+        assert!(ignored.iter().all(|path| is_ignored(gitignore, path)));
+        assert!(!["crates/target", "fuzz/corpus", "README.md"].iter().any(|path| is_ignored(gitignore, path)));
+    }
 }

@@ -1,73 +1,111 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Installs third-party clients with their own package managers, into the suite's build directory.
 //!
-//! A client is skipped if its toolchain is missing. A failed build is a test failure.
+//! A missing runtime or a failed download makes a client absent. A driver of ours that does not compile is broken.
 
 use super::SuiteDirs;
 use super::suite::Client;
-use crate::process::{self, Missing};
+use crate::missing::{self, GO, Missing, PYTHON_VENV, SystemProgram};
+use crate::process;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A client's program, or why there is none.
 pub type InstallResult = Result<PathBuf, Missing>;
 
-/// Installs one client of a `suite.json`. Python pins are named without their `.txt`.
+/// A JVM that lives for seconds spends more time on optimised code than that code saves.
+const FIRST_TIER: &str = "-XX:TieredStopAtLevel=1";
+/// The drivers need Java 17.
+const JAVAC: SystemProgram =
+    SystemProgram::new("javac", "default-jdk-headless maven").probed_with(&["--release", "17", "-version"]);
+const MAVEN: SystemProgram = SystemProgram::new("mvn", "maven");
+const NODE: SystemProgram = SystemProgram::new("node", "nodejs npm");
+const NPM: SystemProgram = SystemProgram::new("npm", "npm");
+
+/// Installs one client of a `suite.json`, once in a process. Python pins are named without their `.txt`.
 pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {
-    let environment = |pins: &str| python(place, pins).map_err(Missing::Broken);
-    match client.install.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["system", package] => system_program(&client.name, package),
+    let runtime = runtimes(place, client)?;
+    missing::once(&format!("client {} {}", place.name, client.name), || match words(client)[..] {
+        ["system", _] => Ok(runtime),
         ["java", folder, ref sources @ ..] => java(place, folder, &client.name, sources),
         ["go", package] => go(place, package),
         ["go-tests", module, tag] => go_tests(place, module, tag),
         ["node"] => node(place, "node"),
         ["node", folder] => node(place, folder),
         ["rust", program] => rust(place, program),
-        ["python", pins] => environment(pins),
-        ["python-source", pins, package, folder] => {
-            source_distribution(place, &environment(pins)?, &format!("{pins}.txt"), package, folder)
-        }
-        _ => Err(Missing::Broken(format!("unknown installer {:?}", client.install))),
-    }
+        ["python", pins] => python(place, pins),
+        ["python-source", pins, package, folder] => source_distribution(place, pins, package, folder),
+        _ => Err(Missing::broken(format!("unknown installer {:?}", client.install))),
+    })
 }
 
-fn needs(tools: &[&str]) -> Result<(), Missing> {
-    match tools.iter().find(|tool| process::which(tool).is_none()) {
-        Some(tool) => Err(Missing::Absent(format!("{tool} is not installed"))),
-        None => Ok(()),
-    }
+/// Finds the system's programs that a client needs, and returns the last program.
+pub fn runtimes(place: &SuiteDirs, client: &Client) -> InstallResult {
+    let programs = match words(client)[..] {
+        ["system", package] => vec![SystemProgram::new(&client.name, package)],
+        ["java", ..] => vec![JAVAC, MAVEN],
+        ["go" | "go-tests", ..] => vec![GO],
+        ["node", ..] => vec![NODE, NPM],
+        ["python" | "python-source", ..] => vec![PYTHON_VENV],
+        _ => vec![],
+    };
+    programs.into_iter().try_fold(PathBuf::new(), |_, program| program.find(place.workspace))
 }
 
-/// Creates a virtual environment with pinned packages, and recreates it when the pins change. Returns its interpreter.
-///
-/// # Errors
-/// pip or the file system failed.
-pub fn python(place: &SuiteDirs, name: &str) -> Result<PathBuf, String> {
-    let pins = place.source.join(format!("{name}.txt"));
-    let wanted = std::fs::read_to_string(&pins).map_err(|why| format!("{}: {why}", pins.display()))?;
-    let folder = place.built.join(name);
-    let stamp = folder.join("installed.txt");
+fn words(client: &Client) -> Vec<&str> {
+    client.install.iter().map(String::as_str).collect()
+}
+
+fn download(place: &SuiteDirs, what: &str, command: &mut Command) -> Result<(), Missing> {
+    missing::download(place.workspace, &format!("{} {what}", place.name), command)
+}
+
+fn compile(place: &SuiteDirs, what: &str, command: &mut Command) -> Result<(), Missing> {
+    let log = place.workspace.log(&format!("compile {} {what}", place.name));
+    process::keep(command, &log).into_check().map_err(Missing::broken)
+}
+
+fn broken_file(path: &Path) -> impl Fn(std::io::Error) -> Missing {
+    move |why| Missing::broken(format!("{}: {why}", path.display()))
+}
+
+/// Fills `folder` with `install`, unless the folder holds an installation of the same file of `pins`.
+fn pinned(pins: &Path, folder: &Path, install: impl FnOnce() -> Result<(), Missing>) -> Result<(), Missing> {
+    let wanted = std::fs::read(pins).map_err(broken_file(pins))?;
+    let stamp = folder.join("installed");
+    if std::fs::read(&stamp).is_ok_and(|installed| installed == wanted) {
+        return Ok(());
+    }
+    if folder.exists() {
+        std::fs::remove_dir_all(folder).map_err(broken_file(folder))?;
+    }
+    std::fs::create_dir_all(folder).map_err(broken_file(folder))?;
+    install()?;
+    std::fs::write(&stamp, wanted).map_err(broken_file(&stamp))
+}
+
+/// Creates a virtual environment with pinned packages, and returns its interpreter.
+pub fn python(place: &SuiteDirs, name: &str) -> InstallResult {
+    let system = PYTHON_VENV.find(place.workspace)?;
+    let (pins, folder) = (place.source.join(format!("{name}.txt")), place.built.join(name));
     let inside = folder.join("bin").join("python");
-    if std::fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
-        return Ok(inside);
-    }
-    process::answer(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
-    let mut install = Command::new(&inside);
-    install.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"]).arg(&pins);
-    process::keep(&mut install, &place.log(name), |_| {}).into_check()?;
-    std::fs::write(&stamp, wanted).map_err(|why| format!("{}: {why}", stamp.display()))?;
-    Ok(inside)
+    missing::once(&format!("python {} {name}", place.name), || {
+        pinned(&pins, &folder, || {
+            download(place, name, Command::new(system).args(["-m", "venv"]).arg(&folder))?;
+            let pip = ["-m", "pip", "install", "--disable-pip-version-check", "--no-compile", "--requirement"];
+            download(place, name, Command::new(&inside).args(pip).arg(&pins))
+        })?;
+        Ok(inside.clone())
+    })
 }
 
 /// Downloads the source distribution of a pinned Python package, for its tests. It must contain the directory `inside`.
-///
-/// # Errors
-/// The package is not pinned, or pip failed.
-fn source_distribution(place: &SuiteDirs, python: &Path, pins: &str, package: &str, inside: &str) -> InstallResult {
-    let pins = place.source.join(pins);
-    let text = std::fs::read_to_string(&pins).map_err(|why| Missing::Broken(format!("{}: {why}", pins.display())))?;
+fn source_distribution(place: &SuiteDirs, pins: &str, package: &str, inside: &str) -> InstallResult {
+    let python = python(place, pins)?;
+    let pins = place.source.join(format!("{pins}.txt"));
+    let text = std::fs::read_to_string(&pins).map_err(broken_file(&pins))?;
     let pin = text.lines().find(|line| line.split("==").next() == Some(package));
-    let pin = pin.ok_or_else(|| Missing::Broken(format!("{package} is not pinned")))?;
+    let pin = pin.ok_or_else(|| Missing::broken(format!("{package} is not pinned")))?;
     // Archive names replace punctuation with underscores.
     let name =
         format!("{}-{}", package.replace(['-', '.'], "_"), pin.trim_start_matches(package).trim_start_matches("=="));
@@ -76,131 +114,78 @@ fn source_distribution(place: &SuiteDirs, python: &Path, pins: &str, package: &s
     if unpacked.join(inside).is_dir() {
         return Ok(unpacked);
     }
-    let log = place.log(&format!("{package} tests"));
-    let mut fetch = Command::new(python);
-    fetch
-        .args(["-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", ":all:", "--dest"])
-        .arg(&folder)
-        .arg(pin);
-    process::keep(&mut fetch, &log, |_| {}).into_check().map_err(Missing::Broken)?;
-    let mut unpack = Command::new(python);
+    let mut fetch = Command::new(&python);
+    fetch.args(["-m", "pip", "download", "--no-deps", "--no-binary", ":all:", "--dest"]).arg(&folder).arg(pin);
+    download(place, package, &mut fetch)?;
+    let mut unpack = Command::new(&python);
     unpack.args(["-m", "tarfile", "--extract"]).arg(folder.join(format!("{name}.tar.gz"))).arg(&folder);
-    process::keep(&mut unpack, &log, |_| {}).into_check().map_err(Missing::Broken)?;
-    if unpacked.join(inside).is_dir() { Ok(unpacked) } else { Err(Missing::Broken(format!("{name} has no {inside}"))) }
+    compile(place, package, &mut unpack)?;
+    if unpacked.join(inside).is_dir() { Ok(unpacked) } else { Err(Missing::broken(format!("{name} has no {inside}"))) }
 }
 
 /// Downloads the dependencies of a `pom.xml` into `jars` and compiles `sources` into `classes`. Returns the parent of
 /// both.
-///
-/// # Errors
-/// Maven or the compiler failed.
 fn java(place: &SuiteDirs, from: &str, name: &str, sources: &[&str]) -> InstallResult {
-    needs(&["javac", "mvn"])?;
-    let folder = place.built.join(name);
-    let log = place.log(name);
-    let source = place.source.join(from);
-    let jars = folder.join("jars");
-    let mut fetch = Command::new("mvn");
-    fetch.args(["--batch-mode", "--quiet", "dependency:copy-dependencies", "-DincludeScope=runtime"]);
-    fetch.arg(format!("-DoutputDirectory={}", jars.display()));
-    fetch.arg(format!("-Dconformance.build={}", folder.join("build").display()));
-    fetch.arg("--file").arg(source.join("pom.xml"));
-    process::keep(&mut fetch, &log, |_| {}).into_check().map_err(Missing::Broken)?;
-    if sources.is_empty() {
-        return Ok(folder);
+    let (source, folder) = (place.source.join(from), place.built.join(name));
+    let (pom, jars) = (source.join("pom.xml"), folder.join("jars"));
+    pinned(&pom, &folder, || {
+        let mut fetch = Command::new("mvn");
+        fetch.args(["--batch-mode", "--quiet", "dependency:copy-dependencies", "-DincludeScope=runtime"]);
+        fetch.arg(format!("-DoutputDirectory={}", jars.display()));
+        fetch.arg(format!("-Dconformance.build={}", folder.join("build").display()));
+        fetch.env("MAVEN_OPTS", format!("{FIRST_TIER} {}", std::env::var("MAVEN_OPTS").unwrap_or_default()));
+        download(place, name, fetch.arg("--file").arg(&pom))
+    })?;
+    if !sources.is_empty() {
+        let mut javac = Command::new("javac");
+        javac.args([&format!("-J{FIRST_TIER}"), "-Xlint:all", "-Werror", "-cp"]).arg(jars.join("*"));
+        javac.arg("-d").arg(folder.join("classes")).args(sources.iter().map(|name| source.join(name)));
+        compile(place, name, &mut javac)?;
     }
-    let mut compile = Command::new("javac");
-    compile.args(["-Xlint:all", "-Werror", "-cp"]).arg(jars.join("*")).arg("-d").arg(folder.join("classes"));
-    compile.args(sources.iter().map(|name| source.join(name)));
-    process::keep(&mut compile, &log, |_| {}).into_check().map_err(Missing::Broken)?;
     Ok(folder)
 }
 
 /// Builds the driver for a Go client, which is a package in the suite's Go module.
-///
-/// # Errors
-/// The build failed.
 fn go(place: &SuiteDirs, package: &str) -> InstallResult {
-    needs(&["go"])?;
-    let program = place.built.join(format!("{package}-client"));
-    let mut build = Command::new("go");
-    build.args(["build", "-mod=readonly", "-o"]).arg(&program).arg(format!("./{package}"));
-    build.current_dir(place.source.join("go"));
-    process::keep(&mut build, &place.log(&format!("go {package}")), |_| {}).into_check().map_err(Missing::Broken)?;
+    let (program, path) = (place.built.join(format!("{package}-client")), format!("./{package}"));
+    download(place, package, go_command(place, "list").args(["-deps", &path]))?;
+    compile(place, package, go_command(place, "build").arg("-o").arg(&program).arg(&path))?;
     Ok(program)
-}
-
-/// Builds the driver for a Rust client from the suite's separate `rust` workspace.
-///
-/// # Errors
-/// The build failed.
-fn rust(place: &SuiteDirs, program: &str) -> InstallResult {
-    let target = place.built.join("rust");
-    let mut build = place.workspace.cargo(&["build", "--locked", "--manifest-path"]);
-    build.arg(place.source.join("rust").join("Cargo.toml")).arg("--target-dir").arg(&target);
-    process::keep(&mut build, &place.log("rust"), |_| {}).into_check().map_err(Missing::Broken)?;
-    Ok(target.join("debug").join(program))
 }
 
 /// Compiles the tests of a Go dependency, with a build tag, into one program.
-///
-/// # Errors
-/// The build failed.
 fn go_tests(place: &SuiteDirs, module: &str, tag: &str) -> InstallResult {
-    needs(&["go"])?;
-    let name = module.rsplit('/').next().unwrap_or(module);
-    let program = place.built.join(format!("{name}-tests"));
-    let mut build = Command::new("go");
-    build.args(["test", "-mod=readonly", "-c", "-tags", tag, "-o"]).arg(&program).arg(module);
-    build.current_dir(place.source.join("go"));
-    process::keep(&mut build, &place.log(&format!("go tests of {name}")), |_| {})
-        .into_check()
-        .map_err(Missing::Broken)?;
+    let name = format!("{}-tests", module.rsplit('/').next().unwrap_or(module));
+    let program = place.built.join(&name);
+    download(place, &name, go_command(place, "list").args(["-deps", "-test", "-tags", tag, module]))?;
+    compile(place, &name, go_command(place, "test").args(["-c", "-tags", tag, "-o"]).arg(&program).arg(module))?;
     Ok(program)
 }
 
-/// Installs the `package.json` of a suite's folder next to a copy of the driver, where Node looks for modules.
-///
-/// # Errors
-/// npm failed.
-fn node(place: &SuiteDirs, name: &str) -> InstallResult {
-    needs(&["node", "npm"])?;
-    let source = place.source.join(name);
-    let folder = place.built.join(name);
-    let copy = |name: &str| {
-        std::fs::create_dir_all(&folder)
-            .and_then(|()| std::fs::copy(source.join(name), folder.join(name)))
-            .map_err(|why| Missing::Broken(format!("{name}: {why}")))
-    };
-    copy("client.js")?;
-    let pins = std::fs::read_to_string(source.join("package.json")).map_err(|why| Missing::Broken(why.to_string()))?;
-    let stamp = folder.join("installed.json");
-    if !std::fs::read_to_string(&stamp).is_ok_and(|installed| installed == pins) {
-        copy("package.json")?;
-        let mut install = Command::new("npm");
-        install
-            .args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"])
-            .current_dir(&folder);
-        process::keep(&mut install, &place.log(name), |_| {}).into_check().map_err(Missing::Broken)?;
-        std::fs::write(&stamp, pins).map_err(|why| Missing::Broken(why.to_string()))?;
-    }
-    Ok(folder.join("client.js"))
+fn go_command(place: &SuiteDirs, verb: &str) -> Command {
+    let mut command = Command::new("go");
+    command.args([verb, "-mod=readonly", "-buildvcs=false"]).current_dir(place.source.join("go"));
+    command
 }
 
-/// Finds a system program, installing its package if that is possible and permitted.
-pub fn system_program(name: &str, package: &str) -> InstallResult {
-    if let Some(program) = process::which(name) {
-        return Ok(program);
-    }
-    let root = process::answer(Command::new("id").arg("-u")).is_ok_and(|id| id.trim() == "0");
-    if process::which("apt-get").is_none() {
-        return Err(Missing::Absent(format!("{name} is not installed and this system has no apt-get")));
-    }
-    if !root {
-        let how = format!("{name} is not installed and only root may install it (apt-get install {package})");
-        return Err(Missing::Absent(how));
-    }
-    let install = format!("apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y {package}");
-    process::answer(Command::new("sh").args(["-c", &install])).map_err(Missing::Broken)?;
-    process::which(name).ok_or_else(|| Missing::Broken(format!("{package} was installed, but {name} is still missing")))
+/// Builds the driver for a Rust client from the suite's separate `rust` workspace.
+fn rust(place: &SuiteDirs, program: &str) -> InstallResult {
+    let (manifest, target) = (place.source.join("rust").join("Cargo.toml"), place.built.join("rust"));
+    let cargo = |verb| place.workspace.cargo(&[verb, "--locked", "--manifest-path"]);
+    download(place, program, cargo("fetch").arg(&manifest))?;
+    compile(place, program, cargo("build").arg(&manifest).arg("--target-dir").arg(&target))?;
+    Ok(target.join("debug").join(program))
+}
+
+/// Installs the `package.json` of a suite's folder next to a copy of the driver, where Node looks for modules.
+fn node(place: &SuiteDirs, name: &str) -> InstallResult {
+    let (source, folder) = (place.source.join(name), place.built.join(name));
+    let copy = |file: &str| std::fs::copy(source.join(file), folder.join(file)).map_err(broken_file(&source));
+    pinned(&source.join("package.json"), &folder, || {
+        copy("package.json")?;
+        let npm = ["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"];
+        download(place, name, Command::new("npm").args(npm).current_dir(&folder))
+    })?;
+    copy("client.js")?;
+    Ok(folder.join("client.js"))
 }

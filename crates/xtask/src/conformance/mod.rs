@@ -10,17 +10,16 @@
 mod install;
 mod suite;
 
+use crate::missing::{Missing, PYTHON};
 use crate::process;
-pub use crate::process::Missing;
-use crate::programs;
+use crate::programs::Profile;
 use crate::report::Report;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
-pub use install::system_program;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use suite::Suite;
+use suite::{Client, Suite};
 
 /// The source and build directories of a suite.
 pub struct SuiteDirs<'a> {
@@ -40,6 +39,12 @@ impl<'a> SuiteDirs<'a> {
         self.workspace.log(&format!("conformance {} {what}", self.name))
     }
 
+    /// The interpreter of the suite's scripts.
+    fn python(&self) -> Result<PathBuf, Missing> {
+        let has_pins = self.source.join("requirements.txt").exists();
+        if has_pins { install::python(self, "requirements") } else { PYTHON.find(self.workspace) }
+    }
+
     /// A command for one of the suite's Python scripts, with the shared modules on its path.
     fn script(&self, python: &Path, name: &str) -> Command {
         let mut command = Command::new(python);
@@ -51,29 +56,61 @@ impl<'a> SuiteDirs<'a> {
 
 /// Installs pinned Python packages of a suite, and returns the interpreter that has those packages.
 pub fn python_environment(workspace: &Workspace, suite: &str, pins: &str) -> Result<PathBuf, Missing> {
-    process::which("python3").ok_or_else(|| Missing::Absent("python3 is not installed".to_owned()))?;
-    install::python(&SuiteDirs::new(workspace, suite), pins).map_err(Missing::Broken)
+    install::python(&SuiteDirs::new(workspace, suite), pins)
+}
+
+/// The suites of a run of `cargo xtask test`.
+pub struct Selection<'a> {
+    pub includes: &'a dyn Fn(&str) -> bool,
+    /// Each suite runs with one client, against one node.
+    pub has_one_client: bool,
+}
+
+impl Selection<'_> {
+    fn suites(&self, workspace: &Workspace) -> Result<Vec<(Suite, Options)>, String> {
+        let with_options = |suite: Suite| {
+            let one_client = suite.one_client.clone().filter(|_| self.has_one_client);
+            let only = one_client.as_ref().map(|client| format!("{}/{client}/", suite.name));
+            let options = Options { quick: suite.long, one_client, only, ..Options::default() };
+            (suite, options)
+        };
+        Ok(suite::all(workspace)?.into_iter().filter(|suite| (self.includes)(&suite.name)).map(with_options).collect())
+    }
+}
+
+/// Installs what [`step`] will need. That step gets the same results, and reports the missing tools.
+pub fn install_clients(workspace: &Workspace, selection: &Selection) {
+    for (suite, options) in selection.suites(workspace).unwrap_or_default() {
+        let place = SuiteDirs::new(workspace, &suite.name);
+        if place.python().is_ok() {
+            options.clients(&suite).for_each(|client| drop(install::client(&place, client)));
+        }
+    }
+    if !selection.has_one_client {
+        drop(MINIO.program(workspace));
+    }
 }
 
 /// The step of `cargo xtask test`.
-pub fn step(workspace: &Workspace, report: &mut Report) {
-    match suite::all(workspace) {
-        Ok(suites) => {
-            for suite in &suites {
-                // A suite's page is compared only when that suite skipped nothing, so each suite counts alone.
-                let mut own = Report::default();
-                run(workspace, suite, &Options { quick: suite.long, ..Options::default() }, &mut own);
-                run(workspace, suite, &Options { quick: true, cluster: true, ..Options::default() }, &mut own);
-                report.absorb(own);
-            }
+pub fn step(workspace: &Workspace, selection: &Selection, report: &mut Report) {
+    let suites = match selection.suites(workspace) {
+        Ok(suites) => suites,
+        Err(why) => return report.fail("conformance", &why),
+    };
+    for (suite, options) in suites {
+        run(workspace, &suite, &options, report);
+        if !selection.has_one_client {
+            run(workspace, &suite, &Options { quick: true, cluster: true, ..Options::default() }, report);
         }
-        Err(why) => report.fail("conformance", &why),
     }
 }
 
 #[derive(Default)]
 struct Options {
+    profile: Profile,
     only: Option<String>,
+    /// The only client to install.
+    one_client: Option<String>,
     list: bool,
     write_page: bool,
     peer: bool,
@@ -92,11 +129,18 @@ impl Options {
             _ => "",
         }
     }
+
+    /// The clients that the run installs.
+    fn clients<'a>(&'a self, suite: &'a Suite) -> impl Iterator<Item = &'a Client> {
+        let is_wanted = |client: &Client| self.one_client.as_ref().is_none_or(|name| *name == client.name);
+        suite.clients.iter().filter(move |client| is_wanted(client) && !(client.nightly && self.quick))
+    }
 }
 
 /// `cargo xtask conformance`.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    let mut options = Options { shown: true, ..Options::default() };
+    let (profile, arguments) = Profile::among(arguments);
+    let mut options = Options { profile, shown: true, ..Options::default() };
     let suites = suite::all(workspace)?;
     let mut named = Vec::new();
     let mut words = arguments.iter();
@@ -124,55 +168,58 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     if named.is_empty() {
         named.extend(&suites);
     }
-    crate::counted(|report| named.iter().for_each(|suite| run(workspace, suite, &options, report)))
+    crate::counted(workspace, |report| named.iter().for_each(|suite| run(workspace, suite, &options, report)))
 }
 
-fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
+fn run(workspace: &Workspace, suite: &Suite, options: &Options, whole: &mut Report) {
+    // A suite's page is compared only when that suite skipped nothing, so each suite counts alone.
+    let mut report = Report::new(workspace.policy);
+    if !(options.cluster && suite.cluster.is_empty()) {
+        run_cases(workspace, suite, options, &mut report);
+    }
+    whole.absorb(report);
+}
+
+fn run_cases(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
     let (prefix, flag) = (options.prefix(), if options.cluster { " --cluster" } else { "" });
     let step = format!("conformance {}{flag}", suite.name);
-    if options.cluster && suite.cluster.is_empty() {
-        return;
-    }
-    let store = match options.cluster.then(|| MINIO.program(workspace)).transpose() {
-        Ok(store) => store,
-        Err(Missing::Absent(why)) => return report.skip(&step, &why),
-        Err(Missing::Broken(why)) => return report.fail(&step, &why),
-    };
     let place = SuiteDirs::new(workspace, &suite.name);
-    if let Err(why) = std::fs::create_dir_all(&place.built) {
-        return report.fail(&step, &format!("{}: {why}", place.built.display()));
-    }
-    if process::which("python3").is_none() {
-        return report.skip(&step, "python3 is not installed");
-    }
-    let has_pins = place.source.join("requirements.txt").exists();
-    let python = if has_pins { install::python(&place, "requirements") } else { Ok("python3".into()) };
-    let python = match python {
-        Ok(python) => python,
-        Err(why) => return report.fail(&format!("{step}: python clients"), &why),
+    let Some(store) = report.needs(&step, options.cluster.then(|| MINIO.program(workspace)).transpose()) else {
+        return;
     };
-    let (build, profile) =
-        if suite.debug_broker { (&programs::TESTS, "debug") } else { (&programs::BROKER, "release") };
-    if !options.peer
-        && let Err(why) = build.ensure(workspace)
-    {
-        return report.fail(&format!("{step}: broker build"), &why);
+    let mut clients = Vec::new();
+    let python = report.needs(&step, place.python());
+    for client in options.clients(suite) {
+        // Without Python no case runs, but the summary should name every missing runtime at once.
+        let found = if python.is_some() { install::client(&place, client) } else { install::runtimes(&place, client) };
+        clients.extend(match &found {
+            Ok(program) => ["--with".to_owned(), format!("{}={}", client.name, program.display())],
+            Err(missing) => {
+                let reason = missing.reason.lines().last().unwrap_or_default();
+                ["--without".to_owned(), format!("{}={reason}", client.name)]
+            }
+        });
+        report.needs(&format!("{step}: {}", client.name), found);
     }
+    let Some(python) = python else { return };
+    let profile = if suite.debug_broker { Profile::Checked } else { options.profile };
+    let broker = match if options.peer { Ok("polylog".into()) } else { profile.broker(workspace) } {
+        Ok(broker) => broker,
+        Err(why) => return report.fail(&step, &why),
+    };
     let results = place.built.join(format!("{prefix}results.jsonl"));
+    // The results of an earlier run must not count for a script that ends before its first case.
+    if let Err(why) = std::fs::create_dir_all(&place.built).and_then(|()| std::fs::write(&results, "")) {
+        return report.fail(&step, &format!("{}: {why}", results.display()));
+    }
     let mut command = place.script(&python, "run.py");
-    command.arg("--polylog").arg(workspace.program(profile, "polylog")).arg("--results").arg(&results);
+    command.arg("--polylog").arg(broker).arg("--results").arg(&results).args(clients);
     command.env("CONFORMANCE_MINIO", store.unwrap_or_default());
     command.arg("--scratch").arg(place.built.join(format!("{prefix}scratch")));
-    for client in suite.clients.iter().filter(|client| !(client.nightly && options.quick)) {
-        let name = &client.name;
-        match install::client(&place, client) {
-            Ok(program) => command.arg("--with").arg(format!("{name}={}", program.display())),
-            Err(Missing::Absent(reason)) => command.arg("--without").arg(format!("{name}={reason}")),
-            Err(Missing::Broken(why)) => {
-                report.fail(&format!("{step}: {name}"), &why);
-                command.arg("--without").arg(format!("{name}=it could not be built"))
-            }
-        };
+    if let Some(only) = &options.one_client {
+        for client in suite.clients.iter().filter(|client| client.name != *only) {
+            command.arg("--without").arg(format!("{}=this run has one client", client.name));
+        }
     }
     if let Some(only) =
         options.only.clone().or_else(|| (options.cluster && options.quick).then(|| suite.cluster.join(",")))
@@ -195,11 +242,11 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
         }
         return;
     }
-    let shown = options.shown;
-    let kept = process::keep(&mut command, &place.log(&format!("{prefix}cases")), |line| {
-        if shown {
+    let kept = process::watch(&mut command, &place.log(&format!("{prefix}cases")), |line| {
+        if options.shown {
             println!("{line}");
         }
+        Some(line.to_owned())
     });
     let before = report.passed + report.failed.len();
     match std::fs::read_to_string(&results) {
@@ -208,7 +255,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     }
     if !kept.ok {
         report.fail(&step, &kept.output);
-    } else if before == report.passed + report.failed.len() {
+    } else if before == report.passed + report.failed.len() && !report.has_skips() {
         report.fail(&step, "no case was run");
     }
     let Some(peer) = &suite.peer else { return };
@@ -253,7 +300,8 @@ fn count(results: &str, report: &mut Report) {
                 }
                 report.pass(1);
             }
-            Some("skipped") => report.skip(name, reason),
+            // `run_cases` has judged each missing client already.
+            Some("skipped") => report.missing(name, Missing::optional(reason)),
             _ => report.fail(name, reason),
         }
     }
@@ -273,8 +321,8 @@ fn page(place: &SuiteDirs, python: &Path, peer: &str, options: &Options, results
         let outcome = std::fs::write(&page, &made).map_err(|why| format!("{}: {why}", page.display()));
         return report.check(&name, outcome);
     }
-    if !report.clean() || !report.skipped.is_empty() {
-        return report.skip(&name, "not every case was run and passed");
+    if !report.clean() || report.has_skips() {
+        return report.missing(&name, Missing::optional("not every case was run and passed"));
     }
     let outcome = std::fs::read_to_string(&page).map_err(|why| format!("{}: {why}", page.display()));
     let outcome = outcome.and_then(|committed| {
@@ -290,13 +338,13 @@ mod tests {
 
     #[test]
     fn results_are_counted_one_case_a_line() {
-        let mut report = Report::default();
+        let mut report = Report::new(Default::default());
         count(
             "{\"case\":\"a\",\"outcome\":\"passed\"}\n{\"case\":\"b\",\"outcome\":\"skipped\",\"reason\":\"no go\"}\n\
              {\"case\":\"c\",\"outcome\":\"failed\",\"reason\":\"lost\"}\nnonsense\n",
             &mut report,
         );
         assert_eq!(report.last_line(), "1 passed, 2 failed, 1 skipped");
-        assert_eq!(report.skipped, [("b".to_string(), "no go".to_string())]);
+        assert!(report.summary().starts_with("skipped: b, because no go\n"));
     }
 }

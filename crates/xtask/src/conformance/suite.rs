@@ -11,7 +11,9 @@ pub struct Suite {
     pub peer: Option<String>,
     /// `cargo xtask test` runs only a part of the suite (`run.py --quick`).
     pub long: bool,
-    /// The protocol exists in debug builds only.
+    /// The client of `cargo xtask test --quick`, as the names of the cases spell it. Without a name, all cases run.
+    pub one_client: Option<String>,
+    /// Release builds do not serve the protocol.
     pub debug_broker: bool,
     /// Parts of the names of the cases that a quick run tries against three nodes. Empty = no run against a cluster.
     pub cluster: Vec<String>,
@@ -27,7 +29,7 @@ pub struct Client {
     pub nightly: bool,
 }
 
-/// All suites. Suites on the debug broker come last, because `cargo xtask test` builds that broker in the background.
+/// All suites, by name.
 ///
 /// # Errors
 /// A `suite.json` is unreadable or malformed.
@@ -40,7 +42,6 @@ pub fn all(workspace: &Workspace) -> Result<Vec<Suite>, String> {
             suites.push(parse(name, &json).ok_or_else(wrong)?);
         }
     }
-    suites.sort_by_key(|suite| suite.debug_broker);
     Ok(suites)
 }
 
@@ -54,6 +55,7 @@ fn parse(name: &str, json: &Value) -> Option<Suite> {
         name: name.to_owned(),
         peer: text(&json["peer"]),
         long: json["long"] == true,
+        one_client: text(&json["one_client"]),
         debug_broker: json["debug_broker"] == true,
         cluster: json["cluster"].as_array().into_iter().flatten().map(text).collect::<Option<_>>()?,
         clients: json["clients"].as_array()?.iter().map(client).collect::<Option<_>>()?,

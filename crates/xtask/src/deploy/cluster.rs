@@ -3,11 +3,10 @@
 //!
 //! Must not know: Kubernetes or a container engine. No container starts here.
 
-use crate::process::{self, Missing};
-use crate::programs;
 use crate::report::Report;
 use crate::tools::{COMPOSE, HELM};
 use crate::workspace::Workspace;
+use crate::{checked, process};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -18,10 +17,8 @@ const COMPOSE_FILE: &str = "deploy/compose/compose.yaml";
 pub fn check(workspace: &Workspace, report: &mut Report) {
     type Check = fn(&Workspace, &Path) -> Result<(), String>;
     for (name, tool, check) in [("Helm chart", &HELM, chart as Check), ("Compose file", &COMPOSE, compose)] {
-        match tool.program(workspace) {
-            Ok(program) => report.check(name, check(workspace, &program)),
-            Err(Missing::Absent(reason)) => report.skip(name, &reason),
-            Err(Missing::Broken(why)) => report.fail(name, &why),
+        if let Some(program) = report.needs(name, tool.program(workspace)) {
+            report.check(name, check(workspace, &program));
         }
     }
 }
@@ -61,5 +58,5 @@ fn validate(workspace: &Workspace, variables: Vec<(&str, &str)>) -> Result<(), S
     if !variables.contains(&("POLYLOG_STORAGE", "bucket")) {
         return Err(format!("these are not the settings of a cluster's node: {variables:?}"));
     }
-    process::answer(Command::new(programs::broker(workspace)).arg("settings").env_clear().envs(variables)).map(drop)
+    process::answer(Command::new(checked::broker(workspace)?).arg("settings").env_clear().envs(variables)).map(drop)
 }

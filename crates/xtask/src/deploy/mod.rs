@@ -10,10 +10,10 @@
 
 mod cluster;
 
-use crate::process;
-use crate::programs;
+use crate::missing::{Missing, Remedy, SystemProgram};
 use crate::report::Report;
 use crate::workspace::Workspace;
+use crate::{checked, process};
 use std::path::Path;
 use std::process::Command;
 
@@ -26,34 +26,28 @@ const IMAGE: &str = "polylog-xtask-deploy";
 /// Container builders in order of preference, each with a command that tests whether it works.
 const BUILDERS: [(&str, &[&str]); 3] = [("podman", &["info"]), ("docker", &["info"]), ("buildah", &["info"])];
 
-/// The step of `cargo xtask test`.
+/// The step of `cargo xtask test` for everything but the container image.
 pub fn step(workspace: &Workspace, report: &mut Report) {
-    if let Err(why) = programs::BROKER.ensure(workspace) {
-        return report.fail("broker build", &why);
+    let broker = match checked::broker(workspace) {
+        Ok(broker) => broker,
+        Err(why) => return report.fail("deploy", &why),
+    };
+    if report.needs("systemd unit", SystemProgram::new("systemd-analyze", "systemd").find(workspace)).is_some() {
+        report.check("systemd unit", verify(workspace, &broker));
     }
-    unit(workspace, report);
     report.check("container toolchain", toolchain(workspace));
-    container(workspace, report);
     cluster::check(workspace, report);
 }
 
-fn unit(workspace: &Workspace, report: &mut Report) {
-    const NAME: &str = "systemd unit";
-    if process::which("systemd-analyze").is_none() {
-        return report.skip(NAME, "systemd-analyze is not installed");
-    }
-    report.check(NAME, verify(workspace));
-}
-
-fn verify(workspace: &Workspace) -> Result<(), String> {
+fn verify(workspace: &Workspace, broker: &Path) -> Result<(), String> {
     let text = std::fs::read_to_string(workspace.root.join(UNIT)).map_err(|why| format!("{UNIT}: {why}"))?;
-    let text = with_broker(&text, &programs::broker(workspace))?;
+    let text = with_broker(&text, broker)?;
     let folder = workspace.target.join("xtask");
     let file = folder.join("polylog.service");
     std::fs::write(&file, text).map_err(|why| format!("{}: {why}", file.display()))?;
     let mut command = Command::new("systemd-analyze");
     command.args(["verify", "--man=no"]).arg(&file);
-    let kept = process::keep(&mut command, &workspace.log("deploy unit"), |_| {});
+    let kept = process::keep(&mut command, &workspace.log("deploy unit"));
     if kept.ok && kept.output.trim().is_empty() { Ok(()) } else { Err(kept.output) }
 }
 
@@ -83,22 +77,20 @@ fn builds_with(containerfile: &str, toolchain: &str) -> Result<(), String> {
     }
 }
 
-fn container(workspace: &Workspace, report: &mut Report) {
+/// The step of `cargo xtask test` for the container image.
+pub fn container(workspace: &Workspace, report: &mut Report) {
     const NAME: &str = "container image";
-    let builder = match builder() {
-        Ok(builder) => builder,
-        Err(reason) => return report.skip(NAME, &reason),
-    };
+    let Some(builder) = report.needs(NAME, builder()) else { return };
     let mut build = Command::new(builder);
     let verb = if builder == "buildah" { "bud" } else { "build" };
     build.args([verb, "-f", CONTAINERFILE, "-t", IMAGE, "."]).current_dir(&workspace.root);
-    let kept = process::keep(&mut build, &workspace.log("deploy container"), |_| {});
+    let kept = process::keep(&mut build, &workspace.log("deploy container"));
     if !kept.ok {
         return report.fail(NAME, &kept.output);
     }
     report.pass(1);
     if builder == "buildah" {
-        return report.skip("container version", "buildah cannot run images");
+        return report.missing("container version", Missing::optional("buildah cannot run images"));
     }
     let mut run = Command::new(builder);
     run.args(["run", "--rm", IMAGE, "version"]);
@@ -110,7 +102,7 @@ fn container(workspace: &Workspace, report: &mut Report) {
 }
 
 /// The first builder that is installed and works.
-fn builder() -> Result<&'static str, String> {
+fn builder() -> Result<&'static str, Missing> {
     let mut reasons = Vec::new();
     for (program, works) in BUILDERS {
         if process::which(program).is_none() {
@@ -122,9 +114,10 @@ fn builder() -> Result<&'static str, String> {
         }
     }
     if reasons.is_empty() {
-        reasons.push("none of podman, docker and buildah is installed".to_string());
+        let missing = Missing::optional("none of podman, docker and buildah is installed");
+        return Err(missing.mended_by(Remedy::Package("podman".to_owned())));
     }
-    Err(reasons.join("; "))
+    Err(Missing::optional(reasons.join("; ")))
 }
 
 fn last_line(text: &str) -> &str {

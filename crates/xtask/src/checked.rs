@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The checked build: the one graph of crates behind the broker, the simulator, the fault rigs and all tests.
+//!
+//! Owns: the cargo commands of that build, its two stages, and the list of its test programs.
+//! Must not know: what the programs test.
+//!
+//! The profile `checked` in `Cargo.toml` has assertions, and optimises the crates in which the simulator spends its
+//! time. The feature `planted` is on; the bugs stay off until a run names one. No user's build has that feature.
+//!
+//! Invariant: every command selects the whole workspace and its dev-dependencies. Cargo merges the features of the
+//! selected packages, so any other selection would compile the libraries again. Commands differ only in their targets.
+
+use crate::process;
+use crate::workspace::Workspace;
+use serde_json::Value;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::sync::OnceLock;
+
+pub const PROFILE: &str = "checked";
+/// The tests of these packages run longer without optimisation than they compile with optimisation.
+const OPTIMISED_TESTS: [&str; 1] = ["specs"];
+
+/// A compiled test target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TestProgram {
+    /// The package's folder, where cargo would run the program.
+    pub folder: PathBuf,
+    /// The name of a target in `tests/`, or `None` for unit tests.
+    pub integration: Option<String>,
+    pub program: PathBuf,
+}
+
+impl TestProgram {
+    /// Every package has the name of its folder.
+    pub fn package(&self) -> &str {
+        self.folder.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+}
+
+/// The command that builds `targets`, such as `--bin=polylog`.
+///
+/// # Errors
+/// The system cannot name this program's file.
+pub fn build(workspace: &Workspace, targets: &[&str]) -> Result<Command, String> {
+    let mut command = workspace.cargo(&["build", "--locked", "--workspace", "--profile", PROFILE]);
+    // `--examples` selects the dev-dependencies' features without building a test.
+    command.args(["--features=polylog/planted,sim/planted", "--examples"]).args(targets);
+    command.env("RUSTC_WORKSPACE_WRAPPER", std::env::current_exe().map_err(|why| why.to_string())?);
+    Ok(command)
+}
+
+/// The first stage builds only the broker, so that the clients start early. Returns the broker's path.
+///
+/// # Errors
+/// The build failed. The first caller has printed cargo's output.
+pub fn broker(workspace: &Workspace) -> Result<PathBuf, String> {
+    static BUILT: OnceLock<Result<Vec<TestProgram>, String>> = OnceLock::new();
+    BUILT.get_or_init(|| stage(workspace, "build broker", &["--bin=polylog"])).clone()?;
+    Ok(workspace.program(PROFILE, "polylog"))
+}
+
+/// The second stage builds the simulator, the fault rigs and all tests. Returns the test programs.
+///
+/// # Errors
+/// See [`broker`].
+pub fn everything(workspace: &Workspace) -> Result<Vec<TestProgram>, String> {
+    // Even a build with nothing to do would wait for cargo's lock, while clippy holds that lock.
+    static BUILT: OnceLock<Result<Vec<TestProgram>, String>> = OnceLock::new();
+    broker(workspace)?;
+    let targets = ["--bin=polylog-sim", "--bin=polylog-torture", "--tests"];
+    BUILT.get_or_init(|| stage(workspace, "build tests", &targets)).clone()
+}
+
+fn stage(workspace: &Workspace, name: &str, targets: &[&str]) -> Result<Vec<TestProgram>, String> {
+    let mut command = build(workspace, targets)?;
+    let kept = compile(workspace, name, command.arg("--message-format=json-render-diagnostics"));
+    let (messages, words): (Vec<&str>, Vec<&str>) = kept.output.lines().partition(|line| line.starts_with("{\""));
+    if !kept.ok {
+        let words: Vec<&str> = words.into_iter().filter(|line| !line.starts_with("   Compiling ")).collect();
+        println!("{}", words.join("\n"));
+        return Err(format!("the build failed: see {}", workspace.log(name).display()));
+    }
+    let mut programs: Vec<TestProgram> = messages.into_iter().filter_map(test_program).collect();
+    programs.sort_by(|a, b| (&a.folder, &a.integration).cmp(&(&b.folder, &b.integration)));
+    Ok(programs)
+}
+
+/// Runs a cargo command that compiles, with cargo's count of crates in the progress reports.
+pub fn compile(workspace: &Workspace, name: &str, command: &mut Command) -> process::Captured {
+    command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "160");
+    process::watch(command.env("CARGO_TERM_COLOR", "never"), &workspace.log(name), |line| {
+        match line.trim_start().split_once(' ')? {
+            ("Building", bar) => Some(bar.split_once("] ")?.1.to_owned()),
+            ("Blocking" | "Downloading", _) => Some(line.to_owned()),
+            _ => None,
+        }
+    })
+}
+
+/// Reads one of cargo's JSON messages.
+fn test_program(message: &str) -> Option<TestProgram> {
+    let artifact: Value = serde_json::from_str(message).ok()?;
+    let target = &artifact["target"];
+    (artifact["profile"]["test"] == true).then_some(TestProgram {
+        folder: Path::new(artifact["manifest_path"].as_str()?).parent()?.to_owned(),
+        integration: target["name"].as_str().filter(|_| target["kind"][0] == "test").map(str::to_owned),
+        program: artifact["executable"].as_str()?.into(),
+    })
+}
+
+/// True if cargo started this process as `xtask RUSTC ARGUMENTS`, because [`build`] asked for that.
+pub fn is_compiler_wrapper() -> bool {
+    std::env::args_os().nth(1).is_some_and(|first| Path::new(&first).file_stem() == Some("rustc".as_ref()))
+}
+
+/// Becomes the compiler, and turns optimisation off for unit tests.
+///
+/// Unit tests compile their crate a second time, and then run for seconds. A cargo profile cannot tell both apart.
+pub fn run_compiler() -> ExitCode {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
+    let is_unoptimised = arguments.contains(&"--test".into()) && !OPTIMISED_TESTS.contains(&package.as_str());
+    let why = Command::new(&arguments[0]).args(&arguments[1..]).args(is_unoptimised.then_some("-Copt-level=0")).exec();
+    eprintln!("xtask: {}: {why}", arguments[0].display());
+    ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn test_programs_are_found_among_cargos_messages() {
+        let message = |kind: &str, is_test: bool| {
+            let artifact = serde_json::json!({
+                "manifest_path": "/x/crates/polylog/Cargo.toml",
+                "target": {"name": "it", "kind": [kind]},
+                "profile": {"test": is_test},
+                "executable": "/x/it-1",
+            });
+            test_program(&artifact.to_string())
+        };
+        let found = message("test", true).unwrap();
+        assert_eq!((found.package(), found.integration.as_deref()), ("polylog", Some("it")));
+        assert_eq!(message("lib", true).unwrap().integration, None);
+        assert_eq!(message("bin", false), None);
+        assert_eq!(test_program(r#"{"reason":"build-finished","success":true}"#), None);
+    }
+}

@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The steps of `cargo xtask test` that have no command of their own, with their seeds and rounds.
+
+use super::{Run, libtest};
+use crate::checked::{self, PROFILE, TestProgram};
+use crate::missing::{Missing, Remedy};
+use crate::programs::Profile;
+use crate::report::Report;
+use crate::tools::{GARAGE, MINIO, VERSITYGW};
+use crate::workspace::Workspace;
+use crate::{conformance, process, readme};
+use std::process::Command;
+
+/// A quick run divides seeds and rounds by this number.
+const QUICK_DIVISOR: u32 = 10;
+/// These crates use no clock either, but have no `clippy.toml` that forbids one.
+const PURE_WITHOUT_FENCE: [&str; 3] = ["checker", "sim", "specs"];
+
+pub fn broker(run: &Run, report: &mut Report) {
+    report.check("broker", checked::broker(run.workspace).map(drop));
+}
+
+pub fn build(run: &Run, report: &mut Report) {
+    report.check("build", checked::everything(run.workspace).map(drop));
+}
+
+pub fn format(Run { workspace, .. }: &Run, report: &mut Report) {
+    if report.needs("format", component(workspace, "fmt", "rustup component add rustfmt")).is_some() {
+        let kept = process::keep(&mut workspace.cargo(&["fmt", "--all", "--check"]), &workspace.log("format"));
+        report.check("format", kept.into_check());
+    }
+}
+
+/// Lints the code without `planted`. The profile lets clippy use the macros and build scripts of the checked build.
+pub fn clippy(Run { workspace, .. }: &Run, report: &mut Report) {
+    if report.needs("clippy", component(workspace, "clippy", "rustup component add clippy")).is_some() {
+        let mut command =
+            workspace.cargo(&["clippy", "--locked", "--workspace", "--all-targets", "--profile", PROFILE]);
+        let kept = checked::compile(workspace, "clippy", command.args(["--", "-D", "warnings"]));
+        report.check("clippy", kept.into_check());
+    }
+}
+
+fn component(workspace: &Workspace, verb: &str, remedy: &'static str) -> Result<String, Missing> {
+    process::answer(&mut workspace.cargo(&[verb, "--version"]))
+        .map_err(|_| Missing::absent(format!("`cargo {verb}` is not installed")).mended_by(Remedy::Command(remedy)))
+}
+
+/// Type-checks what `cargo run --release` builds: the default package, its own features alone, and no assertions.
+pub fn release(Run { workspace, .. }: &Run, report: &mut Report) {
+    let mut command = workspace.cargo(&["check", "--locked", "--bin=polylog", "--profile", PROFILE]);
+    // The libraries keep their assertions, so that clippy's results for them still apply.
+    for setting in ["debug-assertions=false", "package.'*'.debug-assertions=true"] {
+        command.arg("--config").arg(format!("profile.{PROFILE}.{setting}"));
+    }
+    report.check("release", checked::compile(workspace, "release", &mut command).into_check());
+}
+
+pub fn pure(run: &Run, report: &mut Report) {
+    let is_selected = |package: &str| run.plan.has_part("unit", package) || !run.plan.has("unit");
+    for test in tests(run.workspace, report).iter().filter(|test| is_pure(test) && is_selected(test.package())) {
+        libtest::run(run.workspace, test, &mut seeded(run, test), report);
+    }
+}
+
+pub fn unit(run: &Run, report: &mut Report) {
+    let is_selected = |test: &TestProgram| !is_pure(test) && !is_it(test) && run.plan.has_part("unit", test.package());
+    for test in tests(run.workspace, report).iter().filter(|test| is_selected(test)) {
+        libtest::run(run.workspace, test, &mut seeded(run, test), report);
+    }
+    report.check("no test hides in a docstring", no_doctests(run.workspace));
+}
+
+pub fn it(run: &Run, report: &mut Report) {
+    for test in tests(run.workspace, report).iter().filter(|test| is_it(test)) {
+        let mut command = seeded(run, test);
+        command.args(run.plan.parts("it").iter().map(|folder| format!("{}::", folder.replace('-', "_"))));
+        report.needs("the tests of buckets", MINIO.offer(run.workspace, &mut command));
+        libtest::run(run.workspace, test, &mut command, report);
+    }
+}
+
+/// `cargo xtask stores`: runs the tests of buckets against versitygw, and checks that the node refuses Garage.
+pub fn other_stores(workspace: &Workspace, whole: &mut Report) {
+    let sound = ["bucket", "tier", "cluster", "s3::", "--skip", "garage"];
+    for test in tests(workspace, whole).iter().filter(|test| is_it(test)) {
+        for (server, filters) in [(VERSITYGW, &sound[..]), (GARAGE, &["--ignored", "garage"])] {
+            let (mut command, mut report) = (libtest::command(test), Report::new(workspace.policy));
+            if report.needs(server.name, server.offer(workspace, command.args(filters))).is_some() {
+                libtest::run(workspace, test, &mut command, &mut report);
+                if report.passed == 0 && report.clean() {
+                    report.fail(server.name, "no test was run");
+                }
+            }
+            whole.absorb(report);
+        }
+    }
+}
+
+/// Waits for the build, and returns the test programs. A failed build gives none.
+fn tests(workspace: &Workspace, report: &mut Report) -> Vec<TestProgram> {
+    let built = checked::everything(workspace).and_then(|tests| match tests.iter().any(is_it) {
+        true => Ok(tests),
+        false => Err("cargo named no test program for crates/polylog/tests/it".to_owned()),
+    });
+    built.map_err(|why| report.fail("tests", &why)).unwrap_or_default()
+}
+
+fn seeded(run: &Run, test: &TestProgram) -> Command {
+    let mut command = libtest::command(test);
+    command.env("PROPTEST_RNG_SEED", run.seed.to_string());
+    command
+}
+
+/// True if the tests cannot miss a deadline, because their crate has no clock.
+fn is_pure(test: &TestProgram) -> bool {
+    test.folder.join("clippy.toml").exists() || PURE_WITHOUT_FENCE.contains(&test.package())
+}
+
+fn is_it(test: &TestProgram) -> bool {
+    test.package() == "polylog" && test.integration.is_some()
+}
+
+/// Cargo compiles no program for the examples in docstrings, so no step would run them.
+fn no_doctests(workspace: &Workspace) -> Result<(), String> {
+    let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
+    let ours = list(&workspace.metadata["packages"]).into_iter().filter(|package| package["source"].is_null());
+    match ours.flat_map(|package| list(&package["targets"])).find(|target| target["doctest"] == true) {
+        Some(target) => Err(format!("the library {} needs `doctest = false`", target["name"])),
+        None => Ok(()),
+    }
+}
+
+pub fn install(run: &Run, _: &mut Report) {
+    with_suites(run, |selection| conformance::install_clients(run.workspace, selection));
+}
+
+pub fn conformance(run: &Run, report: &mut Report) {
+    with_suites(run, |selection| conformance::step(run.workspace, selection, report));
+}
+
+fn with_suites(run: &Run, work: impl FnOnce(&conformance::Selection)) {
+    let includes = |suite: &str| run.plan.has_part("conformance", suite) || !run.plan.has("conformance");
+    work(&conformance::Selection { includes: &includes, has_one_client: run.is_quick });
+}
+
+pub fn readme(run: &Run, report: &mut Report) {
+    readme::step(run.workspace, Profile::Checked, &|page| run.plan.has_part("readme", page), report);
+}
+
+/// Seeds of a scenario with one shard and with two: some seconds each.
+fn seed_counts(scenario: &str) -> [u32; 2] {
+    match scenario {
+        "kernel" => [3000, 3000],
+        "rot" => [2000, 2000],
+        "groups" | "compaction" | "queues" => [500, 300],
+        "kafka" | "leases" => [300, 300],
+        "rocketmq" | "mqtt" => [40, 40],
+        "tiered" => [60, 60],
+        "bucket" => [1000, 200],
+        "cluster" => [1000, 50],
+        "meta" => [30, 30],
+        _ => [80, 80],
+    }
+}
+
+fn scaled(run: &Run, count: u32) -> u32 {
+    if run.is_quick { count.div_ceil(QUICK_DIVISOR) } else { count }
+}
+
+pub fn sim(run: &Run, report: &mut Report) {
+    let Run { workspace, plan, seed, .. } = run;
+    let program = || Command::new(workspace.program(PROFILE, "polylog-sim"));
+    let scenarios = match checked::everything(workspace).and_then(|_| process::answer(program().arg("--list"))) {
+        Ok(scenarios) => scenarios,
+        Err(why) => return report.fail("sim", &why),
+    };
+    let mut check = |title: &str, arguments: &str| {
+        let kept = process::keep(program().args(arguments.split(' ')), &workspace.log(&format!("sim {title}")));
+        report.check(&format!("sim {arguments}"), kept.into_check());
+    };
+    // The planted bugs use one processor, so they come first, while other lanes have work for the other processors.
+    if plan.has_part("sim", "planted") && !run.is_quick {
+        check("planted", "--planted --once");
+    }
+    for scenario in scenarios.trim().split(", ").filter(|scenario| plan.has_part("sim", scenario)) {
+        for (shards, seeds) in (1..).zip(seed_counts(scenario)) {
+            let arguments = format!("{scenario} --shards {shards} --seeds {} --from {seed}", scaled(run, seeds));
+            check(&format!("{scenario} {shards}"), &arguments);
+        }
+    }
+}
+
+/// Each rig with its option for the amount of work.
+const RIGS: [(&str, &str, u32); 5] = [
+    ("kill", "--rounds", 10),
+    ("kill-rocketmq", "--rounds", 8),
+    ("kill-mqtt", "--rounds", 8),
+    ("bucket", "--unrecorded --percent", 2),
+    ("rot", "--count", 60),
+];
+
+pub fn torture(run: &Run, report: &mut Report) {
+    let Run { workspace, plan, seed, .. } = run;
+    let broker = match checked::everything(workspace).and_then(|_| checked::broker(workspace)) {
+        Ok(broker) => broker,
+        Err(why) => return report.fail("torture", &why),
+    };
+    for (rig, option, amount) in RIGS.into_iter().filter(|(rig, ..)| plan.has_part("torture", rig)) {
+        let name = format!("torture {rig}");
+        let mut command = Command::new(workspace.program(PROFILE, "polylog-torture"));
+        command.args(format!("{rig} {option} {} --seed={seed}", scaled(run, amount)).split(' '));
+        command.arg("--polylog").arg(&broker).current_dir(&workspace.root);
+        if rig == "bucket" && report.needs(&name, MINIO.offer(workspace, &mut command)).is_none() {
+            continue;
+        }
+        report.check(&name, process::keep(&mut command, &workspace.log(&name)).into_check());
+    }
+}
