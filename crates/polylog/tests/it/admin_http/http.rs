@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 fn get(node: &Node, path: &str) -> (u16, Value) {
     let (status, body) = node.get(path);
@@ -321,7 +321,7 @@ fn a_public_http_address_logs_a_warning() {
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         assert!(!ready.is_empty());
-        assert!(Command::new("kill").args(["-TERM", &child.id().to_string()]).status().unwrap().success());
+        crate::support::process::signal(child.id(), "-TERM");
         let output = child.wait_with_output().unwrap();
         let log = String::from_utf8(output.stderr).unwrap();
         assert_eq!(log.contains("HTTP is not bound to a loopback address"), is_warned_of, "{log}");

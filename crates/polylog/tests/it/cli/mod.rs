@@ -84,7 +84,7 @@ fn finish(mut command: Command, input: &str) -> CommandOutput {
 }
 
 fn interrupt(child: &Child) {
-    assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
+    crate::support::process::signal(child.id(), "-INT");
 }
 
 #[test]

@@ -153,7 +153,7 @@ impl Node {
 
     /// Sends a signal such as `-STOP`.
     pub fn signal(&self, flag: &str) {
-        assert!(Command::new("kill").args([flag, &self.pid().to_string()]).status().unwrap().success());
+        signal(self.pid(), flag);
     }
 
     pub fn terminate(&mut self) -> i32 {
@@ -215,4 +215,9 @@ impl Drop for Node {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Sends a signal such as `-STOP` with the shell's own `kill`, because a minimal system has no such program.
+pub fn signal(pid: u32, flag: &str) {
+    assert!(Command::new("sh").args(["-c", &format!("kill {flag} {pid}")]).status().unwrap().success());
 }
