@@ -7,7 +7,7 @@
 use crate::missing::{Missing, Remedy};
 use crate::process;
 use crate::programs;
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::workspace::Workspace;
 use std::process::Command;
 
@@ -46,7 +46,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         targets = known;
     }
     programs::install(workspace, "cargo-fuzz")?;
-    crate::counted(workspace, |report| run(workspace, seconds, None, &targets, report))
+    counted(workspace.policy, |report| run(workspace, seconds, None, &targets, report))
 }
 
 fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String], report: &mut Report) {

@@ -25,7 +25,7 @@ mod tools;
 mod workspace;
 
 use missing::Policy;
-use report::Report;
+use report::counted;
 use std::process::ExitCode;
 use workspace::Workspace;
 
@@ -89,8 +89,8 @@ fn main() -> ExitCode {
     };
     let outcome = Workspace::find(policy).and_then(|workspace| match command.as_str() {
         "test" => test::run(&workspace, rest),
-        "tidy" => counted(&workspace, |report| tidy::run(&workspace, report)),
-        "stores" => counted(&workspace, |report| test::other_stores(&workspace, report)),
+        "tidy" => counted(policy, |report| tidy::run(&workspace, report)),
+        "stores" => counted(policy, |report| test::other_stores(&workspace, report)),
         "dist" => dist::command(&workspace, rest),
         "sim" => programs::sim(&workspace, rest),
         "torture" => programs::torture(&workspace, rest),
@@ -115,12 +115,4 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
-}
-
-/// Runs checks with progress reports, and prints the summary.
-fn counted(workspace: &Workspace, run: impl FnOnce(&mut Report)) -> Result<bool, String> {
-    let mut report = Report::new(workspace.policy);
-    progress::shown(|| run(&mut report));
-    println!("{}", report.summary());
-    Ok(report.clean())
 }

@@ -21,7 +21,7 @@
 
 use crate::missing::{Missing, SystemProgram};
 use crate::programs::Profile;
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::tidy::Text;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
@@ -214,9 +214,9 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         [word, page, count] if word == "--inside" => {
             inside(workspace, profile, page, count.parse().map_err(|_| "--inside needs a number of blocks")?)
         }
-        [] => crate::counted(workspace, |report| step(workspace, profile, &|_| true, report)),
+        [] => counted(workspace.policy, |report| step(workspace, profile, &|_| true, report)),
         [page] if pages(workspace)?.iter().any(|(path, _)| path == page) => {
-            crate::counted(workspace, |report| step(workspace, profile, &|path| path == page, report))
+            counted(workspace.policy, |report| step(workspace, profile, &|path| path == page, report))
         }
         _ => Err("readme takes at most one page, and that page needs a tested block".to_string()),
     }
@@ -225,7 +225,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 /// A page whose tools are installed.
 struct Prepared<'a> {
     path: &'a str,
-    /// So many blocks from the top have all their tools.
+    /// The number of leading blocks that have all their tools.
     block_count: usize,
     /// Programs outside the system's `PATH`.
     programs: Vec<PathBuf>,

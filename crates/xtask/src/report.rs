@@ -2,6 +2,7 @@
 //! Collects passes, failures and skips, and sums a run up.
 
 use crate::missing::{self, Missing, Policy};
+use crate::progress;
 use std::fmt::Write as _;
 
 /// Maximum lines printed per failure. The step's log has the rest.
@@ -108,6 +109,14 @@ impl Report {
         }
         text + &self.last_line()
     }
+}
+
+/// Runs checks with progress reports, prints the summary, and returns whether all checks passed.
+pub fn counted(policy: Policy, run: impl FnOnce(&mut Report)) -> Result<bool, String> {
+    let mut report = Report::new(policy);
+    progress::shown(|| run(&mut report));
+    println!("{}", report.summary());
+    Ok(report.clean())
 }
 
 #[cfg(test)]

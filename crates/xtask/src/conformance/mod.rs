@@ -13,7 +13,7 @@ mod suite;
 use crate::missing::{Missing, PYTHON};
 use crate::process;
 use crate::programs::Profile;
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
 use serde_json::Value;
@@ -168,7 +168,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     if named.is_empty() {
         named.extend(&suites);
     }
-    crate::counted(workspace, |report| named.iter().for_each(|suite| run(workspace, suite, &options, report)))
+    counted(workspace.policy, |report| named.iter().for_each(|suite| run(workspace, suite, &options, report)))
 }
 
 fn run(workspace: &Workspace, suite: &Suite, options: &Options, whole: &mut Report) {

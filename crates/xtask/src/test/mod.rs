@@ -19,7 +19,7 @@ mod plan;
 mod steps;
 
 use crate::progress::{self, minutes};
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::workspace::Workspace;
 use crate::{deploy, fuzz, process, tidy};
 use plan::{Plan, step_of};
@@ -111,7 +111,7 @@ pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> 
         return Ok(true);
     }
     let run = &Run::parse(workspace, arguments)?;
-    crate::counted(workspace, |whole| {
+    counted(workspace.policy, |whole| {
         progress::say(&format!("seed {}, logs in {}", run.seed, workspace.scratch.display()));
         std::thread::scope(|scope| {
             let start = |lane| scope.spawn(move || run.lane(lane));
