@@ -82,7 +82,7 @@ pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Re
     let Message { exchange, routing_key, content } = message;
     let method = BasicPublish { exchange, routing_key, mandatory: false, immediate: false };
     let properties = publish_checks::check(&method, content.properties.clone(), Some(&user_name(who)))?;
-    if properties.reply_to.as_ref().is_some_and(|queue| *queue == verbs::queue_declare::REPLY_TO) {
+    if properties.reply_to.as_ref().is_some_and(|queue| *queue == map::queue::REPLY_TO) {
         return Err(Refusal::NoReplyConsumer);
     }
     let channel = ChannelKey { number: 0, life: 0 };

@@ -23,13 +23,11 @@ pub mod wire;
 mod tests;
 
 pub use head::Amqp;
+pub use map::ORIGIN;
 pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
 pub use settings::Settings;
 
 use wire::Table;
-
-/// Marks the records that this head writes. The number is stored and never changes.
-pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(2);
 
 /// The type and the arguments that a queue was declared with.
 pub fn queue_arguments(settings: &kernel::queue::QueueSettings) -> (&'static str, Table) {

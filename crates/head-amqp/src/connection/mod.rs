@@ -384,7 +384,7 @@ impl Connection {
     /// Writes a publish into the open route, or into a new one.
     fn write(&mut self, now: Now, publish: &Publish) -> Result<(), Refusal> {
         let reply_to = match &publish.properties.reply_to {
-            Some(reply_to) if *reply_to == verbs::queue_declare::REPLY_TO => {
+            Some(reply_to) if *reply_to == map::queue::REPLY_TO => {
                 let names = self.names.get(&publish.ticket.channel);
                 let own = names.and_then(|names| names.reply_to.as_ref()).ok_or(Refusal::NoReplyConsumer)?;
                 Some(own.0.clone())

@@ -18,12 +18,16 @@ use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::Command;
+use kernel::origin::Origin;
 use kernel::queue::{DeclareRoutedTopic, Lifetime, RoutedTopicSettings, SettleAction};
 use kernel::routing::{self, HashOf, HeaderConditions, Kind, Matching};
 use model::TopicId;
 use model::random::Random;
 use policy::Policies;
 use std::sync::Arc;
+
+/// Marks the records that this head writes. The number is stored and never changes.
+pub const ORIGIN: Origin = Origin::of_head(2);
 
 /// Converts a name for the kernel.
 ///
@@ -164,7 +168,7 @@ pub fn topic_id(random: &mut Random) -> TopicId {
 /// `x-match` has an unknown value.
 pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusal> {
     if arguments.is_empty() {
-        return Ok(routing::Arguments { reader: Some(crate::ORIGIN), ..routing::Arguments::default() });
+        return Ok(routing::Arguments { reader: Some(ORIGIN), ..routing::Arguments::default() });
     }
     let matching = match arguments.get("x-match") {
         None => Matching::All,
@@ -183,7 +187,7 @@ pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusa
     fields.sort_by_key(|field| field.name);
     let mut stored = BytesMut::with_capacity(arguments.as_bytes().len());
     fields.iter().for_each(|field| field.put(&mut stored));
-    Ok(routing::Arguments { stored: stored.freeze(), asked, reader: Some(crate::ORIGIN) })
+    Ok(routing::Arguments { stored: stored.freeze(), asked, reader: Some(ORIGIN) })
 }
 
 /// A header's value as routing compares it.

@@ -10,9 +10,8 @@
 //!
 //! Source: RabbitMQ's guide on policies, and its public source.
 
-use super::queue;
+use super::queue::{self, REPLY_TO};
 use crate::errors::{BadArgument, QueueType};
-use crate::verbs::queue_declare::REPLY_TO;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::auth::Pattern;
 use kernel::command::TopicSettings;

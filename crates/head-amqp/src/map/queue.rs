@@ -18,6 +18,8 @@ use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The pseudo-queue for direct reply-to (`verbs/basic_consume.rs`), and the prefix of real reply queues.
+pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// Default delivery limit of a quorum queue.
 const DELIVERY_LIMIT: u32 = 20;
 /// Default acknowledgement timeout: RabbitMQ's 30 minutes.

@@ -166,9 +166,9 @@ impl Writer {
     pub fn finish(&mut self) -> Option<Route> {
         let OpenRoute { routing, records } = self.open.take()?;
         let Routing { topic, keys, attributes, priority, ttl_ms, delay_ms } = routing;
-        let batch = records.finish(crate::ORIGIN.numbering());
+        let batch = records.finish(super::ORIGIN.numbering());
         self.batch_bytes = batch.bytes().len();
-        Some(Route { attributes, priority, ttl_ms, delay_ms, ..Route::plain(topic, keys, batch, crate::ORIGIN) })
+        Some(Route { attributes, priority, ttl_ms, delay_ms, ..Route::plain(topic, keys, batch, super::ORIGIN) })
     }
 
     fn exchange(&mut self, exchange: &ShortString) -> Result<Arc<str>, Refusal> {
@@ -321,7 +321,7 @@ pub fn of_log(delivery: &Delivery, offset: Offset, out: &mut BytesMut) -> Option
 fn message_with(additions: BrokerHeaders<'_>, out: &mut BytesMut) -> Option<Message> {
     let delivery = additions.delivery;
     let record = &Record::of(&delivery.record, delivery.timestamp_ms)?;
-    let own = (delivery.origin == crate::ORIGIN).then(|| own(record, additions, out)).flatten();
+    let own = (delivery.origin == super::ORIGIN).then(|| own(record, additions, out)).flatten();
     let body = record.value.map_or(Bytes::new(), |value| delivery.record.slice_ref(value));
     let (exchange, routing_key) = own.unwrap_or_else(|| {
         out.clear();

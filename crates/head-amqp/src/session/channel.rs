@@ -15,14 +15,15 @@
 //!
 //! Must not know: other channels, frames.
 
+use super::Request;
 use super::confirms::{Confirms, Outcome};
 use super::content::Assembly;
+use super::messages::{ChannelKey, Content, Delivery, Publish, PublishTicket, Settlement};
 use super::output::Output;
 use super::prefetch::{Prefetch, QosEffect, Shared};
 use super::publish_checks;
 use super::transaction::{Settled, Transaction};
 use super::unacked::{Unacked, UnknownTag};
-use super::{ChannelKey, Content, Delivery, Publish, PublishTicket, Request, Settlement};
 use crate::Settings;
 use crate::errors::Refusal;
 use crate::wire::methods::{

@@ -9,7 +9,7 @@
 //! A single-frame body stays a slice of the input. A multi-frame body is copied into a buffer that grows with the bytes
 //! received, never with the announced size. An oversized message is rejected at its header.
 
-use super::Content;
+use super::messages::Content;
 use crate::errors::{Refusal, Snippet};
 use crate::wire::methods::BasicPublish;
 use crate::wire::{ContentHeader, Frame, frame};

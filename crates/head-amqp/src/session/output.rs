@@ -3,7 +3,7 @@
 //!
 //! Bound: the caller checks [`Output::bytes`] before writing more.
 
-use super::Content;
+use super::messages::Content;
 use crate::wire::{ContentHeader, Method, frame};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;

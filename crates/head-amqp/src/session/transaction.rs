@@ -6,7 +6,7 @@
 //!
 //! Bound: all transactions of a connection add to one counter, which the caller checks.
 
-use super::{Publish, Settlement};
+use super::messages::{Publish, Settlement};
 use kernel::queue::Lease;
 
 /// The deliveries covered by one ack, nack or reject.

@@ -5,10 +5,11 @@
 //! name is that prefix plus a random suffix, and replaces `reply-to` in the channel's publishes. The responder
 //! publishes to that name as to any queue.
 
-use super::queue_declare::REPLY_TO;
-use super::{Cx, Names};
+use super::context::Cx;
+use super::names::Names;
 use crate::errors::{BadArgument, Refusal};
 use crate::map;
+use crate::map::queue::REPLY_TO;
 use crate::session::prefetch::Shared;
 use crate::wire::ShortString;
 use crate::wire::methods::{BasicConsume, QueueDeclare};

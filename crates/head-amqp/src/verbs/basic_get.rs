@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `basic.get`: takes the next message, if one is ready.
 
-use super::{Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY};
+use super::context::Cx;
+use super::names::Names;
+use super::steps::{Finished, Running, Started, UNEXPECTED_REPLY};
 use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::BasicGet;

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Binds and unbinds queues and exchanges. Unbinding succeeds even if the binding or either end is missing.
 
-use super::{Cx, Finished, Names, Running, Started, done};
+use super::context::Cx;
+use super::names::Names;
+use super::steps::{Finished, Running, Started, done};
 use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{

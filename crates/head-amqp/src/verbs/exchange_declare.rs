@@ -2,7 +2,9 @@
 //! `exchange.declare`: creates an exchange, or checks that the existing exchange is equivalent. Creation errors count
 //! only if the exchange is missing.
 
-use super::{Cx, Finished, Running, Started, UNEXPECTED_REPLY, is_reserved, strip_newlines};
+use super::context::Cx;
+use super::names::{is_reserved, strip_newlines};
+use super::steps::{Finished, Running, Started, UNEXPECTED_REPLY};
 use crate::errors::{Compared, ErrorContext, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};

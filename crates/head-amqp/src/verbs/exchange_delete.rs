@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `exchange.delete`. Deleting a missing exchange succeeds.
 
-use super::{Cx, Finished, Running, Started, done, is_reserved};
+use super::context::Cx;
+use super::names::is_reserved;
+use super::steps::{Finished, Running, Started, done};
 use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDelete, ExchangeDeleteOk};

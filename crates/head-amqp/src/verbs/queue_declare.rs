@@ -5,18 +5,18 @@
 //! A stream is a topic with one partition, which Kafka clients can also use. Any topic acts as a stream unless a queue
 //! has its name.
 
-use super::{Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY, is_reserved, strip_newlines};
+use super::context::Cx;
+use super::names::{Names, is_reserved, strip_newlines};
+use super::steps::{Finished, Running, Started, UNEXPECTED_REPLY};
 use crate::errors::{ErrorContext, Kind, QueueType, Refusal, of_declare, of_kernel};
-use crate::map::{self, queue::DeclaredSettings};
+use crate::map;
+use crate::map::queue::{DeclaredSettings, REPLY_TO};
 use crate::wire::methods::{QueueDeclare, QueueDeclareOk};
 use kernel::command::{DeclareTopic, TopicSettings};
 use kernel::error::DeclareError;
 use kernel::queue::{DeclareQueue, Lifetime, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
-
-/// The pseudo-queue for direct reply-to ([`super::basic_consume`]), and the prefix of real reply queues.
-pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 #[derive(Debug)]
 struct Declaring {

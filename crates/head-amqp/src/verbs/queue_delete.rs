@@ -2,7 +2,9 @@
 //! `queue.delete`. Deleting a missing queue succeeds. Also deletes a declared stream, but never a topic that another
 //! protocol created.
 
-use super::{Cx, Finished, Names, Running, Started, done};
+use super::context::Cx;
+use super::names::Names;
+use super::steps::{Finished, Running, Started, done};
 use crate::errors::{ErrorContext, Refusal, of_delete, of_kernel};
 use crate::map;
 use crate::wire::methods::{QueueDelete, QueueDeleteOk};
