@@ -6,8 +6,7 @@
 //!
 //! Must not know: the layout of any response. Source: KIP-36 (racks), KIP-951 (leader hints).
 
-use crate::{Kafka, Settings};
-use contract::Head;
+use crate::settings::{PROTOCOL_NAME, Settings};
 use kernel::Catalog;
 use model::ShardId;
 use model::nodes::{NodeEntry, NodeTable};
@@ -94,7 +93,7 @@ impl<'a> Brokers<'a> {
     }
 
     fn broker(self, node: &'a NodeEntry) -> Option<Broker<'a>> {
-        let address = node.address(Kafka::PROTOCOL.name, &self.settings.listener)?;
+        let address = node.address(PROTOCOL_NAME, &self.settings.listener)?;
         Some(Broker { id: node.id.0 as i32, host: &address.host, port: address.port, rack: node.zone.as_deref() })
     }
 }

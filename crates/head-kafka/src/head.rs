@@ -3,7 +3,7 @@
 
 use crate::coordinator;
 use crate::session::Session;
-use crate::settings::{Declared, Settings, group_settings, session_settings};
+use crate::settings::{Declared, PROTOCOL_NAME, Settings, group_settings, session_settings};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
 use core::net::IpAddr;
@@ -17,7 +17,7 @@ pub struct Kafka(pub Arc<Settings>);
 
 impl Head for Kafka {
     const PROTOCOL: &'static Protocol = &Protocol {
-        name: "kafka",
+        name: PROTOCOL_NAME,
         title: "Kafka",
         origin: Origin::VERBATIM,
         settings: Declared::LIST,

@@ -15,9 +15,9 @@
 
 use crate::Settings;
 use crate::brokers::{Brokers, LedShards};
+use crate::fetch_session::FetchState;
 use crate::login::{Login, Phase};
-use crate::verbs::fetch::{self, FetchState};
-use crate::verbs::{self, Cx, Outcome, Request, Running, Started};
+use crate::verbs::{self, Cx, Outcome, Request, Running, Started, fetch};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};

@@ -9,6 +9,9 @@ use contract::{NodeInfo, Volume};
 use core::net::SocketAddr;
 use std::sync::Arc;
 
+/// The protocol's name, under which the node table lists the addresses of this head.
+pub const PROTOCOL_NAME: &str = "kafka";
+
 contract::declare_settings! {
     pub struct Declared;
 

@@ -2,7 +2,8 @@
 //! AlterConfigs: replaces all of a resource's overrides.
 
 use super::config_changes::{self, ResourceChanges, Result, Running};
-use super::{Cx, Outcome, Started};
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use crate::config::change::Operation;
 use crate::coordinator::configs::AlterOperation;
 use crate::wire::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse};

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! AlterPartitionReassignments: accepts only a partition's present leader. Partitions move with their shard.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::map::{self, Refusal};
 use crate::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse,

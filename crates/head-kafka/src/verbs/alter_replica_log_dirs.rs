@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! AlterReplicaLogDirs: accepts only the single log directory, which already holds every partition.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::map;
 use crate::wire::ErrorCode;
 use crate::wire::messages::alter_replica_log_dirs::{

@@ -4,7 +4,8 @@
 //! No features are announced, because `transaction.version` and the group features would promise missing functionality.
 //! Without features, clients rely on the version ranges alone.
 
-use super::{Cx, Outcome};
+use super::context::Cx;
+use super::outcome::Outcome;
 use crate::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, ErrorCode, Format};
 

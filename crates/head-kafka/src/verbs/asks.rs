@@ -4,7 +4,7 @@
 //! Bounds: only a few coordinator requests are in flight at once. After the answers exceed [`ANSWER_BYTES_MAX`], the
 //! remaining groups fail with POLICY_VIOLATION. The coordinator's settings bound each single answer.
 
-use super::Cx;
+use super::context::Cx;
 use crate::coordinator::messages::{Answer, Ask};
 use crate::wire::ErrorCode;
 use crate::{errors, map};

@@ -4,7 +4,8 @@
 //! Quotas that Kafka has no name for stay hidden and unchanged. Quotas span namespaces, so both requests need an
 //! administrator of the node.
 
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::errors;
 use crate::wire::messages::client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterEntry, AlteredEntry, Component,

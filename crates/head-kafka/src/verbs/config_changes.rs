@@ -4,7 +4,9 @@
 //! Topic configs live in the catalog. A topic change is a compare-and-swap, attempted up to `TRIES_MAX` times.
 //! `coordinator/configs.rs` handles all other resources.
 
-use super::{Cx, Outcome, Sender, Started, first_error, topic_defaults};
+use super::context::{Cx, Sender};
+use super::outcome::{Outcome, Started, first_error};
+use super::topic_defaults;
 use crate::config::change::{self, Change, ConfigError, Operation};
 use crate::config::topic::Defaults;
 use crate::config::{TopicConfig, topic};

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! CreateAcls. Invalid ACLs fail individually; the rest are stored atomically and apply before the response leaves.
 
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::acl;
 use crate::map::Refusal;
 use crate::wire::messages::acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};

@@ -3,7 +3,8 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the new partitions are usable.
 
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::wire::messages::create_partitions::{

@@ -3,7 +3,9 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the topics are durable.
 
-use super::{Cx, Outcome, Started, first_error, topic_defaults};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
+use super::topic_defaults;
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map::{self, Refusal};

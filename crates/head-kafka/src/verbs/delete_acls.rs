@@ -3,7 +3,8 @@
 //!
 //! An ACL that only shows a permission fails with POLICY_VIOLATION, so that nobody takes the right for withdrawn.
 
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::acl;
 use crate::map::Refusal;
 use crate::wire::ErrorCode;

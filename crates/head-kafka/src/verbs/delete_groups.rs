@@ -2,7 +2,8 @@
 //! DeleteGroups: deletes empty groups and their offsets.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Delete};
 use crate::wire::Text;
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};

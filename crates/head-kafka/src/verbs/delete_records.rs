@@ -3,8 +3,9 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the new start offset is durable.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeAcls: the rules of the client's namespace, and the parts of permissions that ACLs can express.
 
-use super::{Cx, Outcome};
+use super::context::Cx;
+use super::outcome::Outcome;
 use crate::acl;
 use crate::wire::messages::acls::{AclDescription, AclFilter, DescribeAclsResource, DescribeAclsResponse};
 use kernel::auth::Action;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeCluster: the brokers and the controller.
 
-use super::{Cx, Outcome};
+use super::context::Cx;
+use super::outcome::Outcome;
 use crate::acl;
 use crate::brokers::Broker;
 use crate::wire::messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};

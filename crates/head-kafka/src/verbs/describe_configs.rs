@@ -4,7 +4,8 @@
 //! One request to `coordinator/configs.rs` fetches the dynamic values for all resources.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, authorize, is_this_broker};
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::config::change::ConfigError;
 use crate::config::{Definition, Kind, TopicConfig, broker, group, topic};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, Get, Resource};

@@ -3,7 +3,8 @@
 //! on.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::acl;
 use crate::coordinator::messages::{self, Answer, Ask, Describe, Described};
 use crate::wire::messages::describe_groups::{

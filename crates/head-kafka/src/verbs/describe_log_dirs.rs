@@ -3,8 +3,9 @@
 //!
 //! A partition's size covers its stored records in both the memory tail and segments.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use super::partition_walk::Walk;
-use super::{Cx, Outcome, Started};
 use crate::errors;
 use crate::map;
 use crate::wire::messages::describe_log_dirs::{

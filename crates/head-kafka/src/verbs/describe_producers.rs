@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeProducers: the idempotent producers of each partition.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use super::partition_walk::Walk;
-use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeQuorum: reports the controller as the only voter. All offsets are 0, because no metadata log exists.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::map;
 use crate::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionData, QuorumTopic, ReplicaState, TopicData,

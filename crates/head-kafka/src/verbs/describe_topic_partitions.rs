@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeTopicPartitions: pages through partitions in topic-name order, with a cursor.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::acl;
 use crate::map;
 use crate::wire::messages::describe_topic_partitions::{

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ElectLeaders: this broker leads every partition, so no election is ever needed.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::map;
 use crate::wire::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,

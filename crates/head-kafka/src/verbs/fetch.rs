@@ -10,9 +10,9 @@
 //!
 //! A connection runs one fetch at a time (`session.rs`), so the running fetch owns the fetch session.
 
-use super::{Cx, Outcome, Started};
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use crate::errors;
-pub use crate::fetch_session::FetchState;
 use crate::fetch_session::{CaughtUp, FetchParams, FetchSession, Slot, next_epoch};
 use crate::map::{self, IsolationLevel, PartitionRead, TopicKey, Watermarks};
 use crate::wire::messages::fetch::{

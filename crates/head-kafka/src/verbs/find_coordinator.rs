@@ -4,7 +4,8 @@
 //! Transactional ids and share partitions get the same answer, although both are unsupported. The client then fails
 //! fast on the missing API instead of searching for a coordinator forever.
 
-use super::{Cx, Outcome, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, first_error};
 use crate::wire::messages::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 use crate::wire::{ErrorCode, Text};
 use kernel::auth::{Action, Resource};

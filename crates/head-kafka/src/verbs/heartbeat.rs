@@ -2,7 +2,8 @@
 //! Heartbeat: renews a member's session, and tells the member when to rejoin.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Heartbeat};
 use crate::errors;
 use crate::wire::ErrorCode;

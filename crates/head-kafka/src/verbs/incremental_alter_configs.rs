@@ -2,7 +2,8 @@
 //! IncrementalAlterConfigs: changes the named configs and keeps the rest.
 
 use super::config_changes::{self, ResourceChanges, Result, Running};
-use super::{Cx, Outcome, Started};
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use crate::coordinator::configs::AlterOperation;
 use crate::wire::messages::incremental_alter_configs::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,

@@ -4,7 +4,8 @@
 //!
 //! A transactional id fails with UNSUPPORTED_VERSION, which describes the situation and which no client retries.
 
-use super::{Cx, Outcome, Started};
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;

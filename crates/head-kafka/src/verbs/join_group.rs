@@ -2,7 +2,8 @@
 //! JoinGroup: a member joins or rejoins a group. The response waits for all members, up to the rebalance timeout.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Join, Joined, Protocol};
 use crate::errors;
 use crate::wire::messages::join_group::{

@@ -2,7 +2,8 @@
 //! LeaveGroup: removes one member, or several from version 3. Admin tools remove static members by instance id alone.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Leave, LeavingMember, Left, LeftMember};
 use crate::errors;
 use crate::wire::ErrorCode;

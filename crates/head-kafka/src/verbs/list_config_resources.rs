@@ -2,7 +2,8 @@
 //! ListConfigResources: lists the resources that have configs. A group appears only if it has overrides.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC};
-use super::{Cx, Outcome, Started};
+use super::context::Cx;
+use super::outcome::{Outcome, Started};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, List};
 use crate::errors;
 use crate::map;

@@ -3,7 +3,8 @@
 //! and the client must narrow its filters. Only the coordinator's broker lists any group.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{self, Answer, Ask, List, Listed};
 use crate::errors;
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};

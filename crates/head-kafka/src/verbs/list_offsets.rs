@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ListOffsets: looks up a partition's start, its end, or the offset for a timestamp.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map::{self, IsolationLevel, OffsetQuery};
 use crate::wire::ErrorCode;

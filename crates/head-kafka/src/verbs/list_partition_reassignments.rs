@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ListPartitionReassignments: always empty, because partitions never move.
 
-use super::{Cx, Outcome};
+use super::context::Cx;
+use super::outcome::Outcome;
 use crate::map;
 use crate::wire::ErrorCode;
 use crate::wire::messages::list_partition_reassignments::{

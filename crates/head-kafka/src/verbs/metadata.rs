@@ -4,7 +4,9 @@
 //! If the client allows it, a missing topic is created, and the response waits until the topic is usable. Apache Kafka
 //! instead returns LEADER_NOT_AVAILABLE and lets the client retry.
 
-use super::{Cx, Outcome, Started, first_error, topic_defaults};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
+use super::topic_defaults;
 use crate::acl;
 use crate::brokers::Broker;
 use crate::config::TopicConfig;

@@ -5,7 +5,8 @@
 //! No real client needs more than [`ITEMS_MAX`] items. A larger request closes the connection, as does one too large to
 //! decode (`wire/reader.rs`).
 
-use super::{Outcome, Request};
+use super::outcome::Outcome;
+use super::request::Request;
 
 /// Items per request.
 const ITEMS_MAX: usize = 200_000;

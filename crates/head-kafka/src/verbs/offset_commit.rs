@@ -2,7 +2,8 @@
 //! OffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{

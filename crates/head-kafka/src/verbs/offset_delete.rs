@@ -2,7 +2,8 @@
 //! OffsetDelete: deletes committed offsets, except for topics that a member subscribes to.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, DeleteOffsets, DeletedOffsets, NamedPartitionsOfTopic};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_delete::{

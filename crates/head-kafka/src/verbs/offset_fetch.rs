@@ -5,7 +5,8 @@
 //! `require_stable` is ignored, because no transactional commits exist.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::{Cx, Outcome, Started, first_error, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, FetchOffsets, FetchedOffsets, OffsetOfPartition, PartitionsOfTopic};
 use crate::map;
 use crate::wire::messages::offset_fetch::{

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! OffsetForLeaderEpoch: returns a leader epoch's end offset, which lets a consumer detect truncation.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, Started, first_error};
 use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;

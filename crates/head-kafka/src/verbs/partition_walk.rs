@@ -3,7 +3,7 @@
 //!
 //! The two requests need different rights, so each request checks its own right.
 
-use super::{Cx, Sender};
+use super::context::{Cx, Sender};
 use crate::map;
 use crate::wire::{ErrorCode, Text};
 use kernel::error::DescribeError;

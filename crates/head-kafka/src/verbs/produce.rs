@@ -6,8 +6,9 @@
 //!
 //! `timeout_ms` is ignored: it bounds replication, and a timeout cannot undo an append to the WAL.
 
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use super::sent::PendingReplies;
-use super::{Cx, Outcome, Started, first_error};
 use crate::map::{self, PreparedPublish, Refusal};
 use crate::wire::ErrorCode;
 use crate::wire::messages::produce::{

@@ -4,7 +4,8 @@
 //! A failure gets its error code and then closes the connection, so each connection has one attempt.
 //! Source: KIP-43 (handshake), KIP-152 (SaslAuthenticate), KIP-368 (re-authentication).
 
-use super::{Cx, Outcome, Started, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::login::{Phase, explain};
 use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use crate::wire::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};

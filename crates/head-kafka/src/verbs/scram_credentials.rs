@@ -3,7 +3,8 @@
 //!
 //! Each user succeeds or fails alone. As in Apache Kafka, a request may name a user only once. Source: KIP-554.
 
-use super::{Cx, Outcome, Started, first_error};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, first_error};
 use crate::map;
 use crate::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,

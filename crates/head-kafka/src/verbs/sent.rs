@@ -4,7 +4,7 @@
 //! A verb fills in the results that it knows at once, and sends one command for each other result. `P` holds the
 //! result's position and any other context for the reply.
 
-use super::Cx;
+use super::context::Cx;
 use kernel::Command;
 use model::ShardId;
 

@@ -2,7 +2,8 @@
 //! SyncGroup: the leader submits the assignments, and each member receives its own. The response waits for the leader.
 
 use super::asks::GroupReply;
-use super::{Cx, Outcome, Started, unexpected_reply};
+use super::context::Cx;
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Assignment, Sync, Synced};
 use crate::errors;
 use crate::wire::ErrorCode;

@@ -5,7 +5,7 @@
 //! A changed default reaches existing topics one by one (`config_changes.rs`). A topic created concurrently may keep
 //! the old default until its next change.
 
-use super::Cx;
+use super::context::Cx;
 use crate::config::topic::Defaults;
 use crate::coordinator::configs::{Answer, Ask, BROKER, Get, Resource, Stored};
 use crate::errors;

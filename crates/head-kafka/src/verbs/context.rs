@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A verb's view of its session: the state that the verb borrows, and the means to send commands and to respond.
+//!
+//! Must not know: any one verb.
+
+use super::outcome::Outcome;
+use crate::Settings;
+use crate::brokers::{Broker, Brokers, LedShards};
+use crate::coordinator::messages::Ask;
+use crate::fetch_session::FetchState;
+use crate::login::Login;
+use crate::map;
+use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
+use crate::wire::{ApiKey, Field, Format, Text, Writer};
+use bytes::Bytes;
+use kernel::{Catalog, Command, Ctx};
+use model::random::Random;
+use model::{Now, ShardId, Ticket};
+use std::collections::VecDeque;
+
+/// The session state that a verb borrows.
+pub struct Cx<'a> {
+    pub now: Now,
+    pub catalog: &'a Catalog,
+    pub settings: &'a Settings,
+    pub who: &'a Ctx,
+    /// The client's address.
+    pub client_host: &'a str,
+    pub login: &'a mut Login,
+    pub random: &'a mut Random,
+    pub fetches: &'a mut FetchState,
+    pub led: &'a mut LedShards,
+    pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
+    /// The request's sequence number on this connection.
+    pub sequence: u32,
+    pub correlation_id: i32,
+    /// The least throttle time of the response (KIP-219).
+    pub throttle_ms: i32,
+    pub key: ApiKey,
+    pub format: Format,
+}
+
+/// The principal of a command.
+#[derive(Clone, Copy, Debug)]
+pub enum Sender {
+    Client,
+    /// The verb has checked a right on the cluster, which covers all topics.
+    Broker,
+}
+
+impl Cx<'_> {
+    pub fn brokers(&self) -> Brokers<'_> {
+        Brokers::new(self.settings, self.catalog)
+    }
+
+    /// The leader of the namespace's cell, which is controller and group coordinator at once.
+    pub fn controller(&self) -> Broker<'_> {
+        self.brokers().leader(self.catalog.cell(self.who.namespace))
+    }
+
+    /// The partition's new leader, if the client must send its records there.
+    pub fn new_leader(&self, place: &map::PartitionRef) -> Option<LeaderIdAndEpoch> {
+        let leader_id = self.led.successor(self.brokers(), place.shard)?;
+        Some(LeaderIdAndEpoch { leader_id, leader_epoch: place.leader_epoch })
+    }
+
+    /// The addresses for a response that names a new leader.
+    pub fn node_endpoints(&self) -> Vec<NodeEndpoint> {
+        let endpoint = |Broker { id, host, port, rack }: Broker<'_>| NodeEndpoint {
+            node_id: id,
+            host: host.into(),
+            port: port.into(),
+            rack: rack.map(Text::from),
+        };
+        self.brokers().all().into_iter().map(endpoint).collect()
+    }
+
+    /// Sends a command; its reply comes back to this request with the same `part`.
+    pub fn send(&mut self, part: u32, command: (ShardId, Command)) {
+        self.send_as(Sender::Client, part, command);
+    }
+
+    pub fn send_as(&mut self, sender: Sender, part: u32, (shard, command): (ShardId, Command)) {
+        let ticket = Ticket(u64::from(self.sequence) << 32 | u64::from(part));
+        self.commands.push_back((shard, ticket, command, sender));
+    }
+
+    /// Sends this request's only command to the group coordinator.
+    pub fn ask(&mut self, ask: &Ask) {
+        self.send(0, map::ask(self.catalog, self.who, ask));
+    }
+
+    pub fn answer(&self, body: &impl Field, error_code: i16) -> Outcome {
+        self.answer_as(self.format, body, error_code)
+    }
+
+    /// Responds with an already encoded body.
+    pub fn answer_written(&self, body: Bytes, error_code: i16) -> Outcome {
+        let mut writer =
+            Writer::response(self.correlation_id, self.key.has_flexible_response_header(self.format.version));
+        writer.written(body);
+        Outcome::Answer { pieces: writer.finish(), error_code }
+    }
+
+    /// Responds in a version other than the request's.
+    pub fn answer_as(&self, format: Format, body: &impl Field, error_code: i16) -> Outcome {
+        let mut writer = Writer::response(self.correlation_id, self.key.has_flexible_response_header(format.version));
+        writer.throttle_ms = self.throttle_ms;
+        body.write(&mut writer, format);
+        Outcome::Answer { pieces: writer.finish(), error_code }
+    }
+}
