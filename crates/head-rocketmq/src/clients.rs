@@ -4,13 +4,16 @@
 //! A session keeps one [`Broker::listen`] open, and the coordinator answers that request with the next push.
 //! One connection may carry several clients, so every push names its client.
 
-use crate::coordinator::Verb;
+use crate::coordinator::{Verb, seal};
 use crate::errors::Error;
 use crate::message::Message;
 use crate::tasks::Broker;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The coordinator's map nodes for one client, or for one group of a client.
+const ENTRY_BYTES: usize = 1536;
 
 /// A client as its last heartbeat described it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +103,12 @@ pub struct Pushed {
 }
 
 impl Client {
+    /// The memory of the client's registration. A subscription takes about three times its JSON.
+    pub fn held_bytes(&self) -> usize {
+        let entry_count = 1 + self.producer_groups.len() + self.consumers.len();
+        3 * seal(self, &[]).len() + entry_count * (ENTRY_BYTES + self.id.len())
+    }
+
     /// Adds the groups of the client's earlier description.
     pub fn inherit(&mut self, earlier: &Client) {
         self.producer_groups.extend(earlier.producer_groups.iter().cloned());

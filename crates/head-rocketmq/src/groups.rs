@@ -3,7 +3,7 @@
 
 use crate::coordinator::Verb;
 use crate::errors::Error;
-use crate::send::DELAY_LEVELS_S;
+use crate::properties::DELAY_LEVELS_S;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 use crate::coordinator::{NUMBER, Registry, Verb};
 use crate::grpc;
 use crate::remoting::Session;
-use crate::settings::{Declared, Settings};
+use crate::settings::{Declared, PROTOCOL_NAME, Settings};
 use contract::settings::Values;
 use contract::{Head, MachineHead, NodeInfo, Peer, Protocol};
 use kernel::Command;
@@ -17,7 +17,7 @@ pub struct RocketMq(pub Arc<Settings>);
 
 impl Head for RocketMq {
     const PROTOCOL: &'static Protocol = &Protocol {
-        name: "rocketmq",
+        name: PROTOCOL_NAME,
         title: "RocketMQ",
         origin: crate::ORIGIN,
         settings: Declared::LIST,

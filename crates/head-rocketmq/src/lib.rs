@@ -29,6 +29,7 @@ pub mod tasks;
 mod test_shards;
 pub mod topics;
 pub mod traffic;
+pub mod tunables;
 
 pub use errors::Error;
 pub use head::RocketMq;

@@ -5,6 +5,9 @@
 
 /// The stored message layout gives the properties a signed 16-bit length.
 pub const BYTES_MAX: usize = i16::MAX as usize;
+/// The delays of the levels 1 to 18 in the property [`DELAY_LEVEL`].
+pub const DELAY_LEVELS_S: [u64; 18] =
+    [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
 
 macro_rules! reserved {
     ($($name:ident = $text:literal,)+ ; $($other:literal)|+) => {

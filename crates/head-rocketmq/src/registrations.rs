@@ -7,7 +7,7 @@
 //! Bound: the node's session memory. An entry that finds no memory is left to the client's own repetition.
 
 use crate::clients::{Client, Selection};
-use crate::coordinator::{Verb, client_bytes};
+use crate::coordinator::Verb;
 use crate::tasks::Broker;
 use contract::memory::Charge;
 use kernel::Ctx;
@@ -43,7 +43,7 @@ impl Registrations {
         if let Some(old) = self.clients.remove(&key) {
             client.inherit(&old.value);
         }
-        let entry = self.entry(broker, client_bytes(&client), broker.settings.declared.idle_ms_max, client);
+        let entry = self.entry(broker, client.held_bytes(), broker.settings.declared.idle_ms_max, client);
         self.clients.extend(entry.map(|entry| (key, entry)));
     }
 

@@ -8,7 +8,7 @@ use crate::coordinator::{Half, Verb};
 use crate::errors::Error;
 use crate::ids::{self, RecallHandle};
 use crate::message::{Message, Writer};
-use crate::properties::{self, Properties};
+use crate::properties::{self, DELAY_LEVELS_S, Properties};
 use crate::settings::Settings;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};
@@ -22,9 +22,6 @@ use model::PartitionId;
 use model::batch::Builder;
 use model::planted::{Bug, planted};
 
-/// The delays of the levels 1 to 18.
-pub const DELAY_LEVELS_S: [u64; 18] =
-    [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
 /// The kernel's limit on the id of a delayed record.
 const ID_BYTES_MAX: usize = 255;
 /// The kernel's clock rounds down at a message's arrival and at a restart. This margin keeps a timer from firing early.

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The `rocketmq.*` settings, and the identity that a listener shows to its clients.
 
-use crate::RocketMq;
 use crate::traffic::Traffic;
+use contract::NodeInfo;
 use contract::settings::{DAY, GIB, KIB, Kind, MIB, Values};
 use contract::tasks::Shared;
-use contract::{Head, NodeInfo};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use model::nodes::NodeTable;
 use model::{NamespaceId, ShardId};
 use std::collections::BTreeSet;
+
+/// The protocol's name, under which the node table lists the addresses of this head.
+pub const PROTOCOL_NAME: &str = "rocketmq";
 
 contract::declare_settings! {
     pub struct Declared;
@@ -113,7 +115,7 @@ impl Settings {
     pub fn routed_address(&self, nodes: &NodeTable, cell: ShardId) -> String {
         let preferred = nodes.owner(cell).into_iter().chain(nodes.node(nodes.local)).chain(&nodes.nodes);
         let mut staying = preferred.filter(|node| !node.is_leaving);
-        let chosen = staying.find_map(|node| Some((node.id, node.address(RocketMq::PROTOCOL.name, &self.listener)?)));
+        let chosen = staying.find_map(|node| Some((node.id, node.address(PROTOCOL_NAME, &self.listener)?)));
         match chosen.filter(|(id, _)| *id != nodes.local) {
             Some((_, at)) if at.host.contains(':') => format!("[{}]:{}", at.host, at.port),
             Some((_, at)) => format!("{}:{}", at.host, at.port),

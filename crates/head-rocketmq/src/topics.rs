@@ -4,10 +4,10 @@
 //! A message queue is a partition. RocketMQ's own settings stand in `TopicSettings::stored` under `rocketmq.`.
 //! The kernel never removes a partition, so a lower queue count only hides the last partitions.
 
-use crate::coordinator::Tunable;
 use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::Broker;
+use crate::tunables::Tunable;
 use kernel::auth::Action;
 use kernel::catalog::{self, Placement};
 use kernel::command::{AlterTopic, Compaction, DeclareTopic, TopicSettings};

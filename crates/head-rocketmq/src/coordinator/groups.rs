@@ -2,9 +2,10 @@
 //! Decides the verbs on group settings and offsets. An offset names its topic by id, and so ends with that topic.
 
 use super::notes::{self, Key, Kind};
-use super::{Caller, Registry, Tunable, verbs};
+use super::{Caller, Registry, verbs};
 use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
+use crate::tunables::Tunable;
 use bytes::Bytes;
 use kernel::auth::Action;
 use model::NamespaceId;

@@ -12,10 +12,12 @@
 
 use super::members::Role;
 use super::notes::{Key, Kind};
-use super::{Caller, Registry, Tunable, allowed, verbs};
+use super::verbs::{self, Half};
+use super::{Caller, Registry, allowed};
 use crate::clients::Push;
 use crate::errors::Error;
 use crate::message::Message;
+use crate::tunables::Tunable;
 use crate::{properties, send, topics};
 use bytes::Bytes;
 use kernel::auth::{Action, Principal};
@@ -23,7 +25,6 @@ use kernel::coordinator::{Act, Acted, Note};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An older half message is given up even if no producer was ever asked. Apache keeps its log this long.
@@ -32,20 +33,6 @@ const AGE_MS_MAX: u64 = 72 * 3_600_000;
 const ROUND_BYTES_MAX: usize = 1024 * 1024;
 /// The entries of one half message in the three indexes, with typical names.
 const INDEX_BYTES: usize = 640;
-
-/// The stored description of a half message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Half {
-    pub topic: String,
-    pub topic_id: [u8; 16],
-    pub queue: u32,
-    /// The message's id, which is also the transaction's id.
-    pub id: String,
-    pub producer_group: String,
-    pub stored_ms: u64,
-    /// The producer's own choice of the age at the first check.
-    pub immunity_ms: Option<u64>,
-}
 
 /// Indexes of the notes.
 #[derive(Default)]

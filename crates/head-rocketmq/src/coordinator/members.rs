@@ -4,7 +4,7 @@
 //! Clients divide a group's queues among themselves. The broker only lists the members and announces changes.
 //! A lock outlives its connection, because a disconnected client goes on consuming until the lock's time is up.
 
-use super::{Caller, Registry, verbs};
+use super::{Caller, Registry};
 use crate::clients::{Client, Push, Selection, Style, Subscription};
 use crate::errors::Error;
 use kernel::Ctx;
@@ -17,8 +17,6 @@ const LOCK_MS: u64 = 60_000;
 const ID_BYTES_MAX: usize = 1024;
 /// A heartbeat that makes its client larger is rejected.
 const CLIENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The map nodes for one client, or for one group of a client.
-const ENTRY_BYTES: usize = 1536;
 const LOCK_BYTES: usize = 256;
 
 /// The connection, namespace and id of a client.
@@ -176,7 +174,7 @@ impl Registry {
         if let Some(Member { client: old, .. }) = old {
             client.inherit(old);
         }
-        let (old_bytes, bytes) = (old.map_or(0, |old| old.bytes), client_bytes(&client));
+        let (old_bytes, bytes) = (old.map_or(0, |old| old.bytes), client.held_bytes());
         if bytes > CLIENT_BYTES_MAX {
             return Err(Error::Invalid("the client has too many groups and subscriptions".to_owned()));
         }
@@ -192,7 +190,7 @@ impl Registry {
         let left = member.client.consumers.extract_if(.., |group, _| selects(groups, Role::Consumer, group));
         let left: Vec<String> = left.map(|(group, _)| group).collect();
         if has_groups(&member.client) {
-            self.members.insert(key.clone(), Member { bytes: client_bytes(&member.client), ..member });
+            self.members.insert(key.clone(), Member { bytes: member.client.held_bytes(), ..member });
         }
         left.into_iter().for_each(|group| self.rebalance(key.1, group));
     }
@@ -294,11 +292,6 @@ fn check_id(id: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!("a client id has 1 to {ID_BYTES_MAX} bytes")))
-}
-
-/// A subscription takes about three times its JSON in memory.
-pub fn client_bytes(client: &Client) -> usize {
-    3 * verbs::seal(client, &[]).len() + names(client).count() * (ENTRY_BYTES + client.id.len())
 }
 
 fn lock_bytes((_, group, topic, _): &LockKey, client_id: &str) -> usize {

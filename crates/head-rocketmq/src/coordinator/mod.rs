@@ -20,16 +20,13 @@ mod purge;
 mod tunables;
 mod verbs;
 
-pub use halves::Half;
-pub use members::client_bytes;
-pub use tunables::Tunable;
-pub use verbs::{Verb, read_answer};
+pub(crate) use verbs::seal;
+pub use verbs::{Half, NUMBER, Verb, read_answer};
 
 use crate::clients::Push;
 use crate::errors::Error;
 use crate::settings::Declared;
 use bytes::Bytes;
-use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{Action, OriginalOf};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
@@ -37,7 +34,6 @@ use kernel::lease::FilterOf;
 use model::{HolderId, Now, Ticket, TopicId};
 use serde::Serialize;
 
-pub const NUMBER: u8 = CoordinatorNumber::RocketMq as u8;
 /// The interval between looks for silent clients, expired locks and unanswered calls.
 const SWEEP_MS: u64 = 5_000;
 

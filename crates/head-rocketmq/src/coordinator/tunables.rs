@@ -2,67 +2,13 @@
 //! The values that operators set for a whole namespace: dynamic broker settings, and the name server's key-value store.
 
 use super::notes::{self, Key, Kind};
-use super::{Caller, Registry, Verb, allowed, verbs};
+use super::{Caller, Registry, allowed, verbs};
 use crate::errors::Error;
-use crate::tasks::Broker;
+use crate::tunables::Tunable;
 use bytes::Bytes;
 use kernel::auth::{Action, Resource};
 use model::NamespaceId;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// A broker setting that `mqadmin updateBrokerConfig` overrides. A switch is 0 or 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Tunable {
-    AutoCreateTopics,
-    AutoCreateGroups,
-    TransactionTimeoutMs,
-    TransactionCheckMs,
-    TransactionChecksMax,
-}
-
-impl Tunable {
-    pub const ALL: [Tunable; 5] = [
-        Tunable::AutoCreateTopics,
-        Tunable::AutoCreateGroups,
-        Tunable::TransactionTimeoutMs,
-        Tunable::TransactionCheckMs,
-        Tunable::TransactionChecksMax,
-    ];
-
-    /// Apache's name, under which the value is stored.
-    pub fn name(self) -> &'static str {
-        match self {
-            Tunable::AutoCreateTopics => "autoCreateTopicEnable",
-            Tunable::AutoCreateGroups => "autoCreateSubscriptionGroup",
-            Tunable::TransactionTimeoutMs => "transactionTimeOut",
-            Tunable::TransactionCheckMs => "transactionCheckInterval",
-            Tunable::TransactionChecksMax => "transactionCheckMax",
-        }
-    }
-
-    pub fn parse(self, text: &str) -> Option<u64> {
-        let within = |min| text.parse().ok().filter(|number| (min..=contract::settings::DAY).contains(number));
-        match self {
-            Tunable::AutoCreateTopics | Tunable::AutoCreateGroups => text.parse::<bool>().ok().map(u64::from),
-            Tunable::TransactionTimeoutMs | Tunable::TransactionCheckMs => within(10),
-            Tunable::TransactionChecksMax => within(1),
-        }
-    }
-
-    pub fn show(self, value: u64) -> String {
-        match self {
-            Tunable::AutoCreateTopics | Tunable::AutoCreateGroups => (value != 0).to_string(),
-            _ => value.to_string(),
-        }
-    }
-}
-
-impl Broker {
-    pub async fn tuned(&self, tunable: Tunable) -> Result<u64, Error> {
-        self.coordinate(Verb::Tuned(tunable)).await
-    }
-}
 
 impl Registry {
     pub(super) fn tuned(&self, namespace: NamespaceId, tunable: Tunable) -> u64 {

@@ -6,17 +6,18 @@
 //! ```
 //! JSON as written here contains no line feed. The attachment is a record batch or a client's answer.
 
-use super::NUMBER;
-use super::halves::Half;
-use super::tunables::Tunable;
 use crate::clients::{Client, Inquiry, Selection};
 use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
 use crate::tasks::Broker;
+use crate::tunables::Tunable;
 use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
 use kernel::{Command, Reply};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub const NUMBER: u8 = CoordinatorNumber::RocketMq as u8;
 
 /// A request to the coordinator. A comment names the answer; the other verbs answer with `()`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -146,6 +147,20 @@ pub enum Verb {
     Purge,
 }
 
+/// The stored description of a half message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Half {
+    pub topic: String,
+    pub topic_id: [u8; 16],
+    pub queue: u32,
+    /// The message's id, which is also the transaction's id.
+    pub id: String,
+    pub producer_group: String,
+    pub stored_ms: u64,
+    /// The producer's own choice of the age at the first check.
+    pub immunity_ms: Option<u64>,
+}
+
 impl Verb {
     /// Verbs that store nothing are served on a full disk too, so consumers can still join and read.
     fn stores(&self) -> bool {
@@ -211,7 +226,7 @@ pub(super) fn refusal(error: Error) -> Bytes {
     seal(&Err::<(), _>(error), &[])
 }
 
-pub(super) fn seal(value: &impl Serialize, attachment: &[u8]) -> Bytes {
+pub(crate) fn seal(value: &impl Serialize, attachment: &[u8]) -> Bytes {
     seal_after(Vec::new(), value, attachment)
 }
 

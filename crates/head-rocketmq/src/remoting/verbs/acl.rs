@@ -4,7 +4,7 @@
 //! A user's password is an access key. A `Super` user is an administrator with rules that allow everything.
 //! A denial always wins here, whereas Apache lets the most specific entry win.
 
-use super::Call;
+use super::call::Call;
 use super::json::respond;
 use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};

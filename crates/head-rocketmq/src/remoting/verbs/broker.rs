@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The broker as operators see it: the cluster, settings, running figures, and the name server's key-value store.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, respond};
-use crate::coordinator::{Tunable, Verb};
+use crate::coordinator::Verb;
 use crate::errors::Error;
+use crate::properties::DELAY_LEVELS_S;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, VERSION, code};
-use crate::send::DELAY_LEVELS_S;
 use crate::settings::Settings;
+use crate::tunables::Tunable;
 use kernel::auth::{Action, Resource};
 use serde_json::json;
 use std::collections::BTreeMap;

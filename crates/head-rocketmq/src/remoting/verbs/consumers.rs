@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The members of a consumer group: their shares of the queues, and an operator's questions to them.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, message_queue, respond};
 use crate::clients::{Inquiry, Selection};
 use crate::coordinator::Verb;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The administration of consumer groups.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, respond};
 use crate::errors::Error;
 use crate::groups::{GroupSettings, TopicTerms};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Heartbeats, in which clients describe themselves, and the lists that show those descriptions to operators.
 
-use super::Call;
+use super::call::Call;
 use super::json::respond;
 use crate::clients::{Client, Consumer, Selection, Style, Subscription};
 use crate::coordinator::Verb;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The JSON shapes that several responses share.
 
-use super::Call;
+use super::call::Call;
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::Frame;
 use serde_json::{Value, json};

@@ -3,6 +3,7 @@
 
 mod acl;
 mod broker;
+mod call;
 mod consumers;
 mod groups;
 mod heartbeat;
@@ -15,26 +16,13 @@ pub(super) mod send;
 mod statistics;
 mod topics;
 
-use super::readers::{FILTER_BYTES_PER_BYTE, Readers};
+pub(super) use call::{Call, Connection, held_bytes};
+
 use super::refusal::Response;
-use super::wire::{Frame, code};
-use crate::errors::Error;
-use crate::tasks::Broker;
-use crate::topics::Topic;
-use contract::tasks::Shared;
-use core::net::SocketAddr;
-use kernel::auth::{Action, Resource};
-use serde::de::DeserializeOwned;
+use super::wire::code;
 use std::pin::Pin;
-use std::str::FromStr;
 
 pub(super) const HEART_BEAT: i32 = 34;
-/// A larger JSON body is rejected. A heartbeat of this size has about 5,000 subscriptions.
-const JSON_BYTES_MAX: usize = 1024 * 1024;
-/// The memory of a parsed body for each byte of JSON.
-const PARSED_BYTES_PER_BYTE: usize = 8;
-/// The longest wait of a poll, whatever the client asks for.
-const POLL_MS_MAX: u64 = 30_000;
 
 pub(super) type Running = Pin<Box<dyn Future<Output = Response> + Send>>;
 
@@ -53,22 +41,6 @@ pub(super) enum Pace {
     Heavy,
     /// The request waits for other clients. Beyond the bound, the response has this code.
     Poll(i32),
-}
-
-/// One request with its surroundings.
-pub(super) struct Call {
-    pub broker: Broker,
-    pub request: Frame,
-    pub connection: Shared<Connection>,
-    pub host: SocketAddr,
-}
-
-/// The state that the verbs of one connection share.
-#[derive(Default)]
-pub(super) struct Connection {
-    pub readers: Readers,
-    /// A heartbeat leaves the client's id here for the session.
-    pub new_client_id: Option<String>,
 }
 
 macro_rules! verbs {
@@ -168,51 +140,4 @@ verbs! {
     200_053 CHANGE_MESSAGE_INVISIBLETIME: Light, pop::change_invisible_time;
     200_054 NOTIFICATION: Poll(code::POLLING_FULL), pop::notification;
     200_151 BATCH_ACK_MESSAGE: Heavy, pop::batch_ack;
-}
-
-/// The memory of a request together with its parsed body and filter.
-pub(super) fn held_bytes(request: &Frame) -> usize {
-    let filters = ["subscription", "exp"].map(|name| request.fields.get(name).map_or(0, str::len));
-    let parsed_bytes = request.body.len().min(JSON_BYTES_MAX) * PARSED_BYTES_PER_BYTE;
-    request.held_bytes() + parsed_bytes + filters.iter().sum::<usize>() * FILTER_BYTES_PER_BYTE
-}
-
-impl Call {
-    fn get(&self, name: &str) -> Option<&str> {
-        self.request.fields.get(name)
-    }
-
-    fn text(&self, name: &str) -> Result<&str, Error> {
-        self.request.fields.text(name)
-    }
-
-    fn number<T: FromStr>(&self, name: &str) -> Result<T, Error> {
-        self.request.fields.number(name)
-    }
-
-    /// A missing or negative number yields `None`.
-    fn natural(&self, name: &str) -> Result<Option<u64>, Error> {
-        Ok(self.request.fields.optional::<i64>(name)?.and_then(|number| u64::try_from(number).ok()))
-    }
-
-    fn is_true(&self, name: &str) -> bool {
-        self.request.fields.is_true(name)
-    }
-
-    /// The topic in the field `topic`.
-    fn topic(&self, action: Action) -> Result<Topic, Error> {
-        self.broker.topic(self.text("topic")?, action)
-    }
-
-    fn body<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        if self.request.body.len() > JSON_BYTES_MAX {
-            return Err(Error::Invalid(format!("the JSON body exceeds {JSON_BYTES_MAX} bytes")));
-        }
-        let invalid = |error| Error::Invalid(format!("the JSON body is invalid: {error}"));
-        serde_json::from_slice(&self.request.body).map_err(invalid)
-    }
-
-    fn needs(&self, resource: Resource<'_>, action: Action) -> Result<(), Error> {
-        if self.broker.ctx.may(resource, action) { Ok(()) } else { Err(Error::denied()) }
-    }
 }

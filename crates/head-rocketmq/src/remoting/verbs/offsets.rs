@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Offsets: the ends of a queue, and a group's position with its commit and reset.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, message_queue, respond};
 use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};

@@ -7,7 +7,7 @@
 //! ```
 //! The pop time and the revive queue together hold the lease's stamp. Every request on a lease repeats both.
 
-use super::{Call, POLL_MS_MAX};
+use super::call::{Call, POLL_MS_MAX};
 use crate::errors::Error;
 use crate::filter::Filter;
 use crate::lease::{COUNT_MAX, INVISIBLE_MS_MAX, Receive};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Pulls, on which push, pull and lite-pull consumers all stand.
 
-use super::{Call, POLL_MS_MAX};
+use super::call::{Call, POLL_MS_MAX};
 use crate::clients::Subscription;
 use crate::coordinator::Verb;
 use crate::errors::Error;

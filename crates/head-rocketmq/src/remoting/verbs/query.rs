@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds stored messages for operators: by key, by unique id, and by physical offset.
 
-use super::Call;
+use super::call::Call;
 use super::json::respond;
 use crate::errors::Error;
 use crate::filter::Filter;

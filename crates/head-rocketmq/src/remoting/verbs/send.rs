@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The requests that store a message: sends, replies, retries, recalls and the ends of transactions.
 
-use super::Call;
+use super::call::Call;
 use crate::coordinator::Verb;
 use crate::errors::Error;
 use crate::ids;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The figures of topics and groups. Every figure comes from the log and the positions, so a restart loses none.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, message_queue, respond};
 use crate::clients::Selection;
 use crate::errors::Error;

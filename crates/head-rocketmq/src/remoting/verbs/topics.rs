@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Routes, which a name server serves, and the administration of topics.
 
-use super::Call;
+use super::call::Call;
 use super::json::{self, respond};
 use crate::errors::Error;
 use crate::remoting::refusal::Response;
