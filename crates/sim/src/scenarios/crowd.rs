@@ -4,9 +4,9 @@
 //! Owns: the environment's options, the mix of client actions and faults, and the end of the faults.
 //! Must not know: any protocol.
 
-use super::Setup;
 use super::drive::{Checked, Drive, Planned};
 use super::kernel::plan as kernel_plan;
+use super::run::Setup;
 use super::trouble::{Fault, Trouble, profiles};
 use crate::history::History;
 use crate::network::LinkProfile;

@@ -2,7 +2,7 @@
 //! Tests the simulator's determinism. Two runs of a seed must produce identical traces, or failures could not be
 //! replayed.
 
-use super::{Failure, Outcome, Run, Setup};
+use super::run::{Failure, Outcome, Run, Setup};
 
 /// Runs a seed of every scenario twice. Returns the first mismatch, or else the last outcome.
 pub fn run(setup: &Setup) -> Outcome {

@@ -3,7 +3,8 @@
 //!
 //! The seed selects the workload, so consecutive seeds cover all workloads.
 
-use super::{Outcome, Run, Setup, named, roaming};
+use super::run::{Outcome, Run, Setup};
+use super::{named, roaming};
 use crate::fleet::Layout;
 
 const ACROSS_OWNERS: [&str; 10] =

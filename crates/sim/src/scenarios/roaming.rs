@@ -8,7 +8,7 @@
 
 use super::drive::{self, Checked, Drive, Planned, judge};
 use super::kernel::plan::draw_options;
-use super::{Outcome, Setup};
+use super::run::{Outcome, Setup};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::broker::Seat;
 use crate::fleet::{Layout, QUIESCE_US_MAX};

@@ -12,8 +12,8 @@
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
 use super::kernel::Run;
 use super::kernel::plan::{self, Options, Planned, Step};
+use super::run::{Outcome, Setup};
 use super::trouble::Trouble;
-use super::{Outcome, Setup};
 use crate::disk::{Knobs, PAGE};
 use crate::history::Event;
 use crate::rng::Rng;

@@ -3,7 +3,8 @@
 //!
 //! The seed selects the workload. `tiered/audit.rs` adds outages, restores and copies of the directory.
 
-use super::{Outcome, Setup, named};
+use super::named;
+use super::run::{Outcome, Setup};
 use crate::tiered::Options;
 
 const WORKLOADS: [&str; 6] = ["kernel", "compaction", "kernel", "queues", "kernel", "shards"];

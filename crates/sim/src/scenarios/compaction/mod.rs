@@ -14,8 +14,8 @@ mod judge;
 mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::run::{Outcome, Setup};
 use super::trouble::Fault;
-use super::{Outcome, Setup};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{History, Op};
 use crate::process::Output;

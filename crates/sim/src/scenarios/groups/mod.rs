@@ -18,8 +18,8 @@ mod others;
 pub mod plan;
 
 use super::drive::{Checked, Drive, Wired, judge, play};
+use super::run::{Outcome, Setup};
 use super::trouble::Fault;
-use super::{Outcome, Setup};
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::history::{Event, History, Op};
 use crate::rng::{Rng, scatter};

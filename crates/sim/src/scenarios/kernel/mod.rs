@@ -11,8 +11,8 @@
 pub mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, judge, play};
+use super::run::{Outcome, Setup};
 use super::trouble::{Fault, Trouble};
-use super::{Outcome, Setup};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::process::Output;

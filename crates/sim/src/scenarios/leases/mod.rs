@@ -11,8 +11,8 @@ mod judge;
 mod plan;
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
+use super::run::{Outcome, Setup};
 use super::trouble::Fault;
-use super::{Outcome, Setup};
 use crate::history::History;
 use crate::process::Output;
 use crate::world::{Death, World};

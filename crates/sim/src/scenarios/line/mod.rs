@@ -6,8 +6,8 @@
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
 use super::kernel::plan::draw_options;
+use super::run::{Outcome, Setup};
 use super::trouble::{Trouble, profiles};
-use super::{Outcome, Setup};
 use crate::history::History;
 use crate::network::Arrival;
 use crate::process::Output;

@@ -12,7 +12,7 @@ mod judge;
 
 use super::crowd::{Client, Crowd, Environment, Step};
 use super::drive::{Checked, Drive, Planned, play};
-use super::{Outcome, Setup};
+use super::run::{Outcome, Setup};
 use crate::actors::mqtt::Terms;
 use crate::rng::Rng;
 use device::{Action, Device, Profile};

@@ -11,7 +11,7 @@ mod judge;
 
 use super::crowd::{Crowd, Environment, Step};
 use super::drive::{Checked, Drive, Planned, play};
-use super::{Outcome, Setup};
+use super::run::{Outcome, Setup};
 use crate::actors::rocketmq::{Group, Request};
 use crate::calls::BothLayers;
 use crate::rng::Rng;

@@ -12,8 +12,8 @@ mod judge;
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
 use super::kernel::plan::draw_options;
+use super::run::{Outcome, Setup};
 use super::trouble::Trouble;
-use super::{Outcome, Setup};
 use crate::history::History;
 use crate::process::Output;
 use crate::rng::Rng;
