@@ -106,9 +106,6 @@ impl Pages {
         let kafka = KafkaDialect { node_id: self.about.node_id(), default_partition_count };
         let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka, rocketmq))).clone();
         node.runtime.spawn(async move {
-            if let Err(error) = ops::admin::limits::upgrade(&*host).await {
-                tracing::warn!(%error, "connection limits of an earlier version are not in force");
-            }
             for (vhost, error) in ops::admin::policies::resume(&host).await {
                 tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");
             }
@@ -160,7 +157,7 @@ type Shared = State<Arc<Pages>>;
 
 fn router(pages: Arc<Pages>, is_loopback: bool) -> Router {
     let mut router = Router::new().route("/", get(front));
-    for path in v1::ENDPOINTS.iter().map(|endpoint| endpoint.operation.path).collect::<BTreeSet<_>>() {
+    for path in v1::served().map(|endpoint| endpoint.operation.path).collect::<BTreeSet<_>>() {
         let serve = move |State(pages): Shared, request: Request| async move { v1::serve(&pages, path, request).await };
         router = router.route(path, any(serve));
     }

@@ -27,9 +27,8 @@ const DEFAULT_PORT: u16 = 7070;
 const DATA_DIRS: [&str; 2] = ["polylog-data", "/var/lib/polylog"];
 
 /// The command line prints RabbitMQ's words, which the users of queues know. Each pair is `/v1`'s word and that word.
-const PRINTED_NAMES: [(&str, &str); 7] = [
+const PRINTED_NAMES: [(&str, &str); 6] = [
     ("namespaces", "vhosts"),
-    ("routes", "exchanges"),
     ("namespace", "vhost"),
     ("apply_to", "apply-to"),
     ("key", "routing_key"),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The dialect of queues, routes, bindings, messages and policies, served by the AMQP head.
+//! The dialect of queues, exchanges, bindings, messages and policies, served by the AMQP head.
 //!
 //! Owns: the translation between administration's shapes and AMQP's methods, tables and properties.
 //! Must not know: rights, paging, the meaning of an argument.
@@ -33,11 +33,11 @@ pub struct AmqpDialect {
 }
 
 impl QueueDialect for AmqpDialect {
-    fn default_route_alias(&self) -> &'static str {
+    fn default_exchange_alias(&self) -> &'static str {
         contract::users::DEFAULT_EXCHANGE
     }
 
-    fn built_in_routes(&self) -> Vec<Command> {
+    fn built_in_exchanges(&self) -> Vec<Command> {
         head_amqp::admin::built_in_exchanges(&self.policies, random::seed())
     }
 
@@ -63,9 +63,9 @@ impl QueueDialect for AmqpDialect {
         declaration("stream", &arguments, head_amqp::policies_of_stream(&self.policies, &stream.name))
     }
 
-    fn describe_route(&self, route: &RoutedTopic) -> Declaration {
-        let (type_name, arguments) = head_amqp::exchange_arguments(&route.settings);
-        declaration(&type_name.to_string(), &arguments, self.policies.of_exchange(route.name.as_bytes()))
+    fn describe_exchange(&self, exchange: &RoutedTopic) -> Declaration {
+        let (type_name, arguments) = head_amqp::exchange_arguments(&exchange.settings);
+        declaration(&type_name.to_string(), &arguments, self.policies.of_exchange(exchange.name.as_bytes()))
     }
 
     fn encode_arguments(&self, arguments: &Fields) -> Result<Bytes> {
@@ -79,14 +79,14 @@ impl QueueDialect for AmqpDialect {
     fn encode_message(&self, scope: &Scope, envelope: Envelope) -> Result<Route> {
         let properties = properties_bytes(&read_properties(&envelope.properties)?);
         let content = Content { properties: within_a_frame(properties)?, body: envelope.body };
-        let message = Message { exchange: short(&envelope.route)?, routing_key: short(&envelope.key)?, content };
+        let message = Message { exchange: short(&envelope.exchange)?, routing_key: short(&envelope.key)?, content };
         head_amqp::admin::encode_message(scope.host.now(), &scope.ctx, message).map_err(refused)
     }
 
     fn decode_message(&self, delivery: &Delivery) -> Option<Envelope> {
         let Message { exchange, routing_key, content } = head_amqp::admin::decode_message(delivery)?;
         let properties = write_properties(&Properties::new(content.properties).ok()?);
-        Some(Envelope { route: exchange.to_string(), key: routing_key.to_string(), properties, body: content.body })
+        Some(Envelope { exchange: exchange.to_string(), key: routing_key.to_string(), properties, body: content.body })
     }
 
     fn policy_key(&self, kind: PolicyKind, name: &str) -> String {
@@ -128,8 +128,8 @@ impl QueueDialect for AmqpDialect {
         self.policies.renewed_stream(&stream.name, &stream.settings)
     }
 
-    fn renewed_route(&self, route: &RoutedTopic) -> Option<RoutedTopicSettings> {
-        self.policies.renewed_exchange(&route.name, &route.settings)
+    fn renewed_exchange(&self, exchange: &RoutedTopic) -> Option<RoutedTopicSettings> {
+        self.policies.renewed_exchange(&exchange.name, &exchange.settings)
     }
 }
 
@@ -156,16 +156,16 @@ fn method(change: QueueChange<'_>) -> Result<Method> {
             QueueDelete { queue: short(name)?, if_unused, if_empty, nowait: false }.into()
         }
         QueueChange::PurgeQueue { name } => QueuePurge { queue: short(name)?, nowait: false }.into(),
-        QueueChange::DeclareRoute { name, route } => Method::from(ExchangeDeclare {
+        QueueChange::DeclareExchange { name, exchange } => Method::from(ExchangeDeclare {
             exchange: short(name)?,
-            kind: short(&route.r#type)?,
-            durable: route.durable.unwrap_or(true),
-            auto_delete: route.auto_delete.unwrap_or(false),
-            internal: route.internal.unwrap_or(false),
-            arguments: table(route.arguments.as_ref())?,
+            kind: short(&exchange.r#type)?,
+            durable: exchange.durable.unwrap_or(true),
+            auto_delete: exchange.auto_delete.unwrap_or(false),
+            internal: exchange.internal.unwrap_or(false),
+            arguments: table(exchange.arguments.as_ref())?,
             ..ExchangeDeclare::default()
         }),
-        QueueChange::DeleteRoute { name, if_unused } => {
+        QueueChange::DeleteExchange { name, if_unused } => {
             ExchangeDelete { exchange: short(name)?, if_unused, nowait: false }.into()
         }
         QueueChange::Bind(binding) => binding_method(binding, true)?,

@@ -4,7 +4,7 @@
 //! A binding's address ends in its `properties_key`: the form-encoded routing key, then `~` and a hash if the binding
 //! has arguments. Some clients put that key into a path unchanged, and other clients encode the key again.
 
-use super::exchanges::route_name;
+use super::exchanges::stored_name;
 use super::{Answer, Body, Request, done, merged, not_found};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
@@ -18,13 +18,13 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     let (ends, rest) = match *path {
         ["bindings"] | ["bindings", _] => (Ends::default(), &[][..]),
         ["queues", _, queue, _] => (to(DestinationKind::Queue, queue), &[][..]),
-        ["exchanges", _, exchange, _, "destination"] => (to(DestinationKind::Route, exchange), &[][..]),
+        ["exchanges", _, exchange, _, "destination"] => (to(DestinationKind::Exchange, exchange), &[][..]),
         ["exchanges", _, exchange, _, "source"] => {
-            (Ends { source: Some(route_name(exchange)), destination: None }, &[][..])
+            (Ends { source: Some(stored_name(exchange)), destination: None }, &[][..])
         }
         ["bindings", _, "e", source, kind @ ("q" | "e"), destination, ref rest @ ..] => {
-            let kind = if kind == "q" { DestinationKind::Queue } else { DestinationKind::Route };
-            (Ends { source: Some(route_name(source)), ..to(kind, destination) }, rest)
+            let kind = if kind == "q" { DestinationKind::Queue } else { DestinationKind::Exchange };
+            (Ends { source: Some(stored_name(source)), ..to(kind, destination) }, rest)
         }
         _ => return Err(not_found()),
     };

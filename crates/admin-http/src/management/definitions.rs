@@ -44,18 +44,19 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
     let all = &Query::all();
     let access = if vhost.is_none() { export_access(admin)? } else { json!({}) };
     let mut queues = admin.queues(vhost, all).await?.rows;
-    let mut routes = admin.routes(vhost, all).await?.rows;
+    let mut exchanges = admin.exchanges(vhost, all).await?.rows;
     let mut bindings = admin.bindings(vhost, Ends::default(), all).await?.rows;
     queues.retain(|queue| queue.durable);
-    routes.retain(|route| route.durable && !route.name.is_empty());
+    exchanges.retain(|exchange| exchange.durable && !exchange.name.is_empty());
     let queue_names: HashSet<_> = queues.iter().map(|queue| (&queue.namespace, &queue.name)).collect();
-    let route_names: HashSet<_> = routes.iter().map(|route| (&route.namespace, &route.name)).collect();
+    let exchange_names: HashSet<_> = exchanges.iter().map(|exchange| (&exchange.namespace, &exchange.name)).collect();
     bindings.retain(|binding| {
-        let destinations = if binding.destination_type == DestinationKind::Queue { &queue_names } else { &route_names };
-        route_names.contains(&(&binding.namespace, &binding.source))
+        let destinations =
+            if binding.destination_type == DestinationKind::Queue { &queue_names } else { &exchange_names };
+        exchange_names.contains(&(&binding.namespace, &binding.source))
             && destinations.contains(&(&binding.namespace, &binding.destination))
     });
-    routes.retain(|route| !route.name.starts_with("amq."));
+    exchanges.retain(|exchange| !exchange.name.starts_with("amq."));
     let version = head_amqp::Settings::default().version;
     let objects = json!({
         "rabbit_version": &*version,
@@ -63,7 +64,7 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         "product_name": "Polylog",
         "product_version": crate::VERSION,
         "queues": rows(&queues, queues::definition),
-        "exchanges": rows(&routes, exchanges::definition),
+        "exchanges": rows(&exchanges, exchanges::definition),
         "bindings": rows(&bindings, bindings::definition),
         "policies": rows(&admin.policies(vhost, PolicyKind::Regular, all)?.rows, policies::row),
         "parameters": export_parameters(admin, vhost)?,
@@ -182,13 +183,13 @@ impl Import<'_> {
                 .await
                 .map(drop),
             ("parameters", VHOST_LIMITS) => self.limits(Limited::Namespace(vhost?), row.child("value")).await,
-            ("exchanges", _) => admin.declare_route(vhost?, name?, &exchanges::read(row)?).await.map(drop),
+            ("exchanges", _) => admin.declare_exchange(vhost?, name?, &exchanges::read(row)?).await.map(drop),
             ("queues", _) => admin.declare_queue(vhost?, name?, &queues::read(row)?).await.map(drop),
             ("bindings", _) => {
                 let kind = if row.required("destination_type")? == "queue" {
                     DestinationKind::Queue
                 } else {
-                    DestinationKind::Route
+                    DestinationKind::Exchange
                 };
                 let binding = bindings::read(row, kind, row.required("destination")?)?;
                 admin.bind(vhost?, row.required("source")?, &binding).await.map(drop)

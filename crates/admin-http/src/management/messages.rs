@@ -2,7 +2,7 @@
 //! Publishing and getting single messages, and the aliveness test that does both.
 
 use super::body::missing;
-use super::exchanges::route_name;
+use super::exchanges::stored_name;
 use super::{Answer, Body, Request, not_found};
 use crate::{answer, guard};
 use ops::admin::messages::{Encoding, Message, NewMessage, Settlement, Take};
@@ -17,7 +17,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     match (request.verb, path) {
         ("POST", ["exchanges", vhost, exchange, _]) => {
             let message = NewMessage {
-                route: Some(route_name(exchange).to_owned()),
+                exchange: Some(stored_name(exchange).to_owned()),
                 key: body.owned("routing_key"),
                 properties: body.fields("properties")?,
                 payload: body.required("payload")?.to_owned(),
@@ -63,7 +63,7 @@ fn read_take(body: Body<'_>) -> Result<Take> {
 
 fn row(message: Message) -> Value {
     json!({
-        "exchange": message.route,
+        "exchange": message.exchange,
         "routing_key": message.key,
         "redelivered": message.redelivered,
         "message_count": message.remaining,
@@ -84,7 +84,7 @@ async fn test_aliveness(request: &Request<'_>, vhost: &str) -> Answer {
     admin.declare_queue(vhost, ALIVENESS_QUEUE, &queue).await?;
     let (key, payload) = (Some(ALIVENESS_QUEUE.to_owned()), "test_message".to_owned());
     let published =
-        admin.publish(vhost, NewMessage { route: None, key, properties: None, payload, encoding: None }).await?;
+        admin.publish(vhost, NewMessage { exchange: None, key, properties: None, payload, encoding: None }).await?;
     let take = Take { count: None, settlement: Some(Settlement::Ack), encoding: None, payload_bytes_max: None };
     if !published.routed || admin.take(vhost, ALIVENESS_QUEUE, &take).await?.messages.is_empty() {
         return Err(AdminError::unavailable("the test message did not arrive"));

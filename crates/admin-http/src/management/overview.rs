@@ -50,7 +50,7 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
             "channels": connections.iter().map(|connection| connection.channels.len()).sum::<usize>(),
             "connections": connections.len(),
             "consumers": totals.consumers,
-            "exchanges": totals.routes,
+            "exchanges": totals.exchanges,
             "queues": totals.queues,
         },
         "queue_totals": queue_totals(&totals),

@@ -47,7 +47,7 @@ pub fn read(body: Body<'_>) -> Result<NewPermission> {
 
 pub fn read_topic(body: Body<'_>) -> Result<NewKeyPermission> {
     let text = |name| body.required(name).map(str::to_owned);
-    Ok(NewKeyPermission { route: text("exchange")?, write: text("write")?, read: text("read")? })
+    Ok(NewKeyPermission { exchange: text("exchange")?, write: text("write")?, read: text("read")? })
 }
 
 fn row(permission: &Permission) -> Value {
@@ -73,6 +73,6 @@ pub fn definition(permission: &Permission) -> Value {
 }
 
 pub fn topic_row(permission: &KeyPermission) -> Value {
-    let KeyPermission { namespace, user, route, write, read } = permission;
-    json!({ "user": user, "vhost": namespace, "exchange": route, "write": write, "read": read })
+    let KeyPermission { namespace, user, exchange, write, read } = permission;
+    json!({ "user": user, "vhost": namespace, "exchange": exchange, "write": write, "read": read })
 }

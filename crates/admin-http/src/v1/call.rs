@@ -62,12 +62,13 @@ pub const RECORDS: Group = &[
     Parameter::of::<u64>("offset", "The first offset. The default is the partition's start."),
 ];
 pub const ENDS: Group = &[
-    Parameter::of::<String>("source", "Only bindings from this route."),
+    Parameter::of::<String>("source", "Only bindings from this exchange."),
     Parameter::of::<String>("to_queue", "Only bindings to this queue."),
-    Parameter::of::<String>("to_route", "Only bindings to this route."),
+    Parameter::of::<String>("to_exchange", "Only bindings to this exchange."),
+    Parameter::of::<String>("to_route", "The former name of `to_exchange`."),
 ];
 pub const IF_UNUSED: Group =
-    &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or a route with bindings.")];
+    &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or an exchange with bindings.")];
 pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];
 pub const OPERATOR: Group = &[Parameter::of::<bool>("operator", "Selects operator policies.")];
 pub const USER: Group = &[Parameter::of::<String>("user", "Only this user.")];
@@ -165,11 +166,11 @@ impl<'a> Call<'a> {
     }
 
     pub fn ends(&self) -> Result<Ends<'_>> {
-        let destination = match (self.text("to_queue"), self.text("to_route")) {
+        let destination = match (self.text("to_queue"), self.text("to_exchange").or(self.text("to_route"))) {
             (None, None) => None,
             (Some(queue), None) => Some((DestinationKind::Queue, queue)),
-            (None, Some(route)) => Some((DestinationKind::Route, route)),
-            (Some(_), Some(_)) => return Err(AdminError::invalid("to_queue and to_route exclude each other")),
+            (None, Some(exchange)) => Some((DestinationKind::Exchange, exchange)),
+            (Some(_), Some(_)) => return Err(AdminError::invalid("to_queue and to_exchange exclude each other")),
         };
         Ok(Ends { source: self.text("source"), destination })
     }

@@ -12,6 +12,7 @@ use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
+use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
@@ -21,7 +22,6 @@ use ops::admin::offsets::{Moves, Reset, Trim};
 use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
 use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queues::{NewQueue, Queue, Totals};
-use ops::admin::routes::{NewRoute, Route};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::users::{User, UserChange};
@@ -60,6 +60,8 @@ macro_rules! endpoints {
         }),+]
     };
 }
+
+pub(super) use endpoints;
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
@@ -149,26 +151,26 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     publish: POST "/v1/messages", Required, [NAMESPACE] (message: NewMessage) -> Published =
         call.admin()?.publish(call.namespace(), message).await;
 
-    /// Lists routes.
-    routes: GET "/v1/routes", Required, [ANY_NAMESPACE, LIST] -> Page<Route> =
-        call.admin()?.routes(call.any_namespace(), &call.query()?).await;
-    /// Describes a route.
-    route: GET "/v1/routes/{name}", Required, [NAMESPACE] -> Route =
-        call.admin()?.route(call.namespace(), call.name()).await;
-    /// Declares a route.
-    declare_route: PUT "/v1/routes/{name}", Required, [NAMESPACE] (route: NewRoute) -> Saved =
-        call.admin()?.declare_route(call.namespace(), call.name(), &route).await;
-    /// Deletes a route with its bindings.
-    delete_route: DELETE "/v1/routes/{name}", Required, [NAMESPACE, IF_UNUSED] -> () =
-        call.admin()?.delete_route(call.namespace(), call.name(), call.flag("if_unused")?).await;
+    /// Lists exchanges.
+    exchanges: GET "/v1/exchanges", Required, [ANY_NAMESPACE, LIST] -> Page<Exchange> =
+        call.admin()?.exchanges(call.any_namespace(), &call.query()?).await;
+    /// Describes an exchange.
+    exchange: GET "/v1/exchanges/{name}", Required, [NAMESPACE] -> Exchange =
+        call.admin()?.exchange(call.namespace(), call.name()).await;
+    /// Declares an exchange.
+    declare_exchange: PUT "/v1/exchanges/{name}", Required, [NAMESPACE] (exchange: NewExchange) -> Saved =
+        call.admin()?.declare_exchange(call.namespace(), call.name(), &exchange).await;
+    /// Deletes an exchange with its bindings.
+    delete_exchange: DELETE "/v1/exchanges/{name}", Required, [NAMESPACE, IF_UNUSED] -> () =
+        call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
     /// Lists bindings. The name filters test the source.
     bindings: GET "/v1/bindings", Required, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
         call.admin()?.bindings(call.any_namespace(), call.ends()?, &call.query()?).await;
-    /// Binds a queue or a route to this route.
-    bind: POST "/v1/routes/{name}/bindings", Required, [NAMESPACE] (binding: NewBinding) -> Binding =
+    /// Binds a queue or an exchange to this exchange.
+    bind: POST "/v1/exchanges/{name}/bindings", Required, [NAMESPACE] (binding: NewBinding) -> Binding =
         call.admin()?.bind(call.namespace(), call.name(), &binding).await;
     /// Removes a binding.
-    unbind: DELETE "/v1/routes/{name}/bindings/{id}", Required, [NAMESPACE] -> () = {
+    unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Required, [NAMESPACE] -> () = {
         let ends = Ends { source: Some(call.name()), destination: None };
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };
@@ -244,7 +246,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists key permissions. The name filters test the user.
     key_permissions: GET "/v1/key-permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<KeyPermission> =
         call.admin()?.key_permissions(call.any_namespace(), call.text("user"), &call.query()?);
-    /// Restricts a user to some routing keys of one route.
+    /// Restricts a user to some routing keys of one exchange.
     set_key_permission: PUT "/v1/key-permissions/{user}", Required, [NAMESPACE] (new: NewKeyPermission) -> Saved =
         call.admin()?.set_key_permission(call.namespace(), call.name(), &new).await;
     /// Removes all key permissions of a user in a namespace.

@@ -7,6 +7,7 @@
 
 mod call;
 mod endpoints;
+mod former_paths;
 
 pub use endpoints::ENDPOINTS;
 
@@ -55,10 +56,15 @@ impl Answer for Text {
     }
 }
 
+/// Returns every endpoint that the router serves. The OpenAPI document leaves out the former paths.
+pub fn served() -> impl Iterator<Item = &'static Endpoint> {
+    ENDPOINTS.iter().chain(former_paths::ENDPOINTS)
+}
+
 /// Answers a request whose path matched the template `path`.
 pub async fn serve(pages: &Pages, path: &'static str, request: Request) -> Response {
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    let at_path: Vec<&Endpoint> = ENDPOINTS.iter().filter(|endpoint| endpoint.operation.path == path).collect();
+    let at_path: Vec<&Endpoint> = served().filter(|endpoint| endpoint.operation.path == path).collect();
     let Some(endpoint) = at_path.iter().find(|endpoint| endpoint.operation.method == method) else {
         let allowed = at_path.iter().map(|endpoint| endpoint.operation.method).collect::<Vec<_>>().join(", ");
         let refused = Refused::new(StatusCode::METHOD_NOT_ALLOWED, format!("this path accepts {allowed}"));

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bindings: the links from a route to a queue or to another route.
+//! Bindings: the links from an exchange to a queue or to another exchange.
 //!
-//! Every queue has an implicit binding from the default route. Lists include these bindings.
+//! Every queue has an implicit binding from the default exchange. Lists include these bindings.
 //!
 //! Owns: the operations on bindings, and a binding's id. Must not know: the meaning of a binding's arguments.
 
 use super::dialect::QueueChange;
 use super::error::optional;
+use super::exchanges::declare_built_ins;
 use super::listing::{Key, Row, Selector};
 use super::messages::Payload;
-use super::routes::declare_built_ins;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Scope};
 use crate::api::shape::{objects, requests, words};
 use bytes::Bytes;
@@ -24,8 +24,9 @@ words! {
     DestinationKind {
         /// A queue, or a topic if no queue has the name.
         Queue = "queue",
-        /// Another route.
-        Route = "route",
+        /// Another exchange.
+        #[serde(alias = "route")]
+        Exchange = "exchange",
     }
 }
 
@@ -36,7 +37,7 @@ objects! {
         namespace: String,
         /// A hash of destination, key and arguments, unique among the bindings of the source.
         id: String,
-        /// The route from which messages come.
+        /// The exchange from which messages come.
         source: String,
         /// The name of the destination.
         destination: String,
@@ -78,7 +79,7 @@ impl DestinationKind {
     fn named(self, name: &str) -> BindTo {
         match self {
             DestinationKind::Queue => BindTo::Queue(name.into()),
-            DestinationKind::Route => BindTo::Topic(name.into()),
+            DestinationKind::Exchange => BindTo::Topic(name.into()),
         }
     }
 }
@@ -99,7 +100,7 @@ impl Admin {
             };
             declare_built_ins(scope).await?;
             match each_binding(scope, ends, offer).await {
-                // In a search across namespaces, most namespaces lack the named queue or route.
+                // In a search across namespaces, most namespaces lack the named queue or exchange.
                 result if namespace.is_none() => optional(result).map(drop)?,
                 result => result?,
             }
@@ -149,12 +150,12 @@ async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(Bindi
         return Ok(());
     }
     each_from(scope, ends.source.unwrap_or_default(), &mut visit).await?;
-    let mut routes = scope.routes();
+    let mut exchanges = scope.exchanges();
     while ends.source.is_none()
-        && let Some(piece) = routes.next().await?
+        && let Some(piece) = exchanges.next().await?
     {
-        for route in piece {
-            optional(each_from(scope, &route.name, &mut visit).await)?;
+        for exchange in piece {
+            optional(each_from(scope, &exchange.name, &mut visit).await)?;
         }
     }
     Ok(())
@@ -187,7 +188,7 @@ fn implicit(queue: &str) -> BindingFigures {
 fn destination(binding: &BindingFigures) -> (DestinationKind, &str) {
     match &binding.destination {
         BindTo::Queue(name) => (DestinationKind::Queue, name),
-        BindTo::Topic(name) => (DestinationKind::Route, name),
+        BindTo::Topic(name) => (DestinationKind::Exchange, name),
     }
 }
 

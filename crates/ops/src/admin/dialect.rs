@@ -6,11 +6,11 @@
 //!
 //! Owns: the traits. Must not know: which head implements a trait.
 
+use super::exchanges::NewExchange;
 use super::groups::{GroupAnswer, GroupSummary, Resent};
 use super::host::Pending;
 use super::policies::{AppliedPolicies, Policy, PolicyKind};
 use super::queues::NewQueue;
-use super::routes::NewRoute;
 use super::{Fields, Result, Scope};
 use bytes::Bytes;
 use kernel::Command;
@@ -22,18 +22,18 @@ use model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A change of the queues, routes or bindings of one namespace.
+/// A change of the queues, exchanges or bindings of one namespace.
 pub enum QueueChange<'a> {
     DeclareQueue { name: &'a str, queue: &'a NewQueue },
     DeleteQueue { name: &'a str, if_unused: bool, if_empty: bool },
     PurgeQueue { name: &'a str },
-    DeclareRoute { name: &'a str, route: &'a NewRoute },
-    DeleteRoute { name: &'a str, if_unused: bool },
+    DeclareExchange { name: &'a str, exchange: &'a NewExchange },
+    DeleteExchange { name: &'a str, if_unused: bool },
     Bind(&'a BindingFigures),
     Unbind(&'a BindingFigures),
 }
 
-/// A queue, a stream or a route as its client declared the object.
+/// A queue, a stream or an exchange as its client declared the object.
 pub struct Declaration {
     pub type_name: String,
     pub arguments: Fields,
@@ -42,19 +42,19 @@ pub struct Declaration {
 
 /// A message with its address.
 pub struct Envelope {
-    pub route: String,
+    pub exchange: String,
     pub key: String,
     pub properties: Fields,
     pub body: Bytes,
 }
 
-/// Validates and translates the queues, routes, bindings, messages and policies in one namespace.
+/// Validates and translates the queues, exchanges, bindings, messages and policies in one namespace.
 pub trait QueueDialect: Send + Sync {
-    /// Returns the name under which permissions match the default route, whose own name is empty.
-    fn default_route_alias(&self) -> &'static str;
+    /// Returns the name under which permissions match the default exchange, whose own name is empty.
+    fn default_exchange_alias(&self) -> &'static str;
 
-    /// Returns the commands that declare the routes that clients expect in every namespace.
-    fn built_in_routes(&self) -> Vec<Command>;
+    /// Returns the commands that declare the exchanges that clients expect in every namespace.
+    fn built_in_exchanges(&self) -> Vec<Command>;
 
     /// Validates the change and sends its commands through `scope`.
     fn apply<'a>(&'a self, scope: &'a Scope, change: QueueChange<'a>) -> Pending<'a, Result<()>>;
@@ -63,7 +63,7 @@ pub trait QueueDialect: Send + Sync {
 
     fn describe_stream(&self, stream: &Topic) -> Declaration;
 
-    fn describe_route(&self, route: &RoutedTopic) -> Declaration;
+    fn describe_exchange(&self, exchange: &RoutedTopic) -> Declaration;
 
     /// Returns a binding's arguments in the form that the kernel stores.
     fn encode_arguments(&self, arguments: &Fields) -> Result<Bytes>;
@@ -88,7 +88,7 @@ pub trait QueueDialect: Send + Sync {
 
     fn renewed_stream(&self, stream: &Topic) -> Option<TopicSettings>;
 
-    fn renewed_route(&self, route: &RoutedTopic) -> Option<RoutedTopicSettings>;
+    fn renewed_exchange(&self, exchange: &RoutedTopic) -> Option<RoutedTopicSettings>;
 }
 
 /// New values of topic settings by name. `None` restores the default.

@@ -100,14 +100,14 @@ impl From<QueueError> for AdminError {
     fn from(error: QueueError) -> AdminError {
         use QueueError::*;
         match error {
-            NoTopic => missing("route"),
+            NoTopic => missing("exchange"),
             NoQueue => missing("queue"),
             QueueError::Denied { what } => denied_on(&what),
             Locked | ConsumerExclusive => AdminError::conflict("a connection uses the queue exclusively"),
             InUse | ConsumerExists => AdminError::conflict("the object is in use"),
             LeaseEnded => AdminError::conflict("the lease on the message has ended"),
             NotEmpty => AdminError::conflict("the queue is not empty"),
-            Unsupported => AdminError::invalid("the route is internal, or the queue serves consumers only"),
+            Unsupported => AdminError::invalid("the exchange is internal, or the queue serves consumers only"),
             Bind(cause) => AdminError::invalid(format!("the binding is invalid: {cause:?}")),
             TooCostly => AdminError::invalid("routing the message takes too many steps"),
             TooLarge { bytes_max } => AdminError::invalid(format!("the limit is {bytes_max} bytes")),
@@ -119,9 +119,9 @@ impl From<QueueError> for AdminError {
 
 fn denied_on(object: &Denied) -> AdminError {
     let (action, noun, name) = match object {
-        Denied::Topic { name, action } => (action, "route", name),
+        Denied::Topic { name, action } => (action, "exchange", name),
         Denied::Queue { name, action } => (action, "queue", name),
-        Denied::Key { topic, action, .. } => (action, "this key of route", topic),
+        Denied::Key { topic, action, .. } => (action, "this key of exchange", topic),
     };
     AdminError::forbidden(format!("the user has no {action:?} permission for {noun} {name:?}"))
 }

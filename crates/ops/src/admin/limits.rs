@@ -4,12 +4,11 @@
 //! Owns: the operator's names for subjects and measures.
 //! Must not know: how the node enforces a quota.
 
-use super::host::Host;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right};
 use crate::api::shape::{objects, requests};
 use kernel::auth::Access;
-use kernel::auth::facts::{Account, Fact, FactKey, Namespace};
+use kernel::auth::facts::{Fact, FactKey};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use serde_json::Number;
 use std::collections::BTreeMap;
@@ -168,29 +167,6 @@ impl Admin {
         }
         self.host.change_registry(Vec::new(), changes).await.map(drop)
     }
-}
-
-/// Turns the connection limits that earlier versions stored inside users and namespaces into quotas.
-///
-/// # Errors
-/// The registry refused the change. The next start tries again.
-pub async fn upgrade(host: &dyn Host) -> Result<()> {
-    let access = host.catalog().access.clone();
-    let users = access.users().map(|(name, _)| (FactKey::User(name.clone()), Limited::User(name).subject()));
-    let namespaces =
-        access.namespaces().map(|(name, _)| (FactKey::Namespace(name.clone()), Limited::Namespace(name).subject()));
-    let (mut seen, mut changes) = (Vec::new(), Vec::new());
-    for (key, subject) in users.chain(namespaces) {
-        let mut fact = access.fact(&key);
-        if let Some(Fact::User(Account { settings, .. }) | Fact::Namespace(Namespace { settings, .. })) = &mut fact
-            && let Some(max) = settings.remove("max-connections").and_then(|text| text.parse().ok())
-        {
-            seen.push((key.clone(), access.fact(&key)));
-            changes.push((key, fact));
-            changes.push((FactKey::Quota(subject, Measure::Connections), Some(Fact::Quota(Amount::of(max)))));
-        }
-    }
-    if changes.is_empty() { Ok(()) } else { host.change_registry(seen, changes).await.map(drop) }
 }
 
 fn limits_of(access: &Access, subject: &Subject) -> Limits {

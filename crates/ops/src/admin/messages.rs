@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Single messages: publishing to a route, taking from a queue, reading from a topic.
+//! Single messages: publishing to an exchange, taking from a queue, reading from a topic.
 //!
 //! Owns: the bounds of an answer, and the moment at which taken messages are settled.
 //! Must not know: the meaning of a message's properties.
@@ -63,8 +63,8 @@ objects! {
 
     /// A message from a queue.
     Message {
-        /// The route to which the message was published.
-        route: String,
+        /// The exchange to which the message was published.
+        exchange: String,
         /// The routing key.
         key: String,
         /// The queue has delivered the message before.
@@ -125,8 +125,9 @@ objects! {
 requests! {
     /// A message to publish.
     NewMessage {
-        /// The route. Without a route, the message goes to the queue that `key` names.
-        route: Option<String>,
+        /// The exchange. Without an exchange, the message goes to the queue that `key` names.
+        #[serde(alias = "route")]
+        exchange: Option<String>,
         /// The routing key. The default is empty.
         key: Option<String>,
         /// The AMQP properties, including `headers`.
@@ -200,7 +201,7 @@ impl Admin {
         };
         let key = message.key.unwrap_or_default();
         let envelope = Envelope {
-            route: message.route.unwrap_or_default(),
+            exchange: message.exchange.unwrap_or_default(),
             key: key.clone(),
             properties: message.properties.unwrap_or_default(),
             body: body.into(),
@@ -227,11 +228,11 @@ impl Admin {
         for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
             let Some(taken) = holder.take(&scope, queue).await? else { break };
             let TakenRecord { delivery, ready: remaining } = *taken;
-            let Envelope { route, key, properties, body } =
+            let Envelope { exchange, key, properties, body } =
                 dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
             bytes += delivery.record.len().saturating_sub(body.len().saturating_sub(payload_bytes_max));
             let payload = Payload::new(&body, encoding, payload_bytes_max);
-            messages.push(Message { route, key, redelivered: delivery.redelivered, remaining, properties, payload });
+            messages.push(Message { exchange, key, redelivered: delivery.redelivered, remaining, properties, payload });
             leases.push(delivery.lease);
             if bytes >= ANSWER_BYTES_MAX || self.host.now().mono_us >= deadline_us {
                 break;
@@ -323,7 +324,7 @@ fn record_row(offset: u64, record: &batch::Record<'_>) -> Record {
     }
 }
 
-/// The default route cannot reach a topic on another shard, so the message goes to that topic directly.
+/// The default exchange cannot reach a topic on another shard, so the message goes to that topic directly.
 async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool> {
     let Ok(topic) = topics::find(scope, name) else { return Ok(false) };
     let placement = topics::placement(&topic, 0)?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Namespaces: separate sets of topics, queues, routes and groups.
+//! Namespaces: separate sets of topics, queues, exchanges and groups.
 //!
 //! Owns: the operations on namespaces, and the order in which a deletion empties a namespace.
 //! Must not know: how the registry assigns a namespace to a shard.
@@ -35,7 +35,7 @@ objects! {
         default_queue_type: Option<String>,
         /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
         tracing: bool,
-        /// The shard that owns the namespace's queues, routes and groups.
+        /// The shard that owns the namespace's queues, exchanges and groups.
         shard: u32,
         /// The namespace's limits.
         limits: Limits,
@@ -157,11 +157,11 @@ async fn delete_contents(scope: &Scope) -> Result<()> {
         let commands = names.map(|name| Command::DeleteQueue { name, if_unused: false, if_empty: false }).collect();
         delete_all(scope, commands).await?;
     }
-    let mut routes = scope.routes();
-    while let Some(piece) = routes.next().await? {
+    let mut exchanges = scope.exchanges();
+    while let Some(piece) = exchanges.next().await? {
         let commands = piece
             .iter()
-            .map(|route| Command::DeleteRoutedTopic { name: route.name.clone(), if_unused: false })
+            .map(|exchange| Command::DeleteRoutedTopic { name: exchange.name.clone(), if_unused: false })
             .collect();
         delete_all(scope, commands).await?;
     }

@@ -13,7 +13,7 @@ use model::NamespaceId;
 use std::collections::{BTreeMap, BTreeSet};
 
 objects! {
-    /// Lets a user into a namespace. The three regular expressions match names of topics, queues, routes and groups.
+    /// Lets a user into a namespace. Three regular expressions match names of topics, queues, exchanges and groups.
     Permission {
         /// The namespace.
         namespace: String,
@@ -43,14 +43,14 @@ objects! {
         not_expressible: Vec<String>,
     }
 
-    /// Restricts a user to some routing keys of one route that matches keys by pattern.
+    /// Restricts a user to some routing keys of one exchange that matches keys by pattern.
     KeyPermission {
         /// The namespace.
         namespace: String,
         /// The user.
         user: String,
-        /// The route.
-        route: String,
+        /// The exchange.
+        exchange: String,
         /// The user may publish with keys that match this regular expression.
         write: String,
         /// The user may bind with keys that match this regular expression.
@@ -69,10 +69,11 @@ requests! {
         read: String,
     }
 
-    /// Two regular expressions over the routing keys of one route. `{username}` stands for the user's name.
+    /// Two regular expressions over the routing keys of one exchange. `{username}` stands for the user's name.
     NewKeyPermission {
-        /// The route.
-        route: String,
+        /// The exchange.
+        #[serde(alias = "route")]
+        exchange: String,
         /// The user may publish with these keys.
         write: String,
         /// The user may bind with these keys.
@@ -161,7 +162,7 @@ impl Admin {
         Ok(selector.finish_with(|key, keys| KeyPermission {
             namespace: key.namespace.to_owned(),
             user: key.name.to_owned(),
-            route: keys.topic.to_string(),
+            exchange: keys.topic.to_string(),
             write: keys.write.to_string(),
             read: keys.read.to_string(),
         }))
@@ -170,7 +171,7 @@ impl Admin {
     pub async fn set_permission(&self, namespace: &str, user: &str, new: &NewPermission) -> Result<Saved> {
         let [change, write, read] = [&new.configure, &new.write, &new.read].map(|text| text.as_str().into());
         self.require(Right::Administer)?;
-        let nameless_topic = Scope::system(&self.host, namespace)?.dialect().default_route_alias().into();
+        let nameless_topic = Scope::system(&self.host, namespace)?.dialect().default_exchange_alias().into();
         let names = NameGrant { change, write, read, nameless_topic };
         let edit = |grant: &mut Grant| Ok(Saved { created: grant.names.replace(names.clone()).is_none() });
         self.update_grant(namespace, user, edit).await
@@ -190,16 +191,16 @@ impl Admin {
 
     pub async fn set_key_permission(&self, namespace: &str, user: &str, new: &NewKeyPermission) -> Result<Saved> {
         let edit = |grant: &mut Grant| {
-            let [topic, write, read] = [&new.route, &new.write, &new.read].map(|text| text.as_str().into());
+            let [topic, write, read] = [&new.exchange, &new.write, &new.read].map(|text| text.as_str().into());
             let count = grant.keys.len();
-            grant.keys.retain(|keys| *keys.topic != *new.route);
+            grant.keys.retain(|keys| *keys.topic != *new.exchange);
             grant.keys.push(KeyGrant { topic, write, read });
             Ok(Saved { created: grant.keys.len() > count })
         };
         self.update_grant(namespace, user, edit).await
     }
 
-    /// Removes the user's key permissions for all routes of the namespace.
+    /// Removes the user's key permissions for all exchanges of the namespace.
     pub async fn clear_key_permissions(&self, namespace: &str, user: &str) -> Result<()> {
         let edit = |grant: &mut Grant| match std::mem::take(&mut grant.keys).is_empty() {
             true => Err(AdminError::not_found("key permission for", user)),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Policies: settings that apply to every queue, stream and route whose name matches a pattern.
+//! Policies: settings that apply to every queue, stream and exchange whose name matches a pattern.
 //!
 //! Owns: storing a policy, and bringing existing objects in line before the change returns.
 //! Must not know: the meaning of a policy's settings, which belongs to the dialect.
@@ -190,11 +190,15 @@ async fn renew(scope: &Scope) -> Result<u64> {
         });
         changed += alter(scope, commands.collect()).await?;
     }
-    let mut routes = scope.routes();
-    while let Some(piece) = routes.next().await? {
-        let commands = piece.iter().filter_map(|route| {
-            let settings = Arc::new(dialect.renewed_route(route)?);
-            Some(Command::AlterRoutedTopic(Alter { name: route.name.clone(), seen: route.settings.clone(), settings }))
+    let mut exchanges = scope.exchanges();
+    while let Some(piece) = exchanges.next().await? {
+        let commands = piece.iter().filter_map(|exchange| {
+            let settings = Arc::new(dialect.renewed_exchange(exchange)?);
+            Some(Command::AlterRoutedTopic(Alter {
+                name: exchange.name.clone(),
+                seen: exchange.settings.clone(),
+                settings,
+            }))
         });
         changed += alter(scope, commands.collect()).await?;
     }

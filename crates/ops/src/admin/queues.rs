@@ -77,8 +77,8 @@ objects! {
         topics: u64,
         /// The number of queues.
         queues: u64,
-        /// The number of named routes.
-        routes: u64,
+        /// The number of named exchanges.
+        exchanges: u64,
         /// The number of queue consumers.
         consumers: u64,
         /// Messages that wait for a consumer.
@@ -183,13 +183,13 @@ impl Admin {
     }
 
     pub async fn totals(&self, namespace: Option<&str>) -> Result<Totals> {
-        let (mut topics, mut queues, mut routes, mut consumers, mut ready, mut unacknowledged) = (0, 0, 0, 0, 0, 0);
+        let (mut topics, mut queues, mut exchanges, mut consumers, mut ready, mut unacknowledged) = (0, 0, 0, 0, 0, 0);
         let mut flow = Flow::default();
         for scope in self.enter_each(namespace)? {
             topics += scope.catalog().topics(&scope.ctx).count() as u64;
-            let mut pieces = scope.routes();
+            let mut pieces = scope.exchanges();
             while let Some(piece) = pieces.next().await? {
-                routes += piece.len() as u64;
+                exchanges += piece.len() as u64;
             }
             let mut pieces = scope.queues();
             while let Some(piece) = pieces.next().await? {
@@ -202,7 +202,7 @@ impl Admin {
                 }
             }
         }
-        Ok(Totals { topics, queues, routes, consumers, ready, unacknowledged, traffic: flow.into() })
+        Ok(Totals { topics, queues, exchanges, consumers, ready, unacknowledged, traffic: flow.into() })
     }
 
     pub(super) async fn apply(&self, namespace: &str, change: QueueChange<'_>) -> Result<()> {

@@ -53,7 +53,7 @@ requests! {
         /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
         /// `replicate` or `init_producer`.
         action: String,
-        /// `topic` (which includes routes and queues), `group`, `transaction` or `namespace`.
+        /// `topic` (which includes exchanges and queues), `group`, `transaction` or `namespace`.
         resource: String,
         /// Covers this name only.
         name: Option<String>,

@@ -116,8 +116,8 @@ impl Scope {
         QueuePieces { scope: self, from: Some(PartitionId(0)) }
     }
 
-    pub(super) fn routes(&self) -> RoutePieces<'_> {
-        RoutePieces { scope: self, behind: None }
+    pub(super) fn exchanges(&self) -> ExchangePieces<'_> {
+        ExchangePieces { scope: self, behind: None }
     }
 }
 
@@ -141,17 +141,17 @@ impl QueuePieces<'_> {
     }
 }
 
-/// Walks the visible named routes of a namespace.
-pub(super) struct RoutePieces<'a> {
+/// Walks the visible named exchanges of a namespace.
+pub(super) struct ExchangePieces<'a> {
     scope: &'a Scope,
     behind: Option<Arc<str>>,
 }
 
-impl RoutePieces<'_> {
+impl ExchangePieces<'_> {
     pub async fn next(&mut self) -> Result<Option<Vec<Arc<RoutedTopic>>>> {
-        let routes = self.scope.survey(Survey::Topics { behind: self.behind.clone() }).await?.topics;
-        let Some(last) = routes.last() else { return Ok(None) };
+        let exchanges = self.scope.survey(Survey::Topics { behind: self.behind.clone() }).await?.topics;
+        let Some(last) = exchanges.last() else { return Ok(None) };
         self.behind = Some(last.name.clone());
-        Ok(Some(routes))
+        Ok(Some(exchanges))
     }
 }

@@ -170,12 +170,12 @@ macro_rules! requests {
 macro_rules! object {
     (
         [$($attribute:tt)+] all_required: $all_required:literal, [$($meaning:literal)+]
-        $name:ident { $( $(#[doc = $field_meaning:literal])+ $field:ident: $type:ty, )+ }
+        $name:ident { $( $(#[doc = $field_meaning:literal])+ $(#[serde $also:tt])? $field:ident: $type:ty, )+ }
     ) => {
         $(#[doc = $meaning])+
         $($attribute)+
         pub struct $name {
-            $( $(#[doc = $field_meaning])+ pub $field: $type, )+
+            $( $(#[doc = $field_meaning])+ $(#[serde $also])? pub $field: $type, )+
         }
 
         impl $crate::api::shape::Shape for $name {
@@ -203,12 +203,12 @@ macro_rules! object {
 macro_rules! words {
     ($(
         $(#[doc = $meaning:literal])+
-        $name:ident { $( $(#[doc = $word_meaning:literal])+ $variant:ident = $word:literal, )+ }
+        $name:ident { $( $(#[doc = $word_meaning:literal])+ $(#[serde $also:tt])? $variant:ident = $word:literal, )+ }
     )+) => { $(
         $(#[doc = $meaning])+
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         pub enum $name {
-            $( $(#[doc = $word_meaning])+ #[serde(rename = $word)] $variant, )+
+            $( $(#[doc = $word_meaning])+ $(#[serde $also])? #[serde(rename = $word)] $variant, )+
         }
 
         impl $crate::api::shape::Shape for $name {

@@ -330,3 +330,30 @@ fn definitions_cover_a_namespace_in_which_the_administrator_has_no_permission() 
     assert_eq!(broker.status("guest", "GET /v1/queues?namespace=shop"), 403);
     assert_eq!(broker.status("ann", "GET /v1/definitions?namespace=shop"), 403);
 }
+
+#[test]
+fn the_former_word_route_still_works_in_requests_and_below_its_former_path() {
+    let broker = Broker::start();
+    assert_eq!(broker.ok(r#"PUT /v1/routes/r {"type":"fanout"}"#), json!({ "created": true }));
+    assert_eq!(broker.ok("GET /v1/routes/r"), broker.ok("GET /v1/exchanges/r"));
+    let page = json!({ "total": 8, "matched": 1, "routes": [broker.ok("GET /v1/exchanges/r")], "next_after": null });
+    assert_eq!(broker.ok("GET /v1/routes?matches=%5Er"), page);
+
+    let binding = broker.ok(r#"POST /v1/routes/r/bindings {"destination":"amq.direct","destination_type":"route"}"#);
+    assert_eq!(binding["destination_type"], "route");
+    let listed = broker.ok("GET /v1/bindings?to_route=amq.direct");
+    assert!(contains(&listed, &json!({ "bindings": [{ "id": binding["id"], "destination_type": "exchange" }] })));
+    broker.ok(&format!("DELETE /v1/routes/r/bindings/{}", binding["id"].as_str().unwrap()));
+
+    broker.ok("PUT /v1/queues/q {}");
+    broker.ok(r#"POST /v1/routes/r/bindings {"destination":"q"}"#);
+    assert_eq!(broker.ok(r#"POST /v1/messages {"route":"r","payload":""}"#), json!({ "routed": true }));
+    assert_eq!(broker.ok("POST /v1/queues/q/take {}")["messages"][0]["exchange"], "r");
+    broker.ok(r#"PUT /v1/key-permissions/guest {"route":"amq.topic","write":"w","read":"r"}"#);
+    assert_eq!(broker.ok("GET /v1/key-permissions")["key_permissions"][0]["exchange"], "amq.topic");
+
+    assert_eq!(broker.status("", "DELETE /v1/routes/r"), 401);
+    assert_eq!(broker.status("guest", "DELETE /v1/routes/r?if_unused=true"), 409);
+    broker.ok("DELETE /v1/routes/r");
+    assert_eq!(broker.status("guest", "GET /v1/exchanges/r"), 404);
+}

@@ -79,7 +79,7 @@ fn grant(node: &Node, user: &str, words: &str) {
             (format!("PUT /api/permissions/{vhost}/{user}"), body)
         }
         ["no-keys", route] => {
-            (format!("PUT /v1/key-permissions/{user}"), json!({ "route": route, "write": "^$", "read": "^$" }))
+            (format!("PUT /v1/key-permissions/{user}"), json!({ "exchange": route, "write": "^$", "read": "^$" }))
         }
         [effect, action, resource, ref fields @ ..] => {
             let mut rule = json!({ "user": user, "effect": effect, "action": action, "resource": resource });
@@ -97,9 +97,9 @@ fn create(node: &Node, kind: &str, name: &str) {
     let request = match kind {
         "topic" => "PUT /v1/topics/NAME",
         "queue" => "PUT /v1/queues/NAME",
-        "exchange" => r#"PUT /v1/routes/NAME {"type":"topic"}"#,
-        "fanout" => r#"PUT /v1/routes/NAME {"type":"fanout"}"#,
-        "delayed" => r#"PUT /v1/routes/NAME {"type":"x-delayed-message","arguments":{"x-delayed-type":"topic"}}"#,
+        "exchange" => r#"PUT /v1/exchanges/NAME {"type":"topic"}"#,
+        "fanout" => r#"PUT /v1/exchanges/NAME {"type":"fanout"}"#,
+        "delayed" => r#"PUT /v1/exchanges/NAME {"type":"x-delayed-message","arguments":{"x-delayed-type":"topic"}}"#,
         "group" => r#"POST /v1/groups/NAME/reset {"to":{"anchor":"end"},"topics":{"own-topic":[]}}"#,
         _ => panic!("{kind}"),
     };

@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Exchanges: the kernel's routed topics, which pass each message on to the bound queues.
+//!
+//! The default exchange has the empty name and delivers to the queue that the key names. The kernel stores nothing
+//! for the default exchange, so this file adds its row.
+//!
+//! Owns: the operations on exchanges. Must not know: the meaning of an exchange's type or arguments.
+
+use super::dialect::QueueChange;
+use super::error::optional;
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
+use crate::api::shape::{objects, requests};
+use kernel::Command;
+use kernel::auth::Principal;
+use kernel::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
+use kernel::routing::Kind;
+use kernel::survey::Survey;
+use model::TopicId;
+use std::sync::Arc;
+
+objects! {
+    /// An exchange passes each message on to the queues that are bound to it.
+    Exchange {
+        /// The namespace.
+        namespace: String,
+        /// The name; empty for the default exchange.
+        name: String,
+        /// The way in which the exchange matches bindings, such as `direct`, `fanout`, `topic` or `headers`.
+        r#type: String,
+        /// The exchange survives a restart.
+        durable: bool,
+        /// The broker deletes the exchange with its last binding.
+        auto_delete: bool,
+        /// The exchange accepts messages from other exchanges only.
+        internal: bool,
+        /// The arguments of the declaration.
+        arguments: Fields,
+        /// The name of the policy that applies.
+        policy: Option<String>,
+        /// Messages that clients published to the exchange since the node started.
+        received: u64,
+        /// Copies of those messages that reached a queue.
+        routed: u64,
+    }
+}
+
+requests! {
+    /// Declares an exchange. An existing exchange must match the declaration.
+    NewExchange {
+        /// `direct`, `fanout`, `topic`, `headers`, `x-consistent-hash` or `x-delayed-message`.
+        r#type: String,
+        /// The exchange survives a restart. The default is true.
+        durable: Option<bool>,
+        /// The broker deletes the exchange with its last binding. The default is false.
+        auto_delete: Option<bool>,
+        /// The exchange accepts messages from other exchanges only. The default is false.
+        internal: Option<bool>,
+        /// The arguments that an AMQP client would send, such as `alternate-exchange`.
+        arguments: Option<Fields>,
+    }
+}
+
+impl Row for Exchange {
+    const PLURAL: &'static str = "exchanges";
+}
+
+impl Admin {
+    pub async fn exchanges(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Exchange>> {
+        let scopes = self.enter_each(namespace)?;
+        let mut selector = Selector::new(query)?;
+        for scope in &scopes {
+            declare_built_ins(scope).await?;
+            selector.offer(Key::within(&scope.name, ""), (scope, default_exchange()));
+            let mut pieces = scope.exchanges();
+            while let Some(piece) = pieces.next().await? {
+                for exchange in piece {
+                    selector.offer(Key::within(&scope.name, &exchange.name), (scope, exchange.clone()));
+                }
+            }
+        }
+        let mut page = selector.finish().map(|(scope, exchange)| row(scope, &exchange));
+        for scope in &scopes {
+            add_traffic(scope, page.rows.iter_mut().filter(|exchange| exchange.namespace == *scope.name).collect())
+                .await?;
+        }
+        Ok(page)
+    }
+
+    pub async fn exchange(&self, namespace: &str, name: &str) -> Result<Exchange> {
+        let scope = self.enter_routing(namespace).await?;
+        let exchange = match name {
+            "" => Some(default_exchange()),
+            _ => optional(scope.survey(Survey::Topic { name: name.into() }).await)?
+                .and_then(|mut found| found.topics.pop()),
+        };
+        let mut exchange =
+            exchange.map(|exchange| row(&scope, &exchange)).ok_or_else(|| AdminError::not_found("exchange", name))?;
+        add_traffic(&scope, vec![&mut exchange]).await?;
+        Ok(exchange)
+    }
+
+    pub async fn declare_exchange(&self, namespace: &str, name: &str, exchange: &NewExchange) -> Result<Saved> {
+        let created = optional(self.exchange(namespace, name).await)?.is_none();
+        self.apply(namespace, QueueChange::DeclareExchange { name, exchange }).await?;
+        Ok(Saved { created })
+    }
+
+    pub async fn delete_exchange(&self, namespace: &str, name: &str, if_unused: bool) -> Result<()> {
+        self.exchange(namespace, name).await?;
+        self.apply(namespace, QueueChange::DeleteExchange { name, if_unused }).await
+    }
+
+    /// Enters a namespace and declares its built-in exchanges, as the first client of the namespace would.
+    pub(super) async fn enter_routing(&self, namespace: &str) -> Result<Scope> {
+        let scope = self.enter(namespace)?;
+        declare_built_ins(&scope).await?;
+        Ok(scope)
+    }
+}
+
+/// Declares missing built-in exchanges. A survey runs first, because only a declaration waits while the broker is busy.
+pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
+    let (system, commands) = (scope.acting_as(Principal::System), scope.dialect().built_in_exchanges());
+    if let Some(Command::DeclareRoutedTopic(last)) = commands.last()
+        && optional(system.survey(Survey::Topic { name: last.name.clone() }).await)?.is_none()
+    {
+        // A full disk refuses these declarations. The operator must still be able to list and to delete.
+        system.ask_all(commands).await?;
+    }
+    Ok(())
+}
+
+async fn add_traffic(scope: &Scope, exchanges: Vec<&mut Exchange>) -> Result<()> {
+    let names = exchanges.iter().map(|exchange| exchange.name.as_str().into()).collect();
+    let flows = scope.survey(Survey::TopicFlows { names }).await?.flows;
+    for (exchange, flow) in exchanges.into_iter().zip(flows) {
+        (exchange.received, exchange.routed) = (flow.received, flow.routed);
+    }
+    Ok(())
+}
+
+fn default_exchange() -> Arc<RoutedTopic> {
+    Arc::new(RoutedTopic {
+        owner: None,
+        id: TopicId::NONE,
+        name: "".into(),
+        settings: Arc::new(RoutedTopicSettings::plain(Kind::Direct)),
+    })
+}
+
+fn row(scope: &Scope, exchange: &RoutedTopic) -> Exchange {
+    let declaration = scope.dialect().describe_exchange(exchange);
+    Exchange {
+        namespace: scope.name.to_string(),
+        name: exchange.name.to_string(),
+        r#type: declaration.type_name,
+        durable: exchange.settings.life == Lifetime::Durable,
+        auto_delete: exchange.settings.auto_delete,
+        internal: exchange.settings.internal,
+        arguments: declaration.arguments,
+        policy: declaration.policies.regular.filter(|_| !exchange.name.is_empty()),
+        received: 0,
+        routed: 0,
+    }
+}
