@@ -3,22 +3,19 @@
 //!
 //! Must not know: the purpose of a request.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
+use ureq::http::{Request, request};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A longer answer is an error.
+const ANSWER_BYTES_MAX: u64 = 1 << 30;
 
-/// Encodes the head of a request such as `PUT /v1/users/ann`.
-pub fn head(request: &str, body_bytes: usize) -> String {
-    let login = model::base64::write(b"guest:guest");
-    format!(
-        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Basic {login}\r\n\
-         Content-Type: application/json\r\nContent-Length: {body_bytes}\r\n\r\n"
-    )
-}
+/// The `Authorization` header of the user guest, whose password is `guest`.
+pub const GUEST: &str = "Basic Z3Vlc3Q6Z3Vlc3Q=";
 
-/// Sends one request.
+/// Sends one request such as `PUT /v1/users/ann`, with a JSON body.
 ///
 /// # Errors
 /// The connection failed, or the status is not a success.
@@ -28,23 +25,28 @@ pub fn call(address: Option<SocketAddr>, request: &str, body: &str) -> io::Resul
 
 /// Like [`call`], and returns the body of the answer.
 pub fn fetch(address: Option<SocketAddr>, request: &str, body: &str) -> io::Result<String> {
-    exchange(address.ok_or(io::ErrorKind::NotConnected)?, &(head(request, body.len()) + body))
+    let address = address.ok_or(io::ErrorKind::NotConnected)?;
+    let (method, path) = request.split_once(' ').ok_or(io::ErrorKind::InvalidInput)?;
+    let head = Request::builder().method(method).uri(format!("http://{address}{path}"));
+    exchange(head.header("Authorization", GUEST).header("Content-Type", "application/json"), body)
 }
 
-/// Reads a page that needs no login. HTTP/1.0 rules out a chunked answer.
+/// Reads a page that needs no login.
 pub fn page(address: SocketAddr, path: &str) -> io::Result<String> {
-    exchange(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"))
+    exchange(Request::get(format!("http://{address}{path}")), "")
 }
 
-fn exchange(address: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    match answer.split_once("\r\n\r\n") {
-        Some((head, body)) if head.split(' ').nth(1).is_some_and(|status| status.starts_with('2')) => Ok(body.into()),
-        _ => Err(io::Error::other(format!("{}: {answer}", request.lines().next().unwrap_or_default()))),
+/// Every request has a new connection, because the rigs kill brokers and probe their listeners.
+fn exchange(head: request::Builder, body: &str) -> io::Result<String> {
+    let request = head.body(body).map_err(io::Error::other)?;
+    let line = format!("{} {}", request.method(), request.uri());
+    let failed = |error: ureq::Error| io::Error::other(format!("{line}: {error}"));
+    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    let mut answer = config.timeout_global(Some(TIMEOUT)).build().new_agent().run(request).map_err(failed)?;
+    let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string().map_err(failed)?;
+    match answer.status() {
+        status if status.is_success() => Ok(text),
+        status => Err(io::Error::other(format!("{line}: {status}: {text}"))),
     }
 }
 

@@ -63,7 +63,11 @@ pub fn wrong_logins(field: &WaveContext) -> Result<String, String> {
 /// Sends unfinished heads, unfinished bodies and whole JSON bombs, while a health check polls.
 pub fn http_half_sent(field: &WaveContext) -> Result<String, String> {
     let body = format!(r#"{{"padding":[{}0]}}"#, r#"{"":0},"#.repeat(BODY_OBJECTS));
-    let bomb = http::head("POST /api/definitions", body.len()) + &body;
+    let (login, body_bytes) = (http::GUEST, body.len());
+    let bomb = format!(
+        "POST /api/definitions HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: {login}\r\n\
+         Content-Type: application/json\r\nContent-Length: {body_bytes}\r\n\r\n{body}"
+    );
     let long_head = format!("GET /v1/node HTTP/1.1\r\nX-Padding: {}", "x".repeat(HEADER_BYTES));
     let request = |number: usize| match number % 20 {
         0 => bomb.as_bytes(),

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Admin requests for topics, settings, partitions and the cluster.
 //!
-//! Each request uses its last non-flexible version, if it has one.
+//! Must not know: the layout of a message. The library `kafka-protocol` encodes and decodes these requests.
 
-use super::codec::{Decoder, Malformed};
-use super::{Api, Code, Connection, TopicUuid, WireError, first_error};
+use super::{Api, Connection, TopicUuid, WireError, text};
+use kafka_protocol::messages::*;
 use std::collections::BTreeMap;
+
+const TIMEOUT_MS: i32 = 30_000;
 
 /// A config resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,97 +52,37 @@ pub struct DescribedCluster {
     pub brokers: Vec<i32>,
 }
 
-fn told<T>(code: Code, value: T) -> Result<Result<T, Code>, Malformed> {
-    Ok(if code == Code::NONE { Ok(value) } else { Err(code) })
-}
-
-/// Reads an array of (topic, array of (partition, code)) and returns the first error.
-fn first_of_partitions(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Malformed> {
-    let mut first = Code::NONE;
-    for _ in 0..answer.count()? {
-        answer.string()?;
-        for _ in 0..answer.count()? {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            if first == Code::NONE {
-                first = code;
-            }
-        }
-    }
-    told(first, ())
-}
-
-/// Reads an array of (code, message, type, name) and returns the first error.
-fn first_of_resources(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Malformed> {
-    answer.i32()?;
-    let mut first = Code::NONE;
-    for _ in 0..answer.count()? {
-        let code = Code(answer.i16()?);
-        answer.string()?;
-        answer.i8()?;
-        answer.string()?;
-        if first == Code::NONE {
-            first = code;
-        }
-    }
-    told(first, ())
-}
-
 impl Connection {
     /// Increases a topic's partition count to `count`.
     pub fn create_partitions(&mut self, topic: &str, count: i32) -> Result<(), WireError> {
-        self.begin(Api::CreatePartitions).count(1).string(topic).i32(count).i32(-1).i32(30_000).bool(false);
-        self.ask(Api::CreatePartitions, |answer| {
-            answer.i32()?;
-            first_error(answer, |answer| answer.string().map(drop))
-        })
+        let api = Api::CreatePartitions;
+        let topic = create_partitions_request::CreatePartitionsTopic::default().with_name(text(topic));
+        let topic = topic.with_count(count).with_assignments(None);
+        let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
+        api.check(api.only(self.call(api, &request)?.results)?.error_code)
     }
 
     /// Deletes the records before `offset`, or all for -1. Returns the new start offset.
     pub fn delete_records(&mut self, topic: &str, partition: i32, offset: i64) -> Result<i64, WireError> {
-        let request = self.begin(Api::DeleteRecords);
-        request.count(1).string(topic).count(1).i32(partition).i64(offset).i32(30_000);
-        self.ask(Api::DeleteRecords, |answer| {
-            answer.i32()?;
-            if answer.count()? != 1 || answer.string()?.is_none() || answer.count()? != 1 {
-                return Err(Malformed("expected exactly one partition"));
-            }
-            answer.i32()?;
-            let start = answer.i64()?;
-            told(Code(answer.i16()?), start)
-        })
+        use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+        let api = Api::DeleteRecords;
+        let partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
+        let topic = DeleteRecordsTopic::default().with_name(text(topic)).with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
+        let partition = api.only(api.only(self.call(api, &request)?.topics)?.partitions)?;
+        api.check(partition.error_code).map(|()| partition.low_watermark)
     }
 
     /// The settings set directly on a resource.
     pub fn given_settings(&mut self, kind: Resource, name: &str) -> Result<BTreeMap<String, String>, WireError> {
-        self.begin(Api::DescribeConfigs).count(1).i8(kind as i8).string(name).i32(-1).bool(false);
-        self.ask(Api::DescribeConfigs, |answer| {
-            answer.i32()?;
-            if answer.count()? != 1 {
-                return Err(Malformed("expected exactly one resource"));
-            }
-            let code = Code(answer.i16()?);
-            answer.string()?;
-            answer.i8()?;
-            answer.string()?;
-            let mut given = BTreeMap::new();
-            for _ in 0..answer.count()? {
-                let name = answer.string()?.unwrap_or_default().to_owned();
-                let value = answer.string()?.unwrap_or_default().to_owned();
-                answer.i8()?;
-                let source = answer.i8()?;
-                answer.i8()?;
-                for _ in 0..answer.count()? {
-                    answer.string()?;
-                    answer.string()?;
-                    answer.i8()?;
-                }
-                if source == kind.own_source() {
-                    given.insert(name, value);
-                }
-            }
-            told(code, given)
-        })
+        let api = Api::DescribeConfigs;
+        let resource = describe_configs_request::DescribeConfigsResource::default().with_configuration_keys(None);
+        let resource = resource.with_resource_type(kind as i8).with_resource_name(text(name));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let resource = api.only(self.call(api, &request)?.results)?;
+        api.check(resource.error_code)?;
+        let given = resource.configs.into_iter().filter(|setting| setting.config_source == kind.own_source());
+        Ok(given.map(|setting| (setting.name.to_string(), setting.value.unwrap_or_default().to_string())).collect())
     }
 
     /// Replaces all settings of a resource.
@@ -150,12 +92,14 @@ impl Connection {
         name: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<(), WireError> {
-        let request = self.begin(Api::AlterConfigs).count(1).i8(kind as i8).string(name).count(settings.len());
-        for (name, value) in settings {
-            request.string(name).string(value);
-        }
-        request.bool(false);
-        self.ask(Api::AlterConfigs, first_of_resources)
+        use alter_configs_request::{AlterConfigsResource, AlterableConfig};
+        let api = Api::AlterConfigs;
+        let settings = settings
+            .iter()
+            .map(|(name, value)| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value))));
+        let resource = AlterConfigsResource::default().with_resource_type(kind as i8).with_resource_name(text(name));
+        let request = AlterConfigsRequest::default().with_resources(vec![resource.with_configs(settings.collect())]);
+        api.check(api.only(self.call(api, &request)?.responses)?.error_code)
     }
 
     /// Changes one setting of a resource.
@@ -166,206 +110,129 @@ impl Connection {
         setting: &str,
         change: Change<'_>,
     ) -> Result<(), WireError> {
-        let request = self.begin(Api::IncrementalAlterConfigs);
-        request.count(1).i8(kind as i8).string(name).count(1).string(setting);
-        match change {
-            Change::Set(value) => request.i8(0).string(value),
-            Change::Delete => request.i8(1).nullable_string(None),
+        use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+        let api = Api::IncrementalAlterConfigs;
+        let (operation, value) = match change {
+            Change::Set(value) => (0, Some(text(value))),
+            Change::Delete => (1, None),
         };
-        request.bool(false);
-        self.ask(Api::IncrementalAlterConfigs, first_of_resources)
+        let setting = AlterableConfig::default().with_name(text(setting)).with_config_operation(operation);
+        let resource = AlterConfigsResource::default().with_resource_type(kind as i8).with_resource_name(text(name));
+        let resource = resource.with_configs(vec![setting.with_value(value)]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        api.check(api.only(self.call(api, &request)?.responses)?.error_code)
     }
 
     /// The end offset of a leader epoch.
     pub fn epoch_end(&mut self, topic: &str, partition: i32, epoch: i32) -> Result<i64, WireError> {
-        let request = self.begin(Api::OffsetForLeaderEpoch);
-        request.i32(-1).count(1).string(topic).count(1).i32(partition).i32(-1).i32(epoch);
-        self.ask(Api::OffsetForLeaderEpoch, |answer| {
-            answer.i32()?;
-            if answer.count()? != 1 || answer.string()?.is_none() || answer.count()? != 1 {
-                return Err(Malformed("expected exactly one partition"));
-            }
-            let code = Code(answer.i16()?);
-            answer.i32()?;
-            answer.i32()?;
-            told(code, answer.i64()?)
-        })
+        use offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+        let api = Api::OffsetForLeaderEpoch;
+        let partition = OffsetForLeaderPartition::default().with_partition(partition).with_leader_epoch(epoch);
+        let topic = OffsetForLeaderTopic::default().with_topic(text(topic)).with_partitions(vec![partition]);
+        let request = OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+        let partition = api.only(api.only(self.call(api, &request)?.topics)?.partitions)?;
+        api.check(partition.error_code).map(|()| partition.end_offset)
     }
 
     /// Lists a partition's producers.
     pub fn describe_producers(&mut self, topic: &str, partition: i32) -> Result<Vec<DescribedProducer>, WireError> {
-        let request = self.begin(Api::DescribeProducers).compact_count(1).compact_string(topic);
-        request.compact_count(1).i32(partition).tags().tags();
-        self.ask(Api::DescribeProducers, |answer| {
-            answer.i32()?;
-            if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("expected exactly one partition"));
-            }
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            answer.compact_string()?;
-            let mut producers = Vec::new();
-            for _ in 0..answer.compact_count()? {
-                let (id, epoch, last_sequence) = (answer.i64()?, answer.i32()?, answer.i32()?);
-                answer.i64()?;
-                answer.i32()?;
-                answer.i64()?;
-                answer.tags()?;
-                producers.push(DescribedProducer { id, epoch, last_sequence });
-            }
-            told(code, producers)
-        })
+        let api = Api::DescribeProducers;
+        let topic = describe_producers_request::TopicRequest::default().with_name(text(topic));
+        let topic = topic.with_partition_indexes(vec![partition]);
+        let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+        let partition = api.only(api.only(self.call(api, &request)?.topics)?.partitions)?;
+        api.check(partition.error_code)?;
+        let producers = partition.active_producers.iter().map(|producer| DescribedProducer {
+            id: producer.producer_id.0,
+            epoch: producer.producer_epoch,
+            last_sequence: producer.last_sequence,
+        });
+        Ok(producers.collect())
     }
 
     /// Returns a topic's id and partition count.
     pub fn describe_topic_partitions(&mut self, topic: &str) -> Result<(TopicUuid, usize), WireError> {
-        let request = self.begin(Api::DescribeTopicPartitions).compact_count(1).compact_string(topic).tags();
-        // No cursor.
-        request.i32(2_000).i8(-1).tags();
-        self.ask(Api::DescribeTopicPartitions, |answer| {
-            answer.i32()?;
-            if answer.compact_count()? != 1 {
-                return Err(Malformed("expected exactly one topic"));
-            }
-            let code = Code(answer.i16()?);
-            answer.compact_string()?;
-            let id = answer.uuid()?;
-            answer.i8()?;
-            told(code, (id, answer.compact_count()?))
-        })
+        let api = Api::DescribeTopicPartitions;
+        let topic = describe_topic_partitions_request::TopicRequest::default().with_name(text(topic));
+        let request = DescribeTopicPartitionsRequest::default().with_topics(vec![topic]);
+        let topic = api.only(self.call(api, &request)?.topics)?;
+        api.check(topic.error_code).map(|()| (topic.topic_id.into_bytes(), topic.partitions.len()))
     }
 
     /// Returns the cluster id, the controller and the brokers.
     pub fn describe_cluster(&mut self) -> Result<DescribedCluster, WireError> {
-        self.begin(Api::DescribeCluster).bool(false).tags();
-        self.ask(Api::DescribeCluster, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            answer.compact_string()?;
-            let id = answer.compact_string()?.unwrap_or_default().to_owned();
-            let controller = answer.i32()?;
-            let mut brokers = Vec::new();
-            for _ in 0..answer.compact_count()? {
-                brokers.push(answer.i32()?);
-                answer.compact_string()?;
-                answer.i32()?;
-                answer.compact_string()?;
-                answer.tags()?;
-            }
-            told(code, DescribedCluster { id, controller, brokers })
-        })
+        let api = Api::DescribeCluster;
+        let cluster = self.call(api, &DescribeClusterRequest::default())?;
+        api.check(cluster.error_code)?;
+        let brokers = cluster.brokers.iter().map(|broker| broker.broker_id.0).collect();
+        Ok(DescribedCluster { id: cluster.cluster_id.to_string(), controller: cluster.controller_id.0, brokers })
     }
 
     /// Counts the topics in the log directories.
     pub fn describe_log_dirs(&mut self) -> Result<usize, WireError> {
-        self.begin(Api::DescribeLogDirs).i32(-1);
-        self.ask(Api::DescribeLogDirs, |answer| {
-            answer.i32()?;
-            let (mut first, mut topics) = (Code::NONE, 0);
-            for _ in 0..answer.count()? {
-                let code = Code(answer.i16()?);
-                if first == Code::NONE {
-                    first = code;
-                }
-                answer.string()?;
-                for _ in 0..answer.count()? {
-                    topics += 1;
-                    answer.string()?;
-                    for _ in 0..answer.count()? {
-                        answer.i32()?;
-                        answer.i64()?;
-                        answer.i64()?;
-                        answer.i8()?;
-                    }
-                }
-            }
-            told(first, topics)
-        })
+        let api = Api::DescribeLogDirs;
+        let folders = self.call(api, &DescribeLogDirsRequest::default().with_topics(None))?.results;
+        folders.iter().map(|folder| api.check(folder.error_code).map(|()| folder.topics.len())).sum()
     }
 
     /// Returns the leader of the metadata quorum.
     pub fn describe_quorum(&mut self) -> Result<i32, WireError> {
-        let request = self.begin(Api::DescribeQuorum).compact_count(1).compact_string("__cluster_metadata");
-        request.compact_count(1).i32(0).tags().tags().tags();
-        self.ask(Api::DescribeQuorum, |answer| {
-            let code = Code(answer.i16()?);
-            if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("expected exactly one partition"));
-            }
-            answer.i32()?;
-            let of_partition = Code(answer.i16()?);
-            told(if code == Code::NONE { of_partition } else { code }, answer.i32()?)
-        })
+        use describe_quorum_request::{PartitionData, TopicData};
+        let api = Api::DescribeQuorum;
+        let topic = TopicData::default().with_topic_name(text("__cluster_metadata"));
+        let topic = topic.with_partitions(vec![PartitionData::default()]);
+        let quorum = self.call(api, &DescribeQuorumRequest::default().with_topics(vec![topic]))?;
+        api.check(quorum.error_code)?;
+        let partition = api.only(api.only(quorum.topics)?.partitions)?;
+        api.check(partition.error_code).map(|()| partition.leader_id.0)
     }
 
     /// Counts the client metrics resources.
     pub fn list_config_resources(&mut self) -> Result<usize, WireError> {
-        self.begin(Api::ListConfigResources).tags();
-        self.ask(Api::ListConfigResources, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            told(code, answer.compact_count()?)
-        })
+        let api = Api::ListConfigResources;
+        let list = self.call(api, &ListConfigResourcesRequest::default())?;
+        api.check(list.error_code).map(|()| list.config_resources.len())
     }
 
     /// Counts the reassignments in progress.
     pub fn list_partition_reassignments(&mut self) -> Result<usize, WireError> {
-        self.begin(Api::ListPartitionReassignments).i32(30_000).compact_null().tags();
-        self.ask(Api::ListPartitionReassignments, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            answer.compact_string()?;
-            told(code, answer.compact_count()?)
-        })
+        let api = Api::ListPartitionReassignments;
+        let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
+        let list = self.call(api, &request)?;
+        api.check(list.error_code).map(|()| list.topics.len())
     }
 
     /// Reassigns a partition to one broker.
     pub fn move_partition(&mut self, topic: &str, partition: i32, broker: i32) -> Result<(), WireError> {
-        let request = self.begin(Api::AlterPartitionReassignments);
-        request.i32(30_000).compact_count(1).compact_string(topic).compact_count(1).i32(partition);
-        request.compact_count(1).i32(broker).tags().tags().tags();
-        self.ask(Api::AlterPartitionReassignments, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            answer.compact_string()?;
-            if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("expected exactly one partition"));
-            }
-            answer.i32()?;
-            let of_partition = Code(answer.i16()?);
-            told(if code == Code::NONE { of_partition } else { code }, ())
-        })
+        use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+        let api = Api::AlterPartitionReassignments;
+        let partition = ReassignablePartition::default().with_partition_index(partition);
+        let partition = partition.with_replicas(Some(vec![BrokerId(broker)]));
+        let topic = ReassignableTopic::default().with_name(text(topic)).with_partitions(vec![partition]);
+        let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS);
+        let moved = self.call(api, &request.with_topics(vec![topic]))?;
+        api.check(moved.error_code)?;
+        api.check(api.only(api.only(moved.responses)?.partitions)?.error_code)
     }
 
     /// Moves a partition to a log directory.
     pub fn move_log_dir(&mut self, folder: &str, topic: &str, partition: i32) -> Result<(), WireError> {
-        let request = self.begin(Api::AlterReplicaLogDirs);
-        request.count(1).string(folder).count(1).string(topic).count(1).i32(partition);
-        self.ask(Api::AlterReplicaLogDirs, |answer| {
-            answer.i32()?;
-            first_of_partitions(answer)
-        })
+        use alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+        let api = Api::AlterReplicaLogDirs;
+        let topic = AlterReplicaLogDirTopic::default().with_name(text(topic)).with_partitions(vec![partition]);
+        let folder = AlterReplicaLogDir::default().with_path(text(folder)).with_topics(vec![topic]);
+        let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![folder]);
+        api.check(api.only(api.only(self.call(api, &request)?.results)?.partitions)?.error_code)
     }
 
     /// Elects a partition's preferred leader.
     pub fn elect_leader(&mut self, topic: &str, partition: i32) -> Result<(), WireError> {
-        let request = self.begin(Api::ElectLeaders).i8(0);
-        request.count(1).string(topic).count(1).i32(partition).i32(30_000);
-        self.ask(Api::ElectLeaders, |answer| {
-            answer.i32()?;
-            let mut first = Code(answer.i16()?);
-            for _ in 0..answer.count()? {
-                answer.string()?;
-                for _ in 0..answer.count()? {
-                    answer.i32()?;
-                    let code = Code(answer.i16()?);
-                    answer.string()?;
-                    if first == Code::NONE {
-                        first = code;
-                    }
-                }
-            }
-            told(first, ())
-        })
+        let api = Api::ElectLeaders;
+        let topic = elect_leaders_request::TopicPartitions::default().with_topic(text(topic));
+        let topics = vec![topic.with_partitions(vec![partition])];
+        let request = ElectLeadersRequest::default().with_topic_partitions(Some(topics)).with_timeout_ms(TIMEOUT_MS);
+        let elected = self.call(api, &request)?;
+        api.check(elected.error_code)?;
+        api.check(api.only(api.only(elected.replica_election_results)?.partition_result)?.error_code)
     }
 }

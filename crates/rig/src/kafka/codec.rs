@@ -114,6 +114,11 @@ impl<'a> Decoder<'a> {
         Decoder { rest: bytes }
     }
 
+    /// The bytes that are not read yet.
+    pub fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
     fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (piece, rest) = self.rest.split_at_checked(count).ok_or(Malformed("the response is truncated"))?;
         self.rest = rest;

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Group requests: membership, offsets and administration. Each uses its last non-flexible version.
+//! Group requests: membership, offsets and administration.
+//!
+//! Must not know: the layout of a message. The library `kafka-protocol` encodes and decodes these requests.
 
-use super::codec::{Decoder, Malformed};
-use super::{Api, Code, Connection, WireError, first_error};
+use super::{Api, Code, Connection, WireError, text};
+use bytes::Bytes;
+use kafka_protocol::messages::*;
 
 /// The identity of a group member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,65 +50,54 @@ pub struct CommittedOffset {
     pub error: Code,
 }
 
-fn text(answer: &mut Decoder<'_>) -> Result<String, Malformed> {
-    Ok(answer.string()?.unwrap_or_default().to_owned())
-}
-
 impl Connection {
     /// Joins with the `range` protocol and a dummy subscription. Generation -1 means that the caller must rejoin with
     /// the returned member id.
     pub fn join_group(&mut self, who: &Membership, session_ms: i32, rebalance_ms: i32) -> Result<Joined, WireError> {
-        let request = self.begin(Api::JoinGroup);
-        request.string(&who.group).i32(session_ms).i32(rebalance_ms).string(&who.member_id);
-        request.nullable_string(who.instance.as_deref()).string("consumer");
-        request.count(1).string("range").byte_string(b"");
-        self.ask(Api::JoinGroup, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            let generation = answer.i32()?;
-            answer.string()?;
-            answer.string()?;
-            let member_id = text(answer)?;
-            let mut members = Vec::new();
-            for _ in 0..answer.count()? {
-                members.push(text(answer)?);
-                answer.string()?;
-                answer.byte_string()?;
-            }
-            Ok(match code {
-                Code::NONE => Ok(Joined { generation, member_id, members }),
-                Code::MEMBER_ID_REQUIRED => Ok(Joined { generation: -1, member_id, members }),
-                code => Err(code),
-            })
-        })
+        let range = join_group_request::JoinGroupRequestProtocol::default().with_name(text("range"));
+        let request = JoinGroupRequest::default()
+            .with_group_id(text(&who.group))
+            .with_member_id(text(&who.member_id))
+            .with_group_instance_id(who.instance.as_deref().map(text))
+            .with_session_timeout_ms(session_ms)
+            .with_rebalance_timeout_ms(rebalance_ms)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![range]);
+        let joined = self.call(Api::JoinGroup, &request)?;
+        let generation = match Code(joined.error_code) {
+            Code::NONE => joined.generation_id,
+            Code::MEMBER_ID_REQUIRED => -1,
+            code => return Err(WireError::Refused { api: Api::JoinGroup, code }),
+        };
+        let members = joined.members.iter().map(|member| member.member_id.to_string()).collect();
+        Ok(Joined { generation, member_id: joined.member_id.to_string(), members })
     }
 
     /// Waits for the member's assignment. The leader passes all assignments.
     pub fn sync_group(&mut self, who: &Membership, assignments: &[(&str, &[u8])]) -> Result<Vec<u8>, WireError> {
-        let request = self.begin(Api::SyncGroup);
-        request.string(&who.group).i32(who.generation).string(&who.member_id);
-        request.nullable_string(who.instance.as_deref()).count(assignments.len());
-        for (member_id, assignment) in assignments {
-            request.string(member_id).byte_string(assignment);
-        }
-        self.ask(Api::SyncGroup, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            let assignment = answer.byte_string()?.to_vec();
-            Ok(if code == Code::NONE { Ok(assignment) } else { Err(code) })
-        })
+        let api = Api::SyncGroup;
+        let assignments = assignments.iter().map(|(member_id, assignment)| {
+            let member = sync_group_request::SyncGroupRequestAssignment::default().with_member_id(text(member_id));
+            member.with_assignment(Bytes::copy_from_slice(assignment))
+        });
+        let request = SyncGroupRequest::default()
+            .with_group_id(text(&who.group))
+            .with_member_id(text(&who.member_id))
+            .with_group_instance_id(who.instance.as_deref().map(text))
+            .with_generation_id(who.generation)
+            .with_assignments(assignments.collect());
+        let synced = self.call(api, &request)?;
+        api.check(synced.error_code).map(|()| synced.assignment.to_vec())
     }
 
     /// Sends a heartbeat.
     pub fn heartbeat(&mut self, who: &Membership) -> Result<(), WireError> {
-        let request = self.begin(Api::Heartbeat);
-        request.string(&who.group).i32(who.generation).string(&who.member_id);
-        request.nullable_string(who.instance.as_deref());
-        self.ask(Api::Heartbeat, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            Ok(if code == Code::NONE { Ok(()) } else { Err(code) })
-        })
+        let request = HeartbeatRequest::default()
+            .with_group_id(text(&who.group))
+            .with_member_id(text(&who.member_id))
+            .with_group_instance_id(who.instance.as_deref().map(text))
+            .with_generation_id(who.generation);
+        Api::Heartbeat.check(self.call(Api::Heartbeat, &request)?.error_code)
     }
 
     /// Commits (partition, offset, metadata) and returns a code for each.
@@ -115,23 +107,20 @@ impl Connection {
         topic: &str,
         offsets: &[(i32, i64, &str)],
     ) -> Result<Vec<(i32, Code)>, WireError> {
-        let request = self.begin(Api::OffsetCommit);
-        request.string(&who.group).i32(who.generation).string(&who.member_id);
-        request.nullable_string(who.instance.as_deref()).count(1).string(topic).count(offsets.len());
-        for (partition, offset, metadata) in offsets {
-            request.i32(*partition).i64(*offset).i32(-1).string(metadata);
-        }
-        self.ask(Api::OffsetCommit, |answer| {
-            answer.i32()?;
-            let mut codes = Vec::new();
-            for _ in 0..answer.count()? {
-                answer.string()?;
-                for _ in 0..answer.count()? {
-                    codes.push((answer.i32()?, Code(answer.i16()?)));
-                }
-            }
-            Ok(Ok(codes))
-        })
+        use offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+        let partitions = offsets.iter().map(|&(partition, offset, metadata)| {
+            let partition = OffsetCommitRequestPartition::default().with_partition_index(partition);
+            partition.with_committed_offset(offset).with_committed_metadata(Some(text(metadata)))
+        });
+        let topic = OffsetCommitRequestTopic::default().with_name(text(topic)).with_partitions(partitions.collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(text(&who.group))
+            .with_member_id(text(&who.member_id))
+            .with_group_instance_id(who.instance.as_deref().map(text))
+            .with_generation_id_or_member_epoch(who.generation)
+            .with_topics(vec![topic]);
+        let partitions = self.call(Api::OffsetCommit, &request)?.topics.into_iter().flat_map(|topic| topic.partitions);
+        Ok(partitions.map(|partition| (partition.partition_index, Code(partition.error_code))).collect())
     }
 
     /// Fetches a group's committed offsets for these partitions.
@@ -141,126 +130,73 @@ impl Connection {
         topic: &str,
         partitions: &[i32],
     ) -> Result<Vec<CommittedOffset>, WireError> {
-        let request = self.begin(Api::OffsetFetch);
-        request.string(group).count(1).string(topic).count(partitions.len());
-        for partition in partitions {
-            request.i32(*partition);
-        }
-        self.ask(Api::OffsetFetch, |answer| {
-            answer.i32()?;
-            let mut committed = Vec::new();
-            for _ in 0..answer.count()? {
-                answer.string()?;
-                for _ in 0..answer.count()? {
-                    let (partition, offset) = (answer.i32()?, answer.i64()?);
-                    answer.i32()?;
-                    let (metadata, error) = (text(answer)?, Code(answer.i16()?));
-                    committed.push(CommittedOffset { partition, offset, metadata, error });
-                }
-            }
-            let code = Code(answer.i16()?);
-            Ok(if code == Code::NONE { Ok(committed) } else { Err(code) })
-        })
+        let api = Api::OffsetFetch;
+        let topic = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(text(topic));
+        let topics = vec![topic.with_partition_indexes(partitions.to_vec())];
+        let request = OffsetFetchRequest::default().with_group_id(text(group)).with_topics(Some(topics));
+        let fetched = self.call(api, &request)?;
+        api.check(fetched.error_code)?;
+        let partitions = fetched.topics.into_iter().flat_map(|topic| topic.partitions);
+        let committed = partitions.map(|partition| CommittedOffset {
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            metadata: partition.metadata.unwrap_or_default().to_string(),
+            error: Code(partition.error_code),
+        });
+        Ok(committed.collect())
     }
 
     /// Leaves the group.
     pub fn leave_group(&mut self, who: &Membership) -> Result<(), WireError> {
-        let request = self.begin(Api::LeaveGroup);
-        request.string(&who.group).count(1).string(&who.member_id).nullable_string(who.instance.as_deref());
-        self.ask(Api::LeaveGroup, |answer| {
-            answer.i32()?;
-            let mut code = Code(answer.i16()?);
-            for _ in 0..answer.count()? {
-                answer.string()?;
-                answer.string()?;
-                let of_member = Code(answer.i16()?);
-                if code == Code::NONE {
-                    code = of_member;
-                }
-            }
-            Ok(if code == Code::NONE { Ok(()) } else { Err(code) })
-        })
+        let api = Api::LeaveGroup;
+        let member = leave_group_request::MemberIdentity::default().with_member_id(text(&who.member_id));
+        let member = member.with_group_instance_id(who.instance.as_deref().map(text));
+        let request = LeaveGroupRequest::default().with_group_id(text(&who.group)).with_members(vec![member]);
+        let left = self.call(api, &request)?;
+        api.check(left.error_code)?;
+        left.members.iter().try_for_each(|member| api.check(member.error_code))
     }
 
     /// Returns a group's state and members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, WireError> {
-        self.begin(Api::DescribeGroups).count(1).string(group).bool(false);
-        self.ask(Api::DescribeGroups, |answer| {
-            answer.i32()?;
-            if answer.count()? != 1 {
-                return Err(Malformed("expected exactly one group"));
-            }
-            let code = Code(answer.i16()?);
-            answer.string()?;
-            let state = text(answer)?;
-            answer.string()?;
-            answer.string()?;
-            let mut member_ids = Vec::new();
-            for _ in 0..answer.count()? {
-                member_ids.push(text(answer)?);
-                answer.string()?;
-                answer.string()?;
-                answer.string()?;
-                answer.byte_string()?;
-                answer.byte_string()?;
-            }
-            Ok(if code == Code::NONE { Ok(DescribedGroup { state, member_ids }) } else { Err(code) })
-        })
+        let api = Api::DescribeGroups;
+        let request = DescribeGroupsRequest::default().with_groups(vec![text(group)]);
+        let group = api.only(self.call(api, &request)?.groups)?;
+        api.check(group.error_code)?;
+        let member_ids = group.members.iter().map(|member| member.member_id.to_string()).collect();
+        Ok(DescribedGroup { state: group.group_state.to_string(), member_ids })
     }
 
     /// The names of all groups.
     pub fn list_groups(&mut self) -> Result<Vec<String>, WireError> {
-        self.begin(Api::ListGroups);
-        self.ask(Api::ListGroups, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            let mut groups = Vec::new();
-            for _ in 0..answer.count()? {
-                groups.push(text(answer)?);
-                answer.string()?;
-            }
-            Ok(if code == Code::NONE { Ok(groups) } else { Err(code) })
-        })
+        let api = Api::ListGroups;
+        let list = self.call(api, &ListGroupsRequest::default())?;
+        api.check(list.error_code).map(|()| list.groups.iter().map(|group| group.group_id.to_string()).collect())
     }
 
     /// Deletes an empty group and its offsets.
     pub fn delete_group(&mut self, group: &str) -> Result<(), WireError> {
-        self.begin(Api::DeleteGroups).count(1).string(group);
-        self.ask(Api::DeleteGroups, |answer| {
-            answer.i32()?;
-            first_error(answer, |_| Ok(()))
-        })
+        let api = Api::DeleteGroups;
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![text(group)]);
+        api.check(api.only(self.call(api, &request)?.results)?.error_code)
     }
 
     /// Deletes a group's committed offset for one partition.
     pub fn delete_offset(&mut self, group: &str, topic: &str, partition: i32) -> Result<(), WireError> {
-        self.begin(Api::OffsetDelete).string(group).count(1).string(topic).count(1).i32(partition);
-        self.ask(Api::OffsetDelete, |answer| {
-            let mut code = Code(answer.i16()?);
-            answer.i32()?;
-            for _ in 0..answer.count()? {
-                answer.string()?;
-                for _ in 0..answer.count()? {
-                    answer.i32()?;
-                    let of_partition = Code(answer.i16()?);
-                    if code == Code::NONE {
-                        code = of_partition;
-                    }
-                }
-            }
-            Ok(if code == Code::NONE { Ok(()) } else { Err(code) })
-        })
+        use offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+        let api = Api::OffsetDelete;
+        let partition = OffsetDeleteRequestPartition::default().with_partition_index(partition);
+        let topic = OffsetDeleteRequestTopic::default().with_name(text(topic)).with_partitions(vec![partition]);
+        let request = OffsetDeleteRequest::default().with_group_id(text(group)).with_topics(vec![topic]);
+        let deleted = self.call(api, &request)?;
+        api.check(deleted.error_code)?;
+        api.check(api.only(api.only(deleted.topics)?.partitions)?.error_code)
     }
 
     /// Returns the id of a group's coordinator.
     pub fn find_coordinator(&mut self, group: &str) -> Result<i32, WireError> {
-        self.begin(Api::FindCoordinator).string(group).i8(0);
-        self.ask(Api::FindCoordinator, |answer| {
-            answer.i32()?;
-            let code = Code(answer.i16()?);
-            answer.string()?;
-            let node_id = answer.i32()?;
-            Ok(if code == Code::NONE { Ok(node_id) } else { Err(code) })
-        })
+        let api = Api::FindCoordinator;
+        let found = self.call(api, &FindCoordinatorRequest::default().with_key(text(group)))?;
+        api.check(found.error_code).map(|()| found.node_id.0)
     }
 }

@@ -5,6 +5,9 @@
 //! Owns: one connection, framing, one version of each request, and request counts.
 //! Must not know: which broker responds, or what the records mean. The client is validated against Apache Kafka.
 //!
+//! `codec` encodes the requests of this file, so that loads copy no records and floods can lie. The library
+//! `kafka-protocol` encodes the requests of `admin` and `groups`.
+//!
 //! To pipeline, call `send_*` several times and receive the responses in order. The caller must limit its in-flight
 //! requests, or both sides block in write.
 
@@ -14,6 +17,7 @@ pub mod groups;
 
 use bytes::Bytes;
 use codec::{Decoder, Encoder, Malformed};
+use kafka_protocol::protocol::{Decodable, Request, StrBytes};
 use model::batch::{self, Header, Record, Records};
 use model::compression::Compression;
 use std::collections::BTreeMap;
@@ -105,6 +109,19 @@ apis! {
     DescribeProducers = 61, 0, Flexible;
     ListConfigResources = 74, 0, Flexible;
     DescribeTopicPartitions = 75, 0, Flexible;
+}
+
+impl Api {
+    /// Turns the error code of a response into an error.
+    fn check(self, code: i16) -> Result<(), WireError> {
+        Code(code).check(self)
+    }
+
+    /// The result for the only topic, partition or group of a request.
+    fn only<T>(self, results: Vec<T>) -> Result<T, WireError> {
+        let only = <[T; 1]>::try_from(results).map(|[result]| result);
+        only.map_err(|_| WireError::Malformed { api: self, why: "expected exactly one result" })
+    }
 }
 
 /// Request counts across all connections. They show which requests a run exercised.
@@ -405,6 +422,20 @@ impl Connection {
         }
     }
 
+    /// Sends a request of `kafka-protocol`, and waits for the response.
+    ///
+    /// # Panics
+    /// The request is not of the kind `api`, or sets a field that this client's version lacks.
+    fn call<R: Request>(&mut self, api: Api, request: &R) -> Result<R::Response, WireError> {
+        let (key, version) = api.key_and_version();
+        assert_eq!(key, R::KEY, "{api:?} names another request");
+        request.encode(&mut self.begin(api).bytes, version).expect("the request fits its version");
+        self.ask(api, |answer| match R::Response::decode(&mut answer.rest(), version) {
+            Ok(response) => Ok(Ok(response)),
+            Err(_) => Err(Malformed("the response does not match its schema")),
+        })
+    }
+
     /// The broker's supported APIs as (key, minimum version, maximum version).
     pub fn api_versions(&mut self) -> Result<Vec<(i16, i16, i16)>, WireError> {
         self.begin(Api::Versions);
@@ -629,6 +660,11 @@ impl AsFd for Connection {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.stream.get_ref().as_fd()
     }
+}
+
+/// A string of `kafka-protocol`, or a name that wraps one.
+fn text<T: From<StrBytes>>(text: &str) -> T {
+    StrBytes::from_string(text.to_owned()).into()
 }
 
 fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, Code>, Malformed> {
