@@ -9,6 +9,7 @@
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
 //!   `bucket` (tiered storage and the cluster).
+//! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
 //! The crate `rig` has the clients and starts the broker.
 
@@ -18,6 +19,7 @@ mod bucket;
 mod cells;
 mod chart;
 mod comparison;
+mod cost;
 mod fairness;
 mod floors;
 mod goals;
@@ -113,6 +115,8 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
+    /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
+    Cost(cost::Options),
     /// Measure the machine's limits: loopback, disk and memory
     Floors,
     /// Regenerate the tables and the chart in docs/benchmarks/ from the recorded results
@@ -173,6 +177,7 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
         }
         Command::Mqtt(plan) => mqtt::run(mqtt::MqttPlan { root, program, ..plan }).map(|()| true),
         Command::Bucket(options) => bucket::SUITE.run(&options, &root, &program),
+        Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),
         Command::Floors => {
             let folder = root.join("target").join("bench");
             let floors = floors::measure(&folder, floors::FloorPlan::QUICK).map_err(|error| error.to_string())?;

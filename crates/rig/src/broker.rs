@@ -8,6 +8,7 @@
 
 use crate::process;
 use serde::Deserialize;
+use std::ffi::OsString;
 use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader};
@@ -33,8 +34,8 @@ pub struct BrokerPlan {
     pub log: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
-    /// The `cgroup.procs` file of a cgroup to enter before starting.
-    pub memory_group: Option<PathBuf>,
+    /// The words before the program. The launcher must run the broker in its own process, so that signals arrive.
+    pub launcher: Vec<OsString>,
 }
 
 impl BrokerPlan {
@@ -46,7 +47,7 @@ impl BrokerPlan {
             log: data_dir.with_extension("log"),
             arguments: Vec::new(),
             environment: Vec::new(),
-            memory_group: None,
+            launcher: Vec::new(),
         }
     }
 
@@ -263,16 +264,11 @@ impl From<&Broker> for Endpoints {
     }
 }
 
-/// Builds the command. With a cgroup, a shell joins it before `exec`, so the broker sees its limit.
 fn program(plan: &BrokerPlan) -> Command {
-    match &plan.memory_group {
-        None => Command::new(&plan.program),
-        Some(door) => {
-            let mut command = Command::new("sh");
-            command.args(["-c", "echo 0 > \"$0\" && exec \"$@\""]).arg(door).arg(&plan.program);
-            command
-        }
-    }
+    let Some((launcher, arguments)) = plan.launcher.split_first() else { return Command::new(&plan.program) };
+    let mut command = Command::new(launcher);
+    command.args(arguments).arg(&plan.program);
+    command
 }
 
 fn ready_line(reader: &OwnedFd, time_limit: Duration) -> Result<Addresses, String> {

@@ -38,6 +38,29 @@ pub fn ran_seconds(pid: u32) -> io::Result<f64> {
     Ok(nanos as f64 / 1e9)
 }
 
+/// Whether no thread of a process runs, waits for a processor or waits for a disk.
+///
+/// One pass over the threads could miss a thread that wakes an earlier thread and then sleeps. Two passes that find the
+/// same counts of context switches miss nothing.
+pub fn is_asleep(pid: u32) -> io::Result<bool> {
+    let switches = || {
+        let mut counts = Vec::new();
+        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+            match fs::read_to_string(thread?.path().join("status")) {
+                Ok(status) if status.contains("State:\tS") => {
+                    counts.extend(status.lines().filter(|line| line.contains("ctxt_switches")).map(str::to_owned));
+                }
+                Ok(status) if status.contains("State:\tZ") => return Err(io::Error::other("the process has ended")),
+                // The thread is busy, or has just ended.
+                Ok(_) | Err(_) => return Ok(None),
+            }
+        }
+        Ok(Some(counts))
+    };
+    let first = switches()?;
+    Ok(first.is_some() && first == switches()?)
+}
+
 /// The resident set size of a process.
 pub fn resident_bytes(pid: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -198,6 +221,7 @@ mod tests {
         let pid = std::process::id();
         assert!(cpu_seconds(pid).unwrap() >= 0.0);
         assert!(resident_bytes(pid).unwrap() > 100_000);
+        assert!(!is_asleep(pid).unwrap());
         assert!(MachineCpu::now().unwrap().busy_s > 0.0);
         assert!(machine_memory_bytes().unwrap() > resident_bytes(pid).unwrap());
     }

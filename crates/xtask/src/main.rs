@@ -52,6 +52,8 @@ cargo xtask COMMAND [--install]
                                       stop the store, kill owners and restart a cluster under load
   bench bucket [--only PART] [--percent N]
                                       measure tiered storage, the log in a bucket, the cluster and its costs
+  bench cost [--only PATH] [--record REASON]
+                                      count instructions and allocations on the hot paths, and fail if they grew
   bench kafka [--quick] [--only ROW] [--bulk-gb N]
                                       compare with Apache Kafka and check the performance goals
   bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)

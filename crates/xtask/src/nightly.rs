@@ -66,6 +66,7 @@ const STEPS: &[Step] = &[
     more(2, "sim --release owners --shards 2", "--seeds", 2_000),
     more(6, "sim --release cluster --require-sometimes", "--seeds", 8_000),
     more(4, "sim --release meta", "--seeds", 1_000),
+    step(12, "bench cost"),
     more(12, "torture kill", "--rounds", 200),
     more(8, "torture power", "--cuts", 10),
     step(1, "torture kill-mqtt --rounds 50"),

@@ -3,11 +3,14 @@
 //!
 //! The release builds are here. `checked.rs` has the build of the tests, and `dist.rs` the broker of the benchmarks.
 
+use crate::missing::SystemProgram;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
 use crate::{checked, dist, process};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+const VALGRIND: SystemProgram = SystemProgram::new("valgrind", "valgrind");
 
 /// A release build.
 pub struct Build(&'static str);
@@ -85,38 +88,35 @@ pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> 
 
 /// `cargo xtask bench ARGS`.
 pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    // `table` uses recorded results and needs no broker build.
-    let is_table = arguments.first().is_some_and(|word| word == "table");
-    with_bench(
-        workspace,
-        arguments,
-        || if is_table { Ok(Some(broker(workspace))) } else { dist::build(workspace, false) },
-    )
+    if !process::pass_through(&mut BENCH.command(workspace))? {
+        return Ok(false);
+    }
+    let broker = match arguments.first().map(String::as_str) {
+        // `table` uses recorded results and needs no broker build.
+        Some("table") => Some(broker(workspace)),
+        // The distribution's code follows a recorded profile, so its counts would not repeat.
+        Some("cost") => {
+            VALGRIND.find(workspace).map_err(|missing| missing.reason)?;
+            clean_broker(workspace)?
+        }
+        _ => dist::build(workspace, false)?,
+    };
+    broker.map_or(Ok(false), |broker| process::pass_through(&mut bench_command(workspace, &broker, arguments)))
 }
 
 /// `cargo xtask torture ARGS`. `--planted BUG` builds the broker in a separate directory, so the normal binary stays
 /// free of planted bugs.
 pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    let planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
     if !process::pass_through(&mut TORTURE.command(workspace))? {
         return Ok(false);
     }
-    let Some(broker) = (if planted { planted_broker(workspace) } else { clean_broker(workspace) })? else {
-        return Ok(false);
+    let is_planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
+    let broker = match arguments.first().map(String::as_str) {
+        Some("table") => Some(broker(workspace)),
+        _ if is_planted => planted_broker(workspace)?,
+        _ => clean_broker(workspace)?,
     };
-    process::pass_through(&mut torture_command(workspace, &broker, arguments))
-}
-
-fn with_bench(
-    workspace: &Workspace,
-    arguments: &[String],
-    broker: impl FnOnce() -> Result<Option<PathBuf>, String>,
-) -> Result<bool, String> {
-    if !process::pass_through(&mut BENCH.command(workspace))? {
-        return Ok(false);
-    }
-    let Some(broker) = broker()? else { return Ok(false) };
-    process::pass_through(&mut bench_command(workspace, &broker, arguments))
+    broker.map_or(Ok(false), |broker| process::pass_through(&mut torture_command(workspace, &broker, arguments)))
 }
 
 /// `cargo xtask peer NAME ARGS`: runs another broker in the foreground, using its script in `bench/peers/`.

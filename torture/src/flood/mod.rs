@@ -128,7 +128,8 @@ pub fn run(plan: &FloodPlan) -> Result<bool, String> {
 
 fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, &str)]) -> BrokerPlan {
     let mut broker = BrokerPlan::new(&plan.program, &folder.join("data")).with_amqp();
-    broker.memory_group = Some(cap.door());
+    // The shell joins the cgroup before `exec`, so the broker sees its limit.
+    broker.launcher = vec!["sh".into(), "-c".into(), r#"echo 0 > "$0" && exec "$@""#.into(), cap.door().into()];
     // Per-address limits keep their defaults. The attackers use several addresses.
     broker.environment = more.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     broker

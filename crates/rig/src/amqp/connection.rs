@@ -146,7 +146,7 @@ impl Connection {
         loop {
             let rest = std::mem::take(&mut self.rest);
             let mut frames = Frames::new(&rest);
-            while let Some(frame) = frames.next()? {
+            while let Some(frame) = frames.next_frame()? {
                 let taken = match frame {
                     Frame::Method { method, arguments } => refuse_close(method, arguments),
                     _ => Ok(()),
@@ -214,7 +214,7 @@ impl Connection {
             };
             let end = kept + count;
             let mut frames = Frames::new(&buffer[..end]);
-            while let Some(frame) = frames.next()? {
+            while let Some(frame) = frames.next_frame()? {
                 if let Frame::Method { method, arguments } = frame {
                     refuse_close(method, arguments)?;
                 }

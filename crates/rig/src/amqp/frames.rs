@@ -305,7 +305,7 @@ impl<'a> Frames<'a> {
     }
 
     /// Parses the next complete frame. Validates only the frame-end byte.
-    pub fn next(&mut self) -> Result<Option<Frame<'a>>, MalformedFrame> {
+    pub fn next_frame(&mut self) -> Result<Option<Frame<'a>>, MalformedFrame> {
         let bytes = self.bytes;
         if bytes.len() < FRAME_HEAD {
             return Ok(None);
@@ -380,16 +380,16 @@ mod tests {
         put_ack(&mut bytes, 7, true);
         put_method(&mut bytes, QUEUE_DECLARE, &Arguments::default().short("q").table(&[("a", "b")]));
         let mut frames = Frames::new(&bytes);
-        assert_eq!(frames.next(), Ok(Some(Frame::Ack { tag: 7, multiple: true })));
+        assert_eq!(frames.next_frame(), Ok(Some(Frame::Ack { tag: 7, multiple: true })));
         let arguments = &[1, b'q', 0, 0, 0, 8, 1, b'a', b'S', 0, 0, 0, 1, b'b'][..];
-        assert_eq!(frames.next(), Ok(Some(Frame::Method { method: QUEUE_DECLARE, arguments })));
-        assert_eq!(frames.next(), Ok(None));
+        assert_eq!(frames.next_frame(), Ok(Some(Frame::Method { method: QUEUE_DECLARE, arguments })));
+        assert_eq!(frames.next_frame(), Ok(None));
 
         let mut cut = Frames::new(&bytes[..30]);
-        assert!(matches!(cut.next(), Ok(Some(_))));
-        assert_eq!((cut.next(), cut.rest().len()), (Ok(None), 30 - 21));
+        assert!(matches!(cut.next_frame(), Ok(Some(_))));
+        assert_eq!((cut.next_frame(), cut.rest().len()), (Ok(None), 30 - 21));
         bytes[20] = 0;
-        assert_eq!(Frames::new(&bytes).next(), Err(MalformedFrame));
+        assert_eq!(Frames::new(&bytes).next_frame(), Err(MalformedFrame));
     }
 
     #[test]
@@ -398,9 +398,9 @@ mod tests {
         let properties = Properties { correlation_id: Some(b"12"), reply_to: Some(b"me"), ..Properties::default() };
         put_message(&mut bytes, b"", b"calls", properties, b"question");
         let mut frames = Frames::new(&bytes);
-        assert!(matches!(frames.next(), Ok(Some(Frame::Method { method: BASIC_PUBLISH, .. }))));
-        let Ok(Some(Frame::Header { body_bytes: 8, properties })) = frames.next() else { panic!("no header") };
+        assert!(matches!(frames.next_frame(), Ok(Some(Frame::Method { method: BASIC_PUBLISH, .. }))));
+        let Ok(Some(Frame::Header { body_bytes: 8, properties })) = frames.next_frame() else { panic!("no header") };
         assert_eq!(who_asks(properties), Some((&b"12"[..], &b"me"[..])));
-        assert_eq!(frames.next(), Ok(Some(Frame::Body(b"question"))));
+        assert_eq!(frames.next_frame(), Ok(Some(Frame::Body(b"question"))));
     }
 }

@@ -60,7 +60,8 @@ impl Link {
         Ok(!self.input.is_empty() || poll(&mut sockets, Some(&wait)).map_err(io::Error::from)? > 0)
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    /// Sends the queued requests now.
+    pub fn flush(&mut self) -> io::Result<()> {
         self.socket.write_all(&self.out).map(|()| self.out.clear())
     }
 }
@@ -82,6 +83,8 @@ impl From<io::Error> for Fault {
         Fault::Io(error)
     }
 }
+
+impl std::error::Error for Fault {}
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
