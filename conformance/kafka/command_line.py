@@ -2,7 +2,7 @@
 """Runs Polylog's own command line: `polylog topic`, `group`, `produce` and `consume`.
 
 Every case creates its topic through Polylog's HTTP API, so other brokers skip these cases.
-crates/polylog/tests/it/cli/mod.rs checks the output for people.
+crates/polylog/tests/it/cli/ checks the output for people.
 """
 
 import json

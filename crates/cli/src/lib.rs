@@ -1,34 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The commands that talk to a running broker. Each noun has one file.
+//! The commands of `polylog` that talk to a running broker.
 //!
-//! Administrative commands call `/v1` through `api.rs`. `produce` and `consume` are Kafka clients and connect through
-//! `broker.rs`.
+//! | folder | holds |
+//! |---|---|
+//! | `commands/` | one file for each noun; `mod.rs` lists the nouns and places each noun in `polylog --help` |
+//! | `remote/` | the flags that name a broker, and the clients of `/v1`, Kafka and AMQP |
+//! | `terminal/` | tables, JSON, questions, input lines and Ctrl-C |
 //!
-//! Owns: the commands' flags, output and exit codes. Must not know: how the node serves, or how an operation works.
+//! A new verb is a variant in its noun's file. A new noun is a file, a variant of [`Command`] and a name in
+//! [`OVERVIEW`]. The binary needs no change for either.
+//!
+//! Owns: flags, output and exit codes. Must not know: how a node serves, or how an operation works.
 
-pub mod api;
-mod broker;
-mod client;
-pub mod consume;
-pub mod definitions;
-pub mod group;
-mod interrupt;
-mod lines;
-mod mosquitto_acl;
-pub mod nodes;
+mod commands;
+pub mod help;
 pub mod outcome;
-mod output;
-pub mod permission;
-pub mod policy;
-pub mod produce;
-mod prompt;
-pub mod quota;
-pub mod ready;
-mod record_text;
-pub mod rule;
-pub mod topic;
-pub mod user;
-pub mod vhost;
+mod remote;
+mod terminal;
+
+pub use commands::{Command, OVERVIEW, ready};
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// Returns the shell commands with which a newcomer writes and reads a first message at this Kafka address.
+pub fn first_commands(program: &str, kafka: SocketAddr) -> [String; 2] {
+    let is_default = kafka == (Ipv4Addr::LOCALHOST, remote::kafka::DEFAULT_PORT).into();
+    let server = if is_default { String::new() } else { format!(" --server {kafka}") };
+    [
+        format!("echo hello | {program} produce greetings --create{server}"),
+        format!("{program} consume greetings{server}"),
+    ]
+}
 
 /// Returns the wall clock in milliseconds since 1970.
 fn now_ms() -> i64 {

@@ -1,32 +1,41 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Exit codes and error messages of the client commands.
+//! Exit codes and error messages. A message says what went wrong, and then which flag or command may help.
 
-use crate::client::producer::ProduceError;
-use crate::client::refusal::ClientError;
+use crate::terminal::output::plain;
 use head_kafka::wire::ErrorCode;
-use head_kafka::wire::error_names::name_of;
+use kafka_client::ClientError;
+use kafka_client::tls::TlsError;
+use ops::text::nearest::nearest;
+use rustls::{AlertDescription, CertificateError};
+use std::fmt::Display;
 use std::io::ErrorKind;
+use std::process::ExitCode;
 
 /// The broker rejected the request, or the command failed.
 pub const FAILED: u8 = 1;
-/// Invalid arguments.
+/// Invalid arguments or settings.
 pub const USAGE: u8 = 2;
-/// The topic, partition or group does not exist.
+/// The named object does not exist.
 pub const NOT_FOUND: u8 = 3;
 /// The broker is unreachable or does not respond.
 pub const UNREACHABLE: u8 = 4;
 
-/// Footer for the help of every client command.
-pub const HELP: &str = "\
-Data goes to standard output and diagnostics to standard error.
-Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 not found, 4 broker unreachable.";
-
-/// The exit code and message of a failed command.
+/// The exit code and message of a command that ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandError {
     pub exit: u8,
     /// Empty for a silent exit.
     pub text: String,
+}
+
+/// Prints a command's error, if there is one, and returns the exit code.
+pub fn finish(outcome: Result<(), CommandError>) -> ExitCode {
+    let Err(CommandError { exit, text }) = outcome else { return ExitCode::SUCCESS };
+    if !text.is_empty() {
+        // The text may quote a broker or the name of an object.
+        eprintln!("polylog: {}", text.lines().map(plain).collect::<Vec<_>>().join("\n"));
+    }
+    ExitCode::from(exit)
 }
 
 impl CommandError {
@@ -38,19 +47,77 @@ impl CommandError {
         CommandError::new(FAILED, text)
     }
 
+    pub fn usage(text: impl Into<String>) -> CommandError {
+        CommandError::new(USAGE, text)
+    }
+
     /// Joins the failures of several objects. The first failure sets the exit code.
-    pub fn all(errors: Vec<CommandError>) -> Result<(), CommandError> {
+    pub(crate) fn all(errors: Vec<CommandError>) -> Result<(), CommandError> {
         let lines: Vec<&str> = errors.iter().map(|error| error.text.as_str()).collect();
         errors.first().map_or(Ok(()), |first| Err(CommandError::new(first.exit, lines.join("\npolylog: "))))
     }
 
-    pub fn usage(text: impl Into<String>) -> CommandError {
-        CommandError::new(USAGE, text)
+    /// Reports a missing object, and suggests the nearest of the `existing` names.
+    pub(crate) fn missing(noun: &str, name: &str, existing: impl IntoIterator<Item = String>) -> CommandError {
+        let advice = match nearest(name, existing.into_iter().filter(|other| !other.is_empty())) {
+            Some(nearest) => format!("did you mean {nearest:?}?"),
+            None => format!("see `polylog {noun} list`"),
+        };
+        CommandError::new(NOT_FOUND, format!("there is no {noun} {name:?}; {advice}"))
+    }
+
+    /// Reports that nothing accepts connections at `server`. `flag` names the flag and the variable of that address.
+    pub(crate) fn unreachable(server: &dyn Display, why: &dyn Display, flag: &str) -> CommandError {
+        let advice = format!("Is the broker running? Start it with `polylog serve`, or set {flag}.");
+        CommandError::new(UNREACHABLE, format!("cannot reach a broker at {server}: {why}.\n{advice}"))
+    }
+
+    pub(crate) fn of_tls(server: &dyn Display, why: &rustls::Error) -> CommandError {
+        use CertificateError::{BadSignature, NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
+        let advice = match why {
+            rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+                "\nNo trusted authority signed the broker's certificate. Pass the right authority with --ca-file."
+            }
+            rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+                "\nUse a host name that the broker's certificate lists."
+            }
+            rustls::Error::InvalidCertificate(Other(cause)) if cause.to_string().contains("CaUsedAsEndEntity") => {
+                "\nThe broker presents an authority's certificate. Make one with basicConstraints=critical,CA:FALSE."
+            }
+            rustls::Error::AlertReceived(AlertDescription::CertificateRequired) => {
+                "\nPass a client certificate with --cert-file and --key-file."
+            }
+            rustls::Error::InvalidMessage(_) => "\nDoes that port speak TLS?",
+            _ => "",
+        };
+        CommandError::failed(format!("TLS with {server} failed: {why}.{advice}"))
+    }
+
+    /// Adds advice to an error of a connection. `flag` names the flag and the variable of the broker's address.
+    pub(crate) fn of_client(error: ClientError, flag: &str) -> CommandError {
+        let (exit, advice) = match &error {
+            ClientError::Unreachable { server, why } => return CommandError::unreachable(server, why, flag),
+            ClientError::Tls { server, why } => return CommandError::of_tls(server, why),
+            ClientError::Lost { .. } => {
+                (UNREACHABLE, ".\nHas the broker stopped? If not, check the port, --login and --tls.")
+            }
+            ClientError::Silent { .. } => (UNREACHABLE, ""),
+            ClientError::NeedsTls { .. } => (FAILED, "; pass --tls or --ca-file"),
+            ClientError::NoTopic { .. } => (NOT_FOUND, ""),
+            ClientError::Refused { error_code, .. } => (exit_of(*error_code), ""),
+            ClientError::Malformed { .. } => (FAILED, ". Is that a Kafka listener?"),
+            ClientError::Login { .. }
+            | ClientError::Unsupported { .. }
+            | ClientError::NoLeader { .. }
+            | ClientError::Damaged { .. }
+            | ClientError::Cancelled => (FAILED, ""),
+        };
+        CommandError::new(exit, format!("{error}{advice}"))
     }
 }
 
 /// Maps a Kafka error code to an exit code.
-pub fn exit_of(error_code: i16) -> u8 {
+pub(crate) fn exit_of(error_code: i16) -> u8 {
     match ErrorCode::from_number(error_code) {
         Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::GroupIdNotFound) => NOT_FOUND,
         _ => FAILED,
@@ -59,48 +126,13 @@ pub fn exit_of(error_code: i16) -> u8 {
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> CommandError {
-        let exit = match &error {
-            ClientError::Unreachable { .. } | ClientError::Silent { .. } => UNREACHABLE,
-            ClientError::NotFound { .. } => NOT_FOUND,
-            ClientError::Refused { error_code, .. } => exit_of(*error_code),
-            ClientError::Unsupported { .. }
-            | ClientError::Malformed { .. }
-            | ClientError::NoLeader { .. }
-            | ClientError::Damaged { .. }
-            | ClientError::Interrupted => FAILED,
-        };
-        CommandError::new(exit, error.to_string())
+        CommandError::of_client(error, "--server or POLYLOG_SERVER")
     }
 }
 
-impl From<ProduceError> for CommandError {
-    fn from(error: ProduceError) -> CommandError {
-        match error {
-            ProduceError::Client(error) => error.into(),
-            ProduceError::Refused { first_line, last_line, partition, error_code, message } => {
-                let lines = if first_line == last_line {
-                    format!("line {first_line}")
-                } else {
-                    format!("the batch of lines {first_line} to {last_line}")
-                };
-                let message = message.map(|message| format!(": {message}")).unwrap_or_default();
-                CommandError::new(
-                    exit_of(error_code),
-                    format!("{lines} was refused by partition {partition}: {}{message}", name_of(error_code)),
-                )
-            }
-            ProduceError::NoPartition { line, partition, count } => CommandError::new(
-                NOT_FOUND,
-                format!(
-                    "line {line}: there is no partition {partition}; the topic has partitions 0 to {}",
-                    count.saturating_sub(1)
-                ),
-            ),
-            ProduceError::Unfit { line, why } => CommandError::failed(format!("line {line}: {why}")),
-            ProduceError::Late { first_line, why } => CommandError::failed(format!(
-                "line {first_line} timed out and may or may not have been written; last error: {why}"
-            )),
-        }
+impl From<TlsError> for CommandError {
+    fn from(error: TlsError) -> CommandError {
+        CommandError::usage(error.to_string())
     }
 }
 

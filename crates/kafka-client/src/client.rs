@@ -1,81 +1,86 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The command line's blocking clients: a Kafka client for `produce` and `consume`, and an HTTP client (`http.rs`).
+//! The connections to one cluster, and the choice of the broker for each request.
 //!
-//! The Kafka client speaks only the published protocol, so the client also works with Apache Kafka.
-//!
-//! Owns: the connections to one cluster, and the choice of the broker for each request.
-//! Must not know: flags, or how results are printed.
-//! Bounds: a response has at most `RESPONSE_BYTES_MAX` bytes. Every wait and every series of retries has a deadline.
+//! Owns: the brokers' addresses, reconnecting, and the deadline of a series of retries.
+//! Must not know: the meaning of any request but Metadata.
 
-pub mod assignor;
-pub mod connection;
-pub mod credentials;
-pub mod fetcher;
-pub mod groups;
-pub mod http;
-pub mod member;
-pub mod producer;
-pub mod refusal;
-pub mod request;
-pub mod topics;
-
-use connection::Connection;
-use credentials::Credentials;
-use head_kafka::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
-use head_kafka::wire::{ErrorCode, error_names};
-use refusal::ClientError;
-use request::Request;
+use crate::connection::Connection;
+use crate::error::ClientError;
+use crate::request::Request;
+use crate::sasl::Sasl;
+use crate::tls::Tls;
+use head_kafka::wire::error_names::is_retriable;
+use head_kafka::wire::messages::metadata::{MetadataBroker, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Backoff between retries.
-const PAUSE_MS: u64 = 100;
+/// The pause between two retries.
+pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The settings of every connection of a client.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The name under which brokers list, log and limit the client.
+    pub client_id: String,
+    /// Bounds each request, and each series of retries. Must not be zero.
+    pub timeout: Duration,
+    /// `None` is plaintext.
+    pub tls: Option<Tls>,
+    /// `None` sends no login.
+    pub sasl: Option<Sasl>,
+}
+
+impl Config {
+    /// Plaintext without a login, and a timeout of 30 seconds.
+    pub fn new(client_id: &str) -> Config {
+        Config { client_id: client_id.to_owned(), timeout: Duration::from_secs(30), tls: None, sasl: None }
+    }
+}
 
 /// A client of one cluster, reached through a bootstrap broker.
 pub struct Client {
-    timeout: Duration,
-    credentials: Option<Credentials>,
+    config: Config,
     /// The bootstrap connection. It carries the requests that any broker can serve.
-    named: Connection,
+    bootstrap: Connection,
     others: BTreeMap<i32, Connection>,
     /// Advertised addresses from the latest metadata.
     brokers: BTreeMap<i32, String>,
 }
 
 impl Client {
-    /// Connects to the broker at `server` (`host:port`).
+    /// Connects to the broker at `server` (`host:port`) and logs in. The first connection gets no retry.
     ///
     /// # Errors
-    /// The broker is unreachable, or its response is malformed.
-    pub fn connect(server: &str, timeout: Duration, credentials: Option<Credentials>) -> Result<Client, ClientError> {
-        let named = Connection::open(server, timeout, credentials.as_ref())?;
-        Ok(Client { timeout, credentials, named, others: BTreeMap::new(), brokers: BTreeMap::new() })
+    /// The broker is unreachable, TLS or the login fails, or the response is malformed.
+    pub fn connect(server: &str, config: Config) -> Result<Client, ClientError> {
+        let bootstrap = Connection::open(server, &config)?;
+        Ok(Client { config, bootstrap, others: BTreeMap::new(), brokers: BTreeMap::new() })
     }
 
-    /// Sends a request to the bootstrap broker.
+    /// Sends a request to the bootstrap broker, once. The error codes in the response are the caller's concern.
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        self.named.call(request)
+        self.bootstrap.call(request)
     }
 
     /// Returns the connection to a broker, opening it on first use. A single-broker cluster reuses the bootstrap
     /// connection, so an unreachable advertised address does no harm.
-    pub fn broker(&mut self, id: i32) -> Result<&mut Connection, ClientError> {
+    pub(crate) fn broker(&mut self, id: i32) -> Result<&mut Connection, ClientError> {
         if self.brokers.len() < 2 {
-            return Ok(&mut self.named);
+            return Ok(&mut self.bootstrap);
         }
         let lost = self.others.get(&id).is_some_and(Connection::is_broken);
         if lost || !self.others.contains_key(&id) {
             let Some(address) = self.brokers.get(&id) else {
                 return Err(ClientError::NoLeader { what: format!("broker {id}") });
             };
-            self.others.insert(id, Connection::open(address, self.timeout, self.credentials.as_ref())?);
+            self.others.insert(id, Connection::open(address, &self.config)?);
         }
         self.others.get_mut(&id).ok_or_else(|| ClientError::NoLeader { what: format!("broker {id}") })
     }
 
     /// Sends a repeatable request to one broker. `None` means that the broker has left a cluster, and the caller must
     /// look up the successor.
-    fn try_broker<R: Request>(
+    pub(crate) fn try_broker<R: Request>(
         &mut self,
         id: i32,
         request: &R,
@@ -89,7 +94,7 @@ impl Client {
         }
     }
 
-    /// Sends a read-only request. Reconnects and retries once, because brokers close idle connections.
+    /// Sends a repeatable request. Reconnects and retries once, because brokers close idle connections.
     pub fn look_up<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         match self.call(request) {
             Err(error) if error.is_lost_connection() => {
@@ -105,17 +110,17 @@ impl Client {
     pub fn reconnect(&mut self) -> Result<(), ClientError> {
         // A healthy connection may still owe the response to an abandoned request.
         self.others.clear();
-        let tries = Retries::within(self.timeout);
-        let mut servers = vec![self.named.server().to_owned()];
+        let tries = Retries::within(self.timeout());
+        let mut servers = vec![self.bootstrap.server().to_owned()];
         if self.brokers.len() > 1 {
             servers.extend(self.brokers.values().cloned());
         }
         for server in servers.iter().cycle() {
-            if !self.named.is_broken() {
+            if !self.bootstrap.is_broken() {
                 break;
             }
-            match Connection::open(server, self.timeout, self.credentials.as_ref()) {
-                Ok(connection) => self.named = connection,
+            match Connection::open(server, &self.config) {
+                Ok(connection) => self.bootstrap = connection,
                 Err(error) if error.is_lost_connection() && tries.again() => {}
                 Err(error) => return Err(error),
             }
@@ -129,6 +134,11 @@ impl Client {
             self.metadata(Some(&[]))?;
         }
         Ok(self.brokers.keys().copied().collect())
+    }
+
+    /// Whether the latest metadata names this broker.
+    pub(crate) fn knows_broker(&self, id: i32) -> bool {
+        self.brokers.contains_key(&id)
     }
 
     /// Fetches metadata for `topics`, or for all topics if `None`. Never creates a topic.
@@ -148,17 +158,17 @@ impl Client {
 
     /// Timeout for each request.
     pub fn timeout(&self) -> Duration {
-        self.timeout
+        self.config.timeout
     }
 }
 
-fn address_of(broker: &head_kafka::wire::messages::metadata::MetadataBroker) -> String {
+fn address_of(broker: &MetadataBroker) -> String {
     let host = broker.host.as_str();
     if host.contains(':') { format!("[{host}]:{}", broker.port) } else { format!("{host}:{}", broker.port) }
 }
 
 /// A retry deadline.
-pub struct Retries {
+pub(crate) struct Retries {
     deadline: Instant,
 }
 
@@ -169,20 +179,15 @@ impl Retries {
 
     /// Backs off and returns `true` if the error is retriable and time remains.
     pub fn again_after(&self, error_code: i16) -> bool {
-        error_names::is_retriable(error_code) && self.again()
+        is_retriable(error_code) && self.again()
     }
 
     /// Backs off and returns `true` if time remains.
     pub fn again(&self) -> bool {
         let in_time = Instant::now() < self.deadline;
         if in_time {
-            std::thread::sleep(Duration::from_millis(PAUSE_MS));
+            std::thread::sleep(BACKOFF);
         }
         in_time
     }
-}
-
-/// Whether an error code means success.
-pub fn is_ok(error_code: i16) -> bool {
-    error_code == ErrorCode::None.number()
 }

@@ -1,44 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A connection to one broker, with pipelined requests and in-order responses.
 //!
-//! Owns: the socket, version negotiation, correlation ids.
-//! Must not know: the meaning of requests.
+//! Owns: framing, version negotiation, correlation ids, the requests that carry a login.
+//! Must not know: the meaning of other requests.
 //! Bounds: a response has at most [`RESPONSE_BYTES_MAX`], the buffer grows only as bytes arrive, and every read has a
 //! deadline.
 //!
 //! An error in the middle of a frame marks the connection as broken for good.
 
-use super::credentials::Credentials;
-use super::refusal::ClientError;
-use super::request::Request;
-use crate::interrupt;
+use crate::client::Config;
+use crate::error::{ClientError, is_ok};
+use crate::request::Request;
+use crate::sasl::Sasl;
+use crate::socket::Socket;
 use bytes::Bytes;
 use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
 use head_kafka::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
 use head_kafka::wire::messages::sasl_handshake::SaslHandshakeRequest;
 use head_kafka::wire::{ApiKey, ErrorCode, Field, Format, Writer, frame};
-use std::io::{ErrorKind, IoSlice, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Far above any fetch size, because Apache Kafka may return a single batch larger than Polylog allows.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Upper bound on the connect timeout.
-const CONNECT_MS_MAX: u64 = 10_000;
-/// Interval between Ctrl-C checks during a wait.
-const INTERRUPT_POLL_MS: u64 = 200;
-const CLIENT_ID: &str = "polylog-cli";
+/// The buffer of a response grows by this much for each read.
+const READ_BYTES_MAX: usize = 64 * 1024;
+/// A wait notices its cancellation within this time.
+const CANCEL_POLL: Duration = Duration::from_millis(200);
 
 /// Number of connections opened so far.
-static MADE: AtomicU64 = AtomicU64::new(0);
+static OPENED: AtomicU64 = AtomicU64::new(0);
 
 /// A socket and the API versions that its broker supports.
 pub struct Connection {
     /// Unique within this process.
     number: u64,
-    server: String,
-    stream: TcpStream,
+    socket: Socket,
+    client_id: String,
     timeout: Duration,
     versions: Vec<ApiVersion>,
     correlation_id: i32,
@@ -56,23 +54,30 @@ pub struct PendingRequest {
     correlation_id: i32,
 }
 
+/// The terms of waiting for one response.
+#[derive(Clone, Copy, Default)]
+pub struct Wait<'a> {
+    /// Extends the timeout, for a request that the broker may hold.
+    pub longer: Duration,
+    /// Setting this flag ends the wait with [`ClientError::Cancelled`] and breaks the connection.
+    pub cancel: Option<&'a AtomicBool>,
+}
+
 impl Connection {
     /// Connects, negotiates API versions, and logs in.
-    pub fn open(server: &str, timeout: Duration, credentials: Option<&Credentials>) -> Result<Connection, ClientError> {
-        let stream = connect(server, timeout.min(Duration::from_millis(CONNECT_MS_MAX)))
-            .map_err(|why| ClientError::Unreachable { server: server.to_owned(), why })?;
+    pub fn open(server: &str, config: &Config) -> Result<Connection, ClientError> {
         let mut connection = Connection {
-            number: MADE.fetch_add(1, Ordering::Relaxed),
-            server: server.to_owned(),
-            stream,
-            timeout,
+            number: OPENED.fetch_add(1, Ordering::Relaxed),
+            socket: Socket::connect(server, config.tls.as_ref(), config.timeout)?,
+            client_id: config.client_id.clone(),
+            timeout: config.timeout,
             versions: Vec::new(),
             correlation_id: 0,
             broken: false,
         };
         connection.negotiate()?;
-        if let Some(credentials) = credentials {
-            connection.log_in(credentials)?;
+        if let Some(sasl) = &config.sasl {
+            connection.log_in(sasl)?;
         }
         Ok(connection)
     }
@@ -84,44 +89,66 @@ impl Connection {
 
     /// `host:port`.
     pub fn server(&self) -> &str {
-        &self.server
+        self.socket.server()
+    }
+
+    /// Sends a request and waits for its response.
+    pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+        let sent = self.send(request)?;
+        self.receive::<R>(sent, Wait::default())
+    }
+
+    /// Sends a request. The caller must receive responses in request order.
+    pub fn send<R: Request>(&mut self, request: &R) -> Result<PendingRequest, ClientError> {
+        let version = self.version::<R>()?;
+        self.send_in(version, request)
+    }
+
+    /// Receives the response to the oldest request in flight.
+    pub fn receive<R: Request>(&mut self, sent: PendingRequest, wait: Wait<'_>) -> Result<R::Response, ClientError> {
+        let body = self.receive_frame(sent, wait)?;
+        self.decode::<R>(sent, body)
     }
 
     fn negotiate(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest {
-            client_software_name: CLIENT_ID.into(),
+            client_software_name: "polylog".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         // A broker that lacks the version responds in the layout of version 0.
         for version in [3, 0] {
             let sent = self.send_in(version, &request)?;
-            let body = self.receive_frame(sent, self.timeout, false)?;
+            let body = self.receive_frame(sent, Wait::default())?;
             let error_code = body.get(4..6).map(|code| i16::from_be_bytes([code[0], code[1]]));
             if version > 0 && error_code == Some(ErrorCode::UnsupportedVersion.number()) {
                 continue;
             }
-            let answer = self.read::<ApiVersionsRequest>(sent, body)?;
-            if answer.error_code != 0 {
+            let answer = self.decode::<ApiVersionsRequest>(sent, body)?;
+            if !is_ok(answer.error_code) {
                 return Err(ClientError::refused("ApiVersions", answer.error_code));
             }
             self.versions = answer.api_keys;
             return Ok(());
         }
-        Err(ClientError::Unsupported { server: self.server.clone(), what: ApiKey::ApiVersions })
+        Err(ClientError::Unsupported { server: self.server().to_owned(), what: ApiKey::ApiVersions })
     }
 
-    fn log_in(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
-        let (mechanism, message) = credentials.sasl();
-        let handshake = self.call(&SaslHandshakeRequest { mechanism: mechanism.name().into() })?;
-        if handshake.error_code != 0 {
-            return Err(ClientError::refused("login", handshake.error_code));
+    fn log_in(&mut self, sasl: &Sasl) -> Result<(), ClientError> {
+        let handshake = self.call(&SaslHandshakeRequest { mechanism: sasl.mechanism().into() })?;
+        if !is_ok(handshake.error_code) {
+            let offered: Vec<&str> = handshake.mechanisms.iter().map(|name| name.as_str()).collect();
+            let message = (!offered.is_empty()).then(|| format!("the broker offers {}", offered.join(", ")));
+            let what = format!("login with {}", sasl.mechanism());
+            return Err(ClientError::Refused { what, error_code: handshake.error_code, message });
         }
-        let answer = self.call(&SaslAuthenticateRequest { auth_bytes: message.into() })?;
-        let message = answer.error_message.map(|text| text.to_string());
-        match answer.error_code {
-            0 => Ok(()),
-            error_code => Err(ClientError::Refused { what: "login".to_owned(), error_code, message }),
-        }
+        sasl.log_in(&mut |message| {
+            let answer = self.call(&SaslAuthenticateRequest { auth_bytes: message.into() })?;
+            if is_ok(answer.error_code) {
+                return Ok(answer.auth_bytes);
+            }
+            let message = answer.error_message.map(|text| text.to_string());
+            Err(ClientError::Refused { what: "login".to_owned(), error_code: answer.error_code, message })
+        })
     }
 
     /// The newest version that both sides support.
@@ -133,171 +160,63 @@ impl Connection {
             .map(|theirs| (theirs.min_version.max(*ours.start()), theirs.max_version.min(*ours.end())))
             .filter(|(lowest, highest)| lowest <= highest)
             .map(|(_, highest)| highest)
-            .ok_or_else(|| ClientError::Unsupported { server: self.server.clone(), what: key })
-    }
-
-    /// Sends a request and waits for its response.
-    pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        let sent = self.send(request)?;
-        self.receive::<R>(sent, Duration::ZERO)
-    }
-
-    /// Sends a request. The caller must receive responses in request order.
-    pub fn send<R: Request>(&mut self, request: &R) -> Result<PendingRequest, ClientError> {
-        let version = self.version::<R>()?;
-        self.send_in(version, request)
+            .ok_or_else(|| ClientError::Unsupported { server: self.server().to_owned(), what: key })
     }
 
     fn send_in<R: Request>(&mut self, version: i16, request: &R) -> Result<PendingRequest, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let sent =
             PendingRequest { connection: self.number, key: R::KEY, version, correlation_id: self.correlation_id };
-        let mut writer = Writer::request(R::KEY, version, sent.correlation_id, CLIENT_ID);
+        let mut writer = Writer::request(R::KEY, version, sent.correlation_id, &self.client_id);
         request.write(&mut writer, Format { version, flexible: R::KEY.is_flexible(version) });
-        let pieces = writer.finish();
-        self.write(&pieces).map_err(|why| self.lost(why))?;
+        self.socket.send(&writer.finish()).inspect_err(|_| self.broken = true)?;
         Ok(sent)
     }
 
-    fn write(&mut self, pieces: &[Bytes]) -> Result<(), String> {
-        self.stream.set_write_timeout(Some(self.timeout)).map_err(|why| why.to_string())?;
-        let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-        let mut left = &mut slices[..];
-        while !left.is_empty() {
-            match self.stream.write_vectored(left) {
-                Ok(0) => return Err("the connection was closed".to_owned()),
-                Ok(count) => IoSlice::advance_slices(&mut left, count),
-                Err(why) if why.kind() == ErrorKind::Interrupted => {}
-                Err(why) => return Err(why.to_string()),
-            }
-        }
-        Ok(())
-    }
-
-    /// Receives the response to the oldest request in flight. `longer` extends the timeout for long polls.
-    pub fn receive<R: Request>(&mut self, sent: PendingRequest, longer: Duration) -> Result<R::Response, ClientError> {
-        let body = self.receive_frame(sent, self.timeout + longer, false)?;
-        self.read::<R>(sent, body)
-    }
-
-    /// Like `receive`, but Ctrl-C returns [`ClientError::Interrupted`] and breaks the connection.
-    pub fn receive_unless_interrupted<R: Request>(
-        &mut self,
-        sent: PendingRequest,
-        longer: Duration,
-    ) -> Result<R::Response, ClientError> {
-        let body = self.receive_frame(sent, self.timeout + longer, true)?;
-        self.read::<R>(sent, body)
-    }
-
-    fn read<R: Request>(&mut self, sent: PendingRequest, body: Bytes) -> Result<R::Response, ClientError> {
-        let malformed = |why| ClientError::malformed(&self.server, sent.key, why);
+    fn decode<R: Request>(&mut self, sent: PendingRequest, body: Bytes) -> Result<R::Response, ClientError> {
+        let malformed = |why| ClientError::malformed(self.socket.server(), sent.key, why);
         let (correlation_id, mut reader) = frame::response(body, sent.key, sent.version).map_err(malformed)?;
         if correlation_id != sent.correlation_id {
             self.broken = true;
-            let why = "the correlation id does not match".to_owned();
-            return Err(ClientError::Malformed { server: self.server.clone(), what: sent.key, why });
+            return Err(ClientError::malformed(self.server(), sent.key, "the correlation id does not match"));
         }
         let format = Format { version: sent.version, flexible: sent.key.is_flexible(sent.version) };
         R::Response::read(&mut reader, format).map_err(malformed)
     }
 
-    fn receive_frame(
-        &mut self,
-        sent: PendingRequest,
-        timeout: Duration,
-        interruptible: bool,
-    ) -> Result<Bytes, ClientError> {
+    fn receive_frame(&mut self, sent: PendingRequest, wait: Wait<'_>) -> Result<Bytes, ClientError> {
         if self.broken || sent.connection != self.number {
             // The response will never arrive here, and the next frame could belong to another request.
             let why = "the connection was lost before the response arrived".to_owned();
-            return Err(ClientError::Unreachable { server: self.server.clone(), why });
+            return Err(ClientError::Lost { server: self.server().to_owned(), why });
         }
-        let wait = Wait { deadline: Instant::now() + timeout, interruptible };
-        let outcome = self.take(4, wait).and_then(|length| {
+        let began = Instant::now();
+        let frame = self.take(4, sent.key, began, wait).and_then(|length| {
             let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]) as usize;
             if !(4..=RESPONSE_BYTES_MAX).contains(&length) {
-                return Err(ReceiveError::Length(length));
+                return Err(ClientError::malformed(self.server(), sent.key, format!("invalid length {length}")));
             }
-            self.take(length, Wait { interruptible: false, ..wait })
+            // A response that has begun to arrive is worth more than a quick cancellation.
+            self.take(length, sent.key, began, Wait { cancel: None, ..wait })
         });
-        outcome.map(Bytes::from).map_err(|ended| {
-            self.broken = true;
-            match ended {
-                ReceiveError::Interrupted => ClientError::Interrupted,
-                ReceiveError::Late => {
-                    ClientError::Silent { server: self.server.clone(), what: sent.key, waited: timeout }
-                }
-                ReceiveError::Lost(why) => ClientError::Unreachable { server: self.server.clone(), why },
-                ReceiveError::Length(length) => ClientError::Malformed {
-                    server: self.server.clone(),
-                    what: sent.key,
-                    why: format!("invalid length {length}"),
-                },
-            }
-        })
+        frame.map(Bytes::from).inspect_err(|_| self.broken = true)
     }
 
-    /// Reads exactly `count` bytes. The buffer grows only as bytes arrive.
-    fn take(&mut self, count: usize, wait: Wait) -> Result<Vec<u8>, ReceiveError> {
-        const STEP: usize = 256 * 1024;
-        let mut out = Vec::new();
-        while out.len() < count {
-            let left = wait.deadline.saturating_duration_since(Instant::now());
+    /// Reads exactly `count` bytes of the response to `key`, whose wait started at `began`.
+    fn take(&mut self, count: usize, key: ApiKey, began: Instant, wait: Wait<'_>) -> Result<Vec<u8>, ClientError> {
+        let timeout = self.timeout + wait.longer;
+        let (mut buffer, mut filled) = (Vec::new(), 0);
+        while filled < count {
+            let left = timeout.saturating_sub(began.elapsed());
             if left.is_zero() {
-                return Err(ReceiveError::Late);
+                return Err(ClientError::Silent { server: self.server().to_owned(), what: key, waited: timeout });
             }
-            if wait.interruptible && interrupt::happened() {
-                return Err(ReceiveError::Interrupted);
+            if wait.cancel.is_some_and(|cancel| cancel.load(Ordering::Relaxed)) {
+                return Err(ClientError::Cancelled);
             }
-            let look = left.min(Duration::from_millis(INTERRUPT_POLL_MS));
-            self.stream.set_read_timeout(Some(look)).map_err(|why| ReceiveError::Lost(why.to_string()))?;
-            let start = out.len();
-            out.resize(count.min(start + STEP), 0);
-            let read = self.stream.read(&mut out[start..]);
-            out.truncate(start + *read.as_ref().unwrap_or(&0));
-            match read {
-                Ok(0) => return Err(ReceiveError::Lost("the broker closed the connection".to_owned())),
-                Ok(_) => {}
-                Err(why)
-                    if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {}
-                Err(why) => return Err(ReceiveError::Lost(why.to_string())),
-            }
+            buffer.resize(count.min(filled + READ_BYTES_MAX), 0);
+            filled += self.socket.receive(&mut buffer[filled..], left.min(CANCEL_POLL))?;
         }
-        Ok(out)
+        Ok(buffer)
     }
-
-    fn lost(&mut self, why: String) -> ClientError {
-        self.broken = true;
-        ClientError::Unreachable { server: self.server.clone(), why }
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Wait {
-    deadline: Instant,
-    interruptible: bool,
-}
-
-enum ReceiveError {
-    Interrupted,
-    Late,
-    Lost(String),
-    Length(usize),
-}
-
-/// Tries each resolved address in turn.
-fn connect(server: &str, timeout: Duration) -> Result<TcpStream, String> {
-    let addresses = server.to_socket_addrs().map_err(|why| why.to_string())?;
-    let mut why = "the host name did not resolve".to_owned();
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, timeout) {
-            Ok(stream) => {
-                stream.set_nodelay(true).map_err(|why| why.to_string())?;
-                return Ok(stream);
-            }
-            Err(error) => why = error.to_string(),
-        }
-    }
-    Err(why)
 }

@@ -3,14 +3,15 @@
 //!
 //! Owns: the next offset of each partition.
 //! Must not know: how records are used.
-//! Bounds: a fetch requests [`ANSWER_BYTES`] in total and [`PARTITION_BYTES`] per partition. A single larger batch
+//! Bounds: a fetch requests `ANSWER_BYTES` in total and `PARTITION_BYTES` per partition. A single larger batch
 //! still arrives whole.
 //!
 //! The fetcher verifies each batch's checksum, decompresses within the model's limits and skips transaction markers.
 
-use super::refusal::ClientError;
-use super::topics::{EARLIEST, LATEST, Topic, millis};
-use super::{Client, Retries, is_ok};
+use crate::client::{Client, Retries};
+use crate::connection::Wait;
+use crate::error::{ClientError, is_ok};
+use crate::topics::{EARLIEST, LATEST, Topic, millis};
 use bytes::Bytes;
 use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -18,6 +19,7 @@ use head_kafka::wire::{ErrorCode, Text};
 use model::batch::{self, CRC_START, HEADER_BYTES, Header, Record, inflate};
 use model::crc::crc32c;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::time::Duration;
 
 const ANSWER_BYTES: i32 = 16 * 1024 * 1024;
@@ -39,6 +41,26 @@ pub struct Fetched {
     records: Vec<Bytes>,
 }
 
+/// A jump of a position that lay outside its partition. A jump forward has skipped records that are gone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetReset {
+    pub topic: String,
+    pub partition: i32,
+    pub from_offset: i64,
+    pub to_offset: i64,
+}
+
+impl fmt::Display for OffsetReset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let OffsetReset { topic, partition, from_offset: from, to_offset: to } = self;
+        if from < to {
+            write!(f, "{topic}-{partition}: records before offset {to} are gone; skipping ahead from offset {from}")
+        } else {
+            write!(f, "{topic}-{partition}: offset {from} is past the end; continuing at offset {to}")
+        }
+    }
+}
+
 /// Read positions in one topic.
 pub struct Fetcher {
     topic: Topic,
@@ -49,10 +71,12 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
+    /// `positions` pairs each partition to read with its first offset.
     pub fn new(topic: Topic, positions: impl IntoIterator<Item = (i32, i64)>) -> Fetcher {
         Fetcher { topic, positions: positions.into_iter().collect(), has_backlog: false }
     }
 
+    /// The next offset to read in each partition.
     pub fn positions(&self) -> BTreeMap<i32, i64> {
         self.positions.iter().copied().collect()
     }
@@ -62,12 +86,15 @@ impl Fetcher {
         self.positions.retain(|(index, _)| *index != partition);
     }
 
-    /// Fetches once. Pass the results to `walk` before polling again. `say` reports resets of out-of-range offsets.
+    /// Fetches once, and waits up to `wait` for records. Pass the results to `walk` before polling again.
+    ///
+    /// # Errors
+    /// The topic was deleted, the broker refuses the read, or no broker answers within the client's timeout.
     pub fn poll(
         &mut self,
         client: &mut Client,
         wait: Duration,
-        say: &mut dyn FnMut(String),
+        on_reset: &mut dyn FnMut(OffsetReset),
     ) -> Result<Vec<Fetched>, ClientError> {
         let tries = Retries::within(client.timeout());
         loop {
@@ -86,7 +113,7 @@ impl Fetcher {
                 let (partition, error_code) = (data.partition_index, data.error_code);
                 if error_code == ErrorCode::OffsetOutOfRange.number() {
                     // If the offset is in range again, retry after a pause.
-                    if !self.back_in_range(client, partition, say)? {
+                    if !self.back_in_range(client, partition, on_reset)? {
                         refused = Some((partition, error_code));
                     }
                 } else if !is_ok(error_code) {
@@ -163,7 +190,7 @@ impl Fetcher {
             sent.push((leader, broker.send(&request)?));
         }
         for (leader, sent) in sent {
-            let answer = client.broker(leader)?.receive::<FetchRequest>(sent, wait)?;
+            let answer = client.broker(leader)?.receive::<FetchRequest>(sent, Wait { longer: wait, cancel: None })?;
             if !is_ok(answer.error_code) {
                 return Err(ClientError::refused(format!("reading {}", self.topic.name), answer.error_code));
             }
@@ -179,32 +206,29 @@ impl Fetcher {
         &mut self,
         client: &mut Client,
         partition: i32,
-        say: &mut dyn FnMut(String),
+        on_reset: &mut dyn FnMut(OffsetReset),
     ) -> Result<bool, ClientError> {
         let bound = |client: &mut Client, topic: &Topic, time| {
             client.offsets(topic, &[(partition, time)]).map(|found| found.get(&partition).copied().unwrap_or(0))
         };
         let start = bound(client, &self.topic, EARLIEST)?;
         let end = bound(client, &self.topic, LATEST)?;
-        let name = &self.topic.name;
         let Some((_, position)) = self.positions.iter_mut().find(|(index, _)| *index == partition) else {
             return Ok(true);
         };
-        if *position < start {
-            say(format!(
-                "{name}-{partition}: records before offset {start} are gone; skipping ahead from offset {position}"
-            ));
-            *position = start;
-        } else if *position > end {
-            say(format!("{name}-{partition}: offset {position} is past the end; continuing at offset {end}"));
-            *position = end;
-        } else {
+        if (start..=end).contains(position) {
             return Ok(false);
         }
+        let to_offset = if *position < start { start } else { end };
+        let from_offset = std::mem::replace(position, to_offset);
+        on_reset(OffsetReset { topic: self.topic.name.clone(), partition, from_offset, to_offset });
         Ok(true)
     }
 
     /// Visits one partition's fetched records and advances past the last consumed record.
+    ///
+    /// # Errors
+    /// [`ClientError::Damaged`], or the visitor's error. The position stays before the record that failed.
     pub fn walk<E: From<ClientError>>(
         &mut self,
         fetched: &Fetched,

@@ -3,10 +3,10 @@
 //!
 //! Owns: the retries while a coordinator moves. Must not know: membership (`member.rs`).
 
-use super::connection::PendingRequest;
-use super::refusal::ClientError;
-use super::request::Request;
-use super::{Client, Retries, is_ok};
+use crate::client::{Client, Retries};
+use crate::connection::Wait;
+use crate::error::{ClientError, is_ok};
+use crate::request::Request;
 use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;
 use head_kafka::wire::messages::offset_commit::{
@@ -17,7 +17,6 @@ use head_kafka::wire::messages::offset_fetch::{
 };
 use head_kafka::wire::{ErrorCode, Text};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Topic and partition.
 pub type TopicPartition = (String, i32);
@@ -49,7 +48,7 @@ impl Client {
                 None => (answer.error_code, answer.error_message, answer.node_id),
             };
             if is_ok(error_code) {
-                if !self.brokers.contains_key(&node_id) {
+                if !self.knows_broker(node_id) {
                     self.metadata(Some(&[]))?;
                 }
                 return Ok(node_id);
@@ -78,17 +77,17 @@ impl Client {
         }
     }
 
-    /// Sends a request that the coordinator may hold for `longer`. Ctrl-C ends the wait.
-    pub fn ask_and_wait<R: Request>(
+    /// Sends a request that the coordinator may hold for a while.
+    pub(crate) fn ask_and_wait<R: Request>(
         &mut self,
         group: &str,
         request: &R,
-        longer: Duration,
+        wait: Wait<'_>,
     ) -> Result<R::Response, ClientError> {
         let coordinator = self.coordinator(group)?;
         let broker = self.broker(coordinator)?;
-        let sent: PendingRequest = broker.send(request)?;
-        broker.receive_unless_interrupted::<R>(sent, longer)
+        let sent = broker.send(request)?;
+        broker.receive::<R>(sent, wait)
     }
 
     /// Returns all committed offsets of a group.

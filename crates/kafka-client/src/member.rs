@@ -8,13 +8,14 @@
 //! The member uses the `range` assignor, which every client library supports, so it can share a group with other
 //! clients. On a rebalance the member commits, releases all partitions and rejoins.
 //!
-//! Heartbeats go out between fetches. If standard output blocks for a whole session timeout, the coordinator evicts the
-//! member.
+//! Heartbeats go out between fetches. If the caller skips [`Member::beat`] for a whole session timeout (45 s), the
+//! coordinator evicts the member.
 
-use super::assignor::{Subscriber, assign_ranges};
-use super::groups::{Committer, TopicPartition};
-use super::refusal::ClientError;
-use super::{Client, PAUSE_MS, is_ok};
+use crate::assignor::{Subscriber, assign_ranges};
+use crate::client::{BACKOFF, Client};
+use crate::connection::Wait;
+use crate::error::{ClientError, is_ok};
+use crate::groups::{Committer, TopicPartition};
 use head_kafka::wire::consumer_protocol::{read_assignment, read_subscription, write_assignment, write_subscription};
 use head_kafka::wire::error_names::is_retriable;
 use head_kafka::wire::messages::heartbeat::HeartbeatRequest;
@@ -23,6 +24,7 @@ use head_kafka::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity}
 use head_kafka::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use head_kafka::wire::{ApiKey, ErrorCode, Text};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 const PROTOCOL_TYPE: &str = "consumer";
@@ -65,11 +67,11 @@ impl Member {
     /// Joins, waits for the rebalance to finish and returns the assigned partitions.
     ///
     /// # Errors
-    /// [`ClientError::Interrupted`] after Ctrl-C.
-    pub fn join(&mut self, client: &mut Client) -> Result<Vec<i32>, ClientError> {
+    /// [`ClientError::Cancelled`] soon after another thread sets `cancel`. The member can still leave.
+    pub fn join(&mut self, client: &mut Client, cancel: &AtomicBool) -> Result<Vec<i32>, ClientError> {
         let mut refusals = 0;
         loop {
-            let error_code = match self.join_once(client) {
+            let error_code = match self.join_once(client, cancel) {
                 Ok(Ok(partitions)) => {
                     self.next_beat = Instant::now() + Duration::from_millis(BEAT_MS);
                     return Ok(partitions);
@@ -101,12 +103,12 @@ impl Member {
             if !again || refusals == JOINS_MAX {
                 return Err(ClientError::refused(format!("joining group {:?}", self.group), error_code));
             }
-            std::thread::sleep(Duration::from_millis(PAUSE_MS));
+            std::thread::sleep(BACKOFF);
         }
     }
 
-    fn join_once(&mut self, client: &mut Client) -> Result<Result<Vec<i32>, i16>, ClientError> {
-        let longer = Duration::from_millis(REBALANCE_MS.unsigned_abs().into());
+    fn join_once(&mut self, client: &mut Client, cancel: &AtomicBool) -> Result<Result<Vec<i32>, i16>, ClientError> {
+        let wait = Wait { longer: Duration::from_millis(REBALANCE_MS.unsigned_abs().into()), cancel: Some(cancel) };
         let request = JoinGroupRequest {
             group_id: self.group.as_str().into(),
             session_timeout_ms: SESSION_MS,
@@ -120,7 +122,7 @@ impl Member {
             }],
             reason: None,
         };
-        let joined = client.ask_and_wait(&self.group, &request, longer)?;
+        let joined = client.ask_and_wait(&self.group, &request, wait)?;
         if joined.error_code == ErrorCode::MemberIdRequired.number() {
             self.committer.member_id = joined.member_id;
             return Ok(Err(joined.error_code));
@@ -139,7 +141,7 @@ impl Member {
             protocol_name: Some(PROTOCOL.into()),
             assignments: if joined.leader == joined.member_id { assign(client, &joined)? } else { Vec::new() },
         };
-        let synced = client.ask_and_wait(&self.group, &request, longer)?;
+        let synced = client.ask_and_wait(&self.group, &request, wait)?;
         if !is_ok(synced.error_code) {
             return Ok(Err(synced.error_code));
         }

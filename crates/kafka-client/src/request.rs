@@ -2,8 +2,8 @@
 //! Pairs each request type with its response type.
 
 use head_kafka::wire::messages::{
-    api_versions, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group, list_offsets,
-    metadata, offset_commit, offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
+    api_versions, create_topics, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
+    list_offsets, metadata, offset_commit, offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
 };
 use head_kafka::wire::{ApiKey, Field};
 
@@ -27,6 +27,7 @@ macro_rules! requests {
 
 requests! {
     ApiVersions: api_versions::ApiVersionsRequest => ApiVersionsResponse,
+    CreateTopics: create_topics::CreateTopicsRequest => CreateTopicsResponse,
     Fetch: fetch::FetchRequest => FetchResponse,
     FindCoordinator: find_coordinator::FindCoordinatorRequest => FindCoordinatorResponse,
     Heartbeat: heartbeat::HeartbeatRequest => HeartbeatResponse,

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Looks up topics, their partition leaders, and offsets by time.
+//! Creates topics, and looks up topics, their partition leaders, and offsets by time.
 
-use super::refusal::ClientError;
-use super::{Client, Retries, is_ok};
+use crate::client::{Client, Retries};
+use crate::error::{ClientError, is_ok};
+use head_kafka::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use head_kafka::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use head_kafka::wire::messages::metadata::MetadataTopic;
 use head_kafka::wire::{ErrorCode, Uuid};
-use ops::text::nearest::nearest;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -51,6 +51,7 @@ impl Topic {
         self.partitions.iter().find(|partition| partition.index == index).map_or(-1, |partition| partition.leader)
     }
 
+    /// The partitions' indexes in ascending order.
     pub fn indexes(&self) -> Vec<i32> {
         self.partitions.iter().map(|partition| partition.index).collect()
     }
@@ -68,16 +69,16 @@ impl Client {
     /// Looks up a topic and waits until it is usable.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], with the most similar name.
+    /// [`ClientError::NoTopic`], or the broker's refusal.
     pub fn topic(&mut self, name: &str) -> Result<Topic, ClientError> {
         let tries = Retries::within(self.timeout());
         loop {
             let answer = self.metadata(Some(&[name]))?;
             let Some(found) = answer.topics.first() else {
-                return Err(self.no_topic(name));
+                return Err(ClientError::NoTopic { name: name.to_owned() });
             };
             if found.error_code == ErrorCode::UnknownTopicOrPartition.number() {
-                return Err(self.no_topic(name));
+                return Err(ClientError::NoTopic { name: name.to_owned() });
             }
             if is_ok(found.error_code) && !found.partitions.is_empty() {
                 return Ok(Topic::from(found));
@@ -88,13 +89,33 @@ impl Client {
         }
     }
 
-    /// Builds the error for a missing topic and suggests a similar name.
-    pub fn no_topic(&mut self, name: &str) -> ClientError {
-        let names = self.topics().map(|topics| topics.into_iter().map(|topic| topic.name).collect::<Vec<_>>());
-        ClientError::NotFound {
-            what: "topic",
-            name: name.to_owned(),
-            nearest: nearest(name, names.unwrap_or_default()),
+    /// Creates a topic unless the topic exists, and waits until the topic is usable. `None` is the default count.
+    ///
+    /// # Errors
+    /// The broker refuses the name, the count or the user.
+    pub fn create_topic(&mut self, name: &str, partition_count: Option<i32>) -> Result<Topic, ClientError> {
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: partition_count.unwrap_or(-1),
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: Vec::new(),
+        };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: millis(self.timeout()), validate_only: false };
+        for result in self.look_up(&request)?.topics {
+            let (error_code, message) = (result.error_code, result.error_message.map(|text| text.to_string()));
+            if !is_ok(error_code) && error_code != ErrorCode::TopicAlreadyExists.number() {
+                return Err(ClientError::Refused { what: format!("creating topic {name:?}"), error_code, message });
+            }
+        }
+        let tries = Retries::within(self.timeout());
+        loop {
+            match self.topic(name) {
+                // The other brokers of a cluster learn of a new topic a moment later.
+                Err(ClientError::NoTopic { .. }) if tries.again() => {}
+                found => return found,
+            }
         }
     }
 
@@ -160,6 +181,6 @@ impl Client {
 }
 
 /// Converts a duration to saturating milliseconds for a request field.
-pub fn millis(duration: Duration) -> i32 {
+pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

@@ -3,7 +3,7 @@
 //!
 //! Owns: the wiring of all other crates. Must not know: how any part works.
 //!
-//! `arguments.rs` chooses what to run, `heads.rs` lists the protocols, and `serve/` is the life of a node.
+//! `arguments/` chooses what to run, `heads.rs` lists the protocols, and `serve/` is the life of a node.
 
 mod arguments;
 mod heads;

@@ -6,18 +6,17 @@
 //!
 //! JSON: one object per record, as `record_text.rs` defines it.
 
-use super::broker::Broker;
-use super::now_ms;
-use super::outcome::CommandError;
-use super::output::{Output, Progress};
 use super::record_text::{Format, JsonRecord, PLACEHOLDERS, unescape};
-use crate::client::Client;
-use crate::client::fetcher::{Fetcher, Visit};
-use crate::client::member::{Member, Membership};
-use crate::client::refusal::ClientError;
-use crate::client::topics::Topic;
-use crate::interrupt;
+use crate::now_ms;
+use crate::outcome::{CommandError, NOT_FOUND};
+use crate::remote::kafka::{Broker, find_topic};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, Progress};
 use clap::Args;
+use kafka_client::fetcher::{Fetcher, Visit};
+use kafka_client::member::{Member, Membership};
+use kafka_client::topics::Topic;
+use kafka_client::{Client, ClientError};
 use model::batch::Record;
 use ops::text::moment::{POSITION_FORMS, PositionArg, read_position};
 use std::collections::BTreeMap;
@@ -31,6 +30,7 @@ const COMMIT_MS: u64 = 5_000;
 
 #[derive(Args, Debug)]
 pub struct Consume {
+    /// The topic to read
     topic: String,
     #[arg(long, short = 'o', value_name = "PLACE", allow_hyphen_values = true, help = format!("Start position: \
         {POSITION_FORMS} [default: earliest]"))]
@@ -105,7 +105,7 @@ impl Consume {
             written: 0,
         };
         let mut client = self.broker.connect()?;
-        let topic = client.topic(&self.topic)?;
+        let topic = find_topic(&mut client, &self.topic)?;
         let chosen = chosen_partitions(&topic, &self.partition)?;
         interrupt::listen().map_err(|why| CommandError::failed(format!("cannot listen for signals: {why}")))?;
 
@@ -242,9 +242,9 @@ impl GroupConsumer<'_> {
         printer: &mut Printer<'_>,
     ) -> Result<(), CommandError> {
         loop {
-            let partitions = match member.join(client) {
+            let partitions = match member.join(client, interrupt::flag()) {
                 Ok(partitions) => partitions,
-                Err(ClientError::Interrupted) => return Ok(()),
+                Err(ClientError::Cancelled) => return Ok(()),
                 Err(error) => return Err(error.into()),
             };
             if partitions.is_empty() && !self.follow {
@@ -406,18 +406,18 @@ fn resolve(
 }
 
 /// Validates the chosen partitions. An empty choice selects all partitions.
-fn chosen_partitions(topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>, ClientError> {
+fn chosen_partitions(topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>, CommandError> {
     let known = topic.indexes();
     if chosen.is_empty() {
         return Ok(known);
     }
     match chosen.iter().find(|index| !known.contains(index)) {
         None => Ok(chosen.to_vec()),
-        Some(index) => Err(ClientError::NotFound {
-            what: "partition",
-            name: format!("{}-{index}", topic.name),
-            nearest: known.last().map(|last| format!("{}-{last}", topic.name)),
-        }),
+        Some(index) => {
+            let last = known.len().saturating_sub(1);
+            let text = format!("there is no partition {index}; the topic has partitions 0 to {last}");
+            Err(CommandError::new(NOT_FOUND, text))
+        }
     }
 }
 

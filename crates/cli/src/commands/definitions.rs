@@ -2,9 +2,9 @@
 //! `polylog definitions` exports and imports users, vhosts, policies, exchanges, queues and bindings in RabbitMQ's
 //! definitions format.
 
-use super::api::{Api, in_vhost, parse};
-use super::outcome::CommandError;
-use super::output::{Output, plain};
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, in_vhost, parse};
+use crate::terminal::output::{Output, plain};
 use clap::{Args, Subcommand};
 use ops::api::shapes::Imported;
 use serde_json::Value;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog group`: lists, describes, resets and deletes consumer groups through `/v1`, and resends dead letters.
 
-use super::api::{Api, NodeFlags, parse, table};
-use super::outcome::CommandError;
-use super::output::{Column, Output, Table, plain};
-use super::prompt::confirm;
-use super::{now_ms, topic};
+use super::topic;
+use crate::now_ms;
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, NodeFlags, parse, table};
+use crate::terminal::output::{Column, Output, Table, plain};
+use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::groups::{GroupAnswer, GroupSummary, RESEND_COUNT_MAX, Resent, Unfinished};
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
@@ -21,6 +22,7 @@ pub enum GroupCommand {
     /// Show members, assignments, lag, leases, retries and dead letters
     Describe(Describe),
     /// Reset the offsets of a group without members; a dry run unless --execute is given
+    #[command(override_usage = "polylog group reset [OPTIONS] <--to-earliest|--to-latest|...> <NAME>")]
     Reset(Box<Reset>),
     /// Send a RocketMQ group's dead letters back to that group, oldest first
     Resend(Resend),
@@ -41,6 +43,7 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Describe {
+    /// One or more groups
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
@@ -51,6 +54,7 @@ pub struct Describe {
 
 #[derive(Args, Debug)]
 pub struct Reset {
+    /// The group
     #[arg(value_name = "NAME")]
     name: String,
     /// Topic or partitions to reset; repeatable [default: all with committed offsets]
@@ -76,6 +80,7 @@ struct Target {
     /// Reset to the end, skipping all existing records
     #[arg(long)]
     to_latest: bool,
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
     /// Reset to the first record at or after this time, such as 2026-11-25T08:00:00Z
@@ -91,6 +96,7 @@ struct Target {
 
 #[derive(Args, Debug)]
 pub struct Delete {
+    /// One or more groups
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation
@@ -104,6 +110,7 @@ pub struct Delete {
 
 #[derive(Args, Debug)]
 pub struct Resend {
+    /// The group
     #[arg(value_name = "NAME")]
     name: String,
     /// Stop after this many dead letters [default: all that wait now]
@@ -259,7 +266,7 @@ impl Delete {
         if !self.yes {
             confirm(&format!("Delete {} with all committed offsets?", self.names.join(", ")))?;
         }
-        api.delete_each("group", &self.names, |name| self.protocol.path(name, ""))
+        api.delete_each("group", "deleted", &self.names, |name| self.protocol.path(name, ""))
     }
 }
 

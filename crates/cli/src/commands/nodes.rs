@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog node` and `polylog shard`. Any node of the cluster answers.
 
-use super::api::{Api, Shown};
-use super::outcome::CommandError;
-use super::output::Column;
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, Shown};
+use crate::terminal::output::Column;
 use clap::Subcommand;
 use serde_json::json;
 

@@ -4,9 +4,9 @@
 //! JSON: `list` prints `{"permissions": [{user, vhost, configure, write, read, stored, rules}]}`; the other commands
 //! print `{"done": [user]}`.
 
-use super::api::{Api, in_vhost, with_printed_names};
-use super::outcome::CommandError;
-use super::output::Column;
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, in_vhost, with_printed_names};
+use crate::terminal::output::Column;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
 use serde_json::{Value, json};
@@ -24,7 +24,9 @@ pub enum PermissionCommand {
 /// Each permission is a regular expression over exchange and queue names.
 #[derive(Args, Debug)]
 pub struct Set {
+    /// The user
     user: String,
+    /// The vhost
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     /// Names that the user may declare and delete
@@ -48,7 +50,9 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Clear {
+    /// The user
     user: String,
+    /// The vhost
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]

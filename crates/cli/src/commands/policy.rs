@@ -4,12 +4,13 @@
 //! JSON: `list` prints `{"policies": [{vhost, name, pattern, apply-to, priority, definition}]}`; the other commands
 //! print `{"done": [name]}`.
 
-use super::api::{Api, in_vhost};
-use super::outcome::CommandError;
-use super::output::Column;
+use super::flags::{object, read_field};
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, in_vhost};
+use crate::terminal::output::Column;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum PolicyCommand {
@@ -40,6 +41,7 @@ impl Kind {
 /// The vhost and kind of a policy.
 #[derive(Args, Debug)]
 pub struct Location {
+    /// The vhost
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]
@@ -58,11 +60,12 @@ impl Location {
 
 #[derive(Args, Debug)]
 pub struct Set {
+    /// The name of the policy
     name: String,
     /// Regular expression that selects queues and exchanges by name
     pattern: String,
     /// Settings to apply, such as max-length=1000 or overflow=reject-publish
-    #[arg(value_name = "SETTING=VALUE", required = true, value_parser = read_setting)]
+    #[arg(value_name = "SETTING=VALUE", required = true, value_parser = read_field)]
     settings: Vec<(String, Value)>,
     /// all, queues, classic_queues, quorum_queues or exchanges
     #[arg(long, value_name = "WHAT", default_value = "all")]
@@ -82,23 +85,17 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Clear {
+    /// The name of the policy
     name: String,
     #[command(flatten)]
     location: Location,
-}
-
-/// Parses `NAME=VALUE`. A value that is not valid JSON becomes a string.
-fn read_setting(text: &str) -> Result<(String, Value), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
-    Ok((name.to_owned(), value))
 }
 
 impl PolicyCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
             PolicyCommand::Set(Set { name, pattern, settings, apply_to, priority, location }) => {
-                let definition: Map<String, Value> = settings.iter().cloned().collect();
+                let definition = object(settings);
                 let body =
                     json!({ "pattern": pattern, "definition": definition, "apply_to": apply_to, "priority": priority });
                 location.ask(name, "PUT", Some(&body), "set")

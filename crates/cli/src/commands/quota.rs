@@ -4,9 +4,9 @@
 //! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits}]}`; the other commands print `{"done":
 //! [subject]}`.
 
-use super::api::Api;
-use super::outcome::CommandError;
-use super::output::Column;
+use crate::outcome::CommandError;
+use crate::remote::api::Api;
+use crate::terminal::output::Column;
 use clap::{Args, Subcommand};
 use ops::admin::limits::{NewLimits, no_limits};
 use serde_json::{Number, json};
@@ -16,6 +16,7 @@ const UNITS: [(&str, f64); 3] = [("KiB", 1024.0), ("MiB", 1024.0 * 1024.0), ("Gi
 #[derive(Subcommand, Debug)]
 pub enum QuotaCommand {
     /// Set limits, and keep the subject's other limits
+    #[command(override_usage = "polylog quota set [OPTIONS] <--user|--vhost|...> <MEASURE=AMOUNT>...")]
     Set {
         /// Measures: in_bytes_per_s, out_bytes_per_s, requests_per_s, busy_percent, connections_per_s,
         /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max
@@ -32,6 +33,7 @@ pub enum QuotaCommand {
         api: Api,
     },
     /// Remove limits
+    #[command(override_usage = "polylog quota clear [OPTIONS] <--user|--vhost|...> [MEASURE]...")]
     Clear {
         /// The limits to remove [default: all of the subject]
         #[arg(value_name = "MEASURE")]

@@ -1,37 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog ready` probes the local node, for health checks in images that contain only this binary.
 //!
-//! Owns: one `/readyz` request and its response, with `WAIT_MAX` as timeout.
-//! Must not know: the conditions for readiness.
+//! Owns: one `/readyz` request. Must not know: the conditions for readiness.
 
-use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use crate::outcome::CommandError;
+use crate::remote::http::{Address, Http, Request};
+use crate::terminal::output::Output;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// Timeout for each step: connect, send, receive.
-const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The response is a status line, a few headers and one line of text.
-const ANSWER_BYTES_MAX: u64 = 16 * 1024;
+const WAIT_MAX: Duration = Duration::from_secs(9);
 
-/// Returns the phase of a ready node.
+/// Prints the phase of the node that has bound `http`.
 ///
 /// # Errors
-/// The node is not ready or does not respond.
-pub fn ask(http: SocketAddr) -> Result<String, String> {
-    let address = SocketAddr::new(here(http.ip().to_canonical()), http.port());
-    let wrong = |error: std::io::Error| format!("no response from http://{address}/readyz: {error}");
-    let mut stream = TcpStream::connect_timeout(&address, WAIT_MAX).map_err(wrong)?;
-    stream.set_read_timeout(Some(WAIT_MAX)).map_err(wrong)?;
-    stream.set_write_timeout(Some(WAIT_MAX)).map_err(wrong)?;
-    let request = format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(wrong)?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).map_err(wrong)?;
-    let phase = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body.trim_end());
-    match answer.split(' ').nth(1) {
-        Some("200") => Ok(phase.to_owned()),
-        Some("503") => Err(format!("not ready: {phase}")),
-        _ => Err(format!("the server at http://{address}/readyz is not Polylog")),
+/// The node is not ready or does not respond. The exit code is always 1, as container runtimes expect.
+pub fn run(http: SocketAddr) -> Result<(), CommandError> {
+    let address = Address::from(SocketAddr::new(here(http.ip().to_canonical()), http.port()));
+    let answer = Http::plain(address.clone(), WAIT_MAX).ask(&Request::get("/readyz"), None).map_err(|error| {
+        CommandError::failed(format!("no response from {address}/readyz: {error}. Is the broker running?"))
+    })?;
+    let phase = String::from_utf8_lossy(&answer.body);
+    match answer.status {
+        200 => {
+            let mut output = Output::new(false);
+            output.text(&phase)?;
+            output.flush()
+        }
+        503 => Err(CommandError::failed(format!("not ready: {phase}"))),
+        _ => Err(CommandError::failed(format!("the server at {address}/readyz is not Polylog"))),
     }
 }
 

@@ -3,10 +3,10 @@
 //!
 //! JSON: `list` prints `{"rules": [...]}` with the rows of `/v1/rules`; the other commands print `{"done": [action]}`.
 
-use super::api::{Api, in_vhost};
 use super::mosquitto_acl;
-use super::outcome::CommandError;
-use super::output::Column;
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, in_vhost};
+use crate::terminal::output::Column;
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::rules::Rule;
 use ops::text::query::encoded;
@@ -16,8 +16,10 @@ use std::path::PathBuf;
 #[derive(Subcommand, Debug)]
 pub enum RuleCommand {
     /// Allow or deny actions to a user
+    #[command(override_usage = "polylog rule add [OPTIONS] <--allow|--deny> <--topic|...> <USER>")]
     Add(Change),
     /// Remove the rules that `add` makes from the same arguments
+    #[command(override_usage = "polylog rule remove [OPTIONS] <--allow|--deny> <--topic|...> <USER>")]
     Remove(Change),
     /// List rules, and permissions in the words of rules
     List(List),
@@ -55,6 +57,7 @@ pub struct Change {
     /// Only clients with this IP address, or in this CIDR range
     #[arg(long, value_name = "ADDRESS")]
     source: Option<String>,
+    /// The vhost
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]
@@ -74,7 +77,9 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct ImportMosquitto {
+    /// A file in the format of Mosquitto's acl_file
     file: PathBuf,
+    /// The vhost
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]

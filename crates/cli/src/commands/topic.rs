@@ -3,11 +3,11 @@
 //!
 //! The output uses the words of Kafka's tools. The one node is the leader and the only replica of every partition.
 
-use super::api::{Api, NodeFlags, parse};
-use super::now_ms;
-use super::outcome::CommandError;
-use super::output::{Column, Output, Table, counted, plain};
-use super::prompt::confirm;
+use crate::now_ms;
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, NodeFlags, parse};
+use crate::terminal::output::{Column, Output, Table, counted, plain};
+use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::dialect::SettingChanges;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
@@ -35,6 +35,7 @@ pub enum TopicCommand {
 
 #[derive(Args, Debug)]
 pub struct Create {
+    /// One or more topics
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Number of partitions [default: set by the broker]
@@ -61,6 +62,7 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Describe {
+    /// One or more topics
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
@@ -69,6 +71,7 @@ pub struct Describe {
 
 #[derive(Args, Debug)]
 pub struct Alter {
+    /// One or more topics
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// New number of partitions; can only increase
@@ -86,6 +89,7 @@ pub struct Alter {
 
 #[derive(Args, Debug)]
 pub struct Trim {
+    /// The topic
     name: String,
     #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
     #[arg(help = format!("The first record to keep: {POSITION_FORMS}"))]
@@ -102,6 +106,7 @@ pub struct Trim {
 
 #[derive(Args, Debug)]
 pub struct Delete {
+    /// One or more topics
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation
@@ -250,7 +255,7 @@ impl Delete {
         if !self.yes {
             confirm(&format!("Delete {} with all records?", self.names.join(", ")))?;
         }
-        api.delete_each("topic", &self.names, path)
+        api.delete_each("topic", "deleted", &self.names, |name| path(name))
     }
 }
 

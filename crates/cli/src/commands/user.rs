@@ -4,11 +4,11 @@
 //! JSON: `list` prints `{"users": [{name, tags, …}]}`; the other commands print `{"done": [name]}`.
 //! A command that makes a secret prints the secret alone on standard output, or adds `secret` to the JSON.
 
-use super::api::{Api, in_vhost, parse};
-use super::broker::read_timeout;
-use super::outcome::CommandError;
-use super::output::{Column, Output};
-use super::prompt::{confirm, read_secret, require_secret};
+use crate::outcome::CommandError;
+use crate::remote::api::{Api, in_vhost, parse};
+use crate::remote::read_timeout;
+use crate::terminal::output::{Column, Output};
+use crate::terminal::prompt::{confirm, read_secret, require_secret};
 use clap::{Args, Subcommand};
 use kernel::auth::access::ADMINISTRATOR;
 use ops::admin::keys::Issued;
@@ -56,6 +56,7 @@ pub enum KeyCommand {
 
 #[derive(Args, Debug)]
 pub struct Key {
+    /// The user
     user: String,
     /// Name of the key
     name: String,
@@ -65,6 +66,7 @@ pub struct Key {
 
 #[derive(Args, Debug)]
 pub struct Token {
+    /// The user
     user: String,
     /// Name of the token; replaces a token or key of that name [default: a new name]
     name: Option<String>,
@@ -77,6 +79,7 @@ pub struct Token {
 
 #[derive(Args, Debug)]
 pub struct ImportMosquitto {
+    /// A file that mosquitto_passwd wrote
     file: PathBuf,
     #[command(flatten)]
     api: Api,
@@ -84,6 +87,7 @@ pub struct ImportMosquitto {
 
 #[derive(Args, Debug)]
 pub struct Create {
+    /// The user
     name: String,
     /// Tag, such as administrator or monitoring; repeatable
     #[arg(long, short, value_name = "TAG")]
@@ -109,6 +113,7 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Password {
+    /// The user
     name: String,
     #[command(flatten)]
     api: Api,
@@ -116,7 +121,9 @@ pub struct Password {
 
 #[derive(Args, Debug)]
 pub struct Tag {
+    /// The user
     name: String,
+    /// The new tags, such as administrator or monitoring; none removes all tags
     #[arg(value_name = "TAG")]
     tags: Vec<String>,
     #[command(flatten)]
@@ -125,6 +132,7 @@ pub struct Tag {
 
 #[derive(Args, Debug)]
 pub struct Delete {
+    /// One or more users
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation

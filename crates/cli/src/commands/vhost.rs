@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog vhost`, and the lists of a vhost's contents: `polylog queue`, `exchange` and `binding`.
+//! `polylog vhost`: creates, lists and deletes vhosts.
 
-use super::api::{Api, Shown, in_vhost};
-use super::outcome::CommandError;
-use super::output::Column;
-use super::prompt::confirm;
+use crate::outcome::CommandError;
+use crate::remote::api::Api;
+use crate::terminal::output::Column;
+use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
 use serde_json::json;
@@ -21,6 +21,7 @@ pub enum VhostCommand {
 
 #[derive(Args, Debug)]
 pub struct Names {
+    /// One or more vhosts
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
@@ -35,6 +36,7 @@ pub struct All {
 
 #[derive(Args, Debug)]
 pub struct Delete {
+    /// One or more vhosts
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation
@@ -68,52 +70,5 @@ impl VhostCommand {
                 api.say("deleted", names)
             }
         }
-    }
-}
-
-/// Lists the queues, exchanges or bindings of vhosts.
-#[derive(Subcommand, Debug)]
-pub enum ListCommand {
-    /// Print the list
-    List(Inside),
-}
-
-#[derive(Args, Debug)]
-pub struct Inside {
-    /// List only this vhost [default: all that the user may see]
-    #[arg(long, value_name = "NAME")]
-    vhost: Option<String>,
-    #[command(flatten)]
-    api: Api,
-}
-
-/// Columns of `polylog queue list`.
-pub const QUEUES: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
-    (Column::Text("NAME"), "name"),
-    (Column::Number("READY"), "messages_ready"),
-    (Column::Number("UNACKED"), "messages_unacknowledged"),
-    (Column::Number("CONSUMERS"), "consumers"),
-    (Column::Text("ARGUMENTS"), "arguments"),
-];
-pub const EXCHANGES: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
-    (Column::Text("NAME"), "name"),
-    (Column::Text("TYPE"), "type"),
-    (Column::Text("DURABLE"), "durable"),
-    (Column::Text("ARGUMENTS"), "arguments"),
-];
-pub const BINDINGS: &[Shown] = &[
-    (Column::Text("VHOST"), "vhost"),
-    (Column::Text("SOURCE"), "source"),
-    (Column::Text("DESTINATION"), "destination"),
-    (Column::Text("KEY"), "routing_key"),
-    (Column::Text("ARGUMENTS"), "arguments"),
-];
-
-impl ListCommand {
-    pub fn run(&self, name: &str, columns: &[Shown]) -> Result<(), CommandError> {
-        let ListCommand::List(Inside { vhost, api }) = self;
-        api.list(name, &in_vhost(vhost.as_ref()), columns)
     }
 }

@@ -4,25 +4,28 @@
 //! Owns: the flags that name the node and the user, paging, and the translation of statuses into exit codes.
 //! Must not know: the meaning of a request.
 
-use super::broker::{LoginFlags, read_timeout, split_server};
-use super::outcome::{CommandError, FAILED, NOT_FOUND, UNREACHABLE};
-use super::output::{Column, Output, Table, plain};
-use crate::client::credentials::Credentials;
-use crate::client::refusal::ClientError;
-use crate::client::{Client, http};
+use super::http::{Address, Answer, DEFAULT_PORT, Http, Request};
+use super::kafka::{self, Listener, split_server};
+use super::security::{Credentials, Security};
+use super::{HEADING, read_timeout};
+use crate::outcome::{CommandError, NOT_FOUND, UNREACHABLE};
+use crate::terminal::output::{Column, Output, Table, plain};
 use clap::Args;
 use ops::api::shapes::NodeAnswer;
-use ops::text::nearest::nearest;
 use ops::text::query::encoded;
 use secrets::operator_token;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::cell::OnceCell;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-const DEFAULT_PORT: u16 = 7070;
+/// The ways to name the node, for advice in errors.
+const FLAG: &str = "--api or POLYLOG_API";
 /// The default data directory, and the data directory of the container and the systemd unit.
 const DATA_DIRS: [&str; 2] = ["polylog-data", "/var/lib/polylog"];
 
@@ -38,33 +41,38 @@ const PRINTED_NAMES: [(&str, &str); 6] = [
 
 #[derive(Args, Clone, Debug)]
 pub struct Api {
-    /// HTTP address of the node [default: 127.0.0.1:7070]
-    #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_API")]
-    api: Option<String>,
-    #[command(flatten)]
-    login: LoginFlags,
-    /// Data directory whose token replaces a login [default: ./polylog-data or /var/lib/polylog]
-    #[arg(long, value_name = "DIR", env = "POLYLOG_DATA_DIR")]
-    data_dir: Option<PathBuf>,
-    /// Time limit of one request
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = read_timeout)]
-    timeout: Duration,
     /// Print JSON
     #[arg(long)]
     pub json: bool,
+    /// HTTP address: HOST:PORT, or an http or https URL [default: 127.0.0.1:7070]
+    #[arg(long, value_name = "ADDRESS", env = "POLYLOG_API", hide_env_values = true, help_heading = HEADING)]
+    api: Option<String>,
+    #[command(flatten)]
+    security: Security,
+    /// Data directory whose token replaces a login [default: ./polylog-data or /var/lib/polylog]
+    #[arg(long, value_name = "DIR", env = "POLYLOG_DATA_DIR", hide_env_values = true, help_heading = HEADING)]
+    data_dir: Option<PathBuf>,
+    /// Time limit of one request
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = read_timeout, help_heading = HEADING)]
+    timeout: Duration,
+    /// The first request makes the client, so that certificates are read once.
+    #[arg(skip)]
+    http: OnceCell<Http>,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.
 #[derive(Args, Debug)]
 pub struct NodeFlags {
-    /// Kafka address of the node; the command refuses to act on any other node
-    #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_SERVER")]
-    server: Option<String>,
     #[command(flatten)]
     api: Api,
+    /// Kafka address of the node; the command refuses to act on any other node
+    #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_SERVER", hide_env_values = true, help_heading = HEADING)]
+    server: Option<String>,
+    #[command(flatten)]
+    listener: Listener,
 }
 
-/// A column's heading and the printed name of its field.
+/// A column's heading and the printed name of its field. `a/b` is the field `b` of the object `a`.
 pub type Shown = (Column, &'static str);
 
 impl NodeFlags {
@@ -74,17 +82,16 @@ impl NodeFlags {
     pub fn connect(&self) -> Result<(Api, i32), CommandError> {
         let (mut api, mut expected) = (self.api.clone(), None);
         if let Some(server) = &self.server {
-            let (host, port) = split_server(server)?;
-            let metadata = Client::connect(&format!("{host}:{port}"), api.timeout, api.login.credentials())?
-                .metadata(Some(&[]))?;
+            let (host, _) = split_server(server, kafka::DEFAULT_PORT)?;
+            let metadata = self.listener.connect(server, &api.security, api.timeout)?.metadata(Some(&[]))?;
             expected = Some((server, metadata.cluster_id.unwrap_or_default()));
             api.api.get_or_insert(format!("{host}:{DEFAULT_PORT}"));
         }
         let node: NodeAnswer = parse(api.call("node", "GET", "node", None)?)?;
         match expected {
             Some((server, cluster_id)) if cluster_id.as_str() != node.cluster_id => Err(CommandError::usage(format!(
-                "{server} and http://{} are different brokers: pass the HTTP address of {server} with --api",
-                api.address()
+                "{server} and {} are different brokers: pass the HTTP address of {server} with --api",
+                api.address()?
             ))),
             _ => Ok((api, node.node_id)),
         }
@@ -92,27 +99,32 @@ impl NodeFlags {
 }
 
 impl Api {
-    /// Sends one request to `/v1/{path}`. Error messages begin with `subject`.
+    /// Sends one request to `/v1/{path}`. `subject` names the object in an error message.
     pub fn call(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
-        let (address, body) = (self.address(), body.map(Value::to_string));
-        let body = body.as_ref().map(String::as_bytes);
-        let answer = self.ask(&address, (method, &format!("/v1/{path}")), body);
-        let answer = answer.map_err(|error| {
-            let text = format!("no response from http://{address}: {error}. Set the address with --api or POLYLOG_API");
-            CommandError::new(UNREACHABLE, text)
-        })?;
-        let (exit, hint, problem) = match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
-            (204, _) => return Ok(Value::Null),
-            (200, Ok(body)) => return Ok(body),
-            (status, Err(_)) => {
-                return Err(CommandError::failed(format!("http://{address} answered {status} without JSON")));
+        let json = body.map(Value::to_string);
+        let answer = self.ask(&Request { method, path: &format!("/v1/{path}"), json: json.as_deref() })?;
+        match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
+            (204, _) => Ok(Value::Null),
+            (200, Ok(body)) => Ok(body),
+            (300..=399, _) | (_, Err(_)) => Err(self.foreign(&answer)),
+            (status, Ok(problem)) => Err(refusal(subject, status, problem["detail"].as_str().unwrap_or("refused"))),
+        }
+    }
+
+    /// Returns the line of `/readyz`: `ready`, or else the node's trouble. The request needs no login.
+    pub fn readiness(&self) -> Result<String, CommandError> {
+        let answer = send(self.http()?, &Request::get("/readyz"), None)?;
+        let text = String::from_utf8_lossy(&answer.body);
+        match text.trim_end() {
+            line if matches!(answer.status, 200 | 503) && !line.is_empty() && !line.starts_with('<') => {
+                Ok(line.to_owned())
             }
-            (401 | 403, Ok(problem)) => (FAILED, " (set the user with --login or POLYLOG_LOGIN)", problem),
-            (404, Ok(problem)) => (NOT_FOUND, "", problem),
-            (_, Ok(problem)) => (FAILED, "", problem),
-        };
-        let lines: Vec<String> = problem["detail"].as_str().unwrap_or("refused").lines().map(plain).collect();
-        Err(CommandError::new(exit, format!("{subject}: {}{hint}", lines.join("\n"))))
+            _ => Err(self.foreign(&answer)),
+        }
+    }
+
+    pub fn address(&self) -> Result<&Address, CommandError> {
+        Ok(&self.http()?.address)
     }
 
     /// Gets an object, or `None` if the object does not exist.
@@ -137,17 +149,29 @@ impl Api {
         }
     }
 
+    /// Gets all rows of a list, under the printed names of the list and of its fields.
+    pub fn printed_rows(&self, name: &str, parameters: &str) -> Result<Vec<Value>, CommandError> {
+        let plural = PRINTED_NAMES.iter().find(|(_, printed)| *printed == name).map_or(name, |(own, _)| own);
+        Ok(self.rows(plural, parameters)?.into_iter().map(with_printed_names).collect())
+    }
+
     /// Reports a missing topic or group and suggests the nearest value of the list's `field`.
-    pub fn missing(&self, noun: &'static str, field: &str, name: &str) -> CommandError {
-        let rows: Vec<Value> = self.rows(&format!("{noun}s"), "").unwrap_or_default();
-        let nearest = nearest(name, rows.iter().map(|row| cell(&row[field])));
-        ClientError::NotFound { what: noun, name: name.to_owned(), nearest }.into()
+    pub fn missing(&self, noun: &str, field: &str, name: &str) -> CommandError {
+        self.missing_among(noun, field, name, "")
+    }
+
+    /// Like [`Api::missing`], for the part of the list that `parameters` select.
+    pub fn missing_among(&self, noun: &str, field: &str, name: &str, parameters: &str) -> CommandError {
+        match self.rows::<Value>(&format!("{noun}s"), parameters) {
+            // The vhost itself is missing.
+            Err(error) if error.exit == NOT_FOUND => error,
+            rows => CommandError::missing(noun, name, rows.unwrap_or_default().iter().map(|row| cell(&row[field]))),
+        }
     }
 
     /// Prints a list under its printed name, as JSON with all fields or as a table of `columns`.
     pub fn list(&self, name: &str, parameters: &str, columns: &[Shown]) -> Result<(), CommandError> {
-        let plural = PRINTED_NAMES.iter().find(|(_, printed)| *printed == name).map_or(name, |(own, _)| own);
-        let rows: Vec<Value> = self.rows(plural, parameters)?.into_iter().map(with_printed_names).collect();
+        let rows = self.printed_rows(name, parameters)?;
         self.print(&json!({ name: rows }), &rows, columns)
     }
 
@@ -166,50 +190,109 @@ impl Api {
         if self.json {
             return Output::new(true).document(document);
         }
-        lines.for_each(|line| eprintln!("{line}"));
+        lines.for_each(|line| eprintln!("{}", plain(&line)));
         Ok(())
     }
 
-    /// Deletes topics or groups. A refusal does not stop the remaining deletions.
-    pub fn delete_each(&self, noun: &str, names: &[String], path: impl Fn(&str) -> String) -> Result<(), CommandError> {
-        let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+    /// Sends DELETE for each name, and reports the successes under the word `done`. A refusal stops no other request.
+    pub fn delete_each<N: Display + Serialize>(
+        &self,
+        noun: &str,
+        done: &str,
+        names: &[N],
+        path: impl Fn(&N) -> String,
+    ) -> Result<(), CommandError> {
+        let (mut succeeded, mut errors) = (Vec::new(), Vec::new());
         for name in names {
-            match self.call(&format!("{noun} {name:?}"), "DELETE", &path(name), None) {
-                Ok(_) => deleted.push(name),
+            match self.call(&format!("{noun} {}", json!(name)), "DELETE", &path(name), None) {
+                Ok(_) => succeeded.push(name),
                 Err(error) => errors.push(error),
             }
         }
-        self.report(&json!({ "deleted": deleted }), deleted.iter().map(|name| format!("deleted: {name}")))?;
+        self.report(&json!({ done: succeeded }), succeeded.iter().map(|name| format!("{done}: {name}")))?;
         CommandError::all(errors)
     }
 
     /// Logs in as the flags say, else with the token in the data directory, else as `guest`.
-    fn ask(&self, address: &str, request: (&str, &str), body: Option<&[u8]>) -> io::Result<http::Answer> {
-        let ask = |address: &str, credentials| http::ask(address, &credentials, self.timeout, request, body);
-        if let Some(credentials) = self.login.credentials() {
-            return ask(address, credentials);
+    fn ask(&self, request: &Request<'_>) -> Result<Answer, CommandError> {
+        let http = self.http()?;
+        if let Some(credentials) = self.security.credentials()? {
+            return send(http, request, Some(&credentials));
         }
-        if let Some((own, token)) = self.operator_token(address) {
-            let answer = ask(&own.to_string(), Credentials::Token(token))?;
+        if let Some((own, token)) = self.operator_token(&http.address) {
+            // A host name could resolve to another server next time, so the token goes to the node's own socket.
+            let answer = send(&Http::plain(own.into(), self.timeout), request, Some(&Credentials::Token(token)))?;
             // The file may be left over from an earlier node at the same address.
             if answer.status != 401 {
                 return Ok(answer);
             }
         }
-        ask(address, Credentials::Password("guest:guest".to_owned()))
+        send(http, request, Some(&Credentials::guest()))
     }
 
     /// A token goes only to the address of the node that wrote the token.
-    fn operator_token(&self, address: &str) -> Option<(SocketAddr, String)> {
+    fn operator_token(&self, address: &Address) -> Option<(SocketAddr, String)> {
         let dirs = self.data_dir.clone().into_iter().chain(DATA_DIRS.map(PathBuf::from));
-        let is_meant = |own: SocketAddr| address.to_socket_addrs().is_ok_and(|mut all| all.any(|one| one == own));
-        dirs.filter_map(|dir| operator_token::read(&dir)).find(|(own, _)| is_meant(*own))
+        dirs.filter_map(|dir| operator_token::read(&dir)).find(|(own, _)| address.is_served_at(*own))
     }
 
-    fn address(&self) -> String {
-        let of_data_dir = || Some(operator_token::read(self.data_dir.as_ref()?)?.0.to_string());
-        self.api.clone().or_else(of_data_dir).unwrap_or_else(|| format!("127.0.0.1:{DEFAULT_PORT}"))
+    fn http(&self) -> Result<&Http, CommandError> {
+        if let Some(http) = self.http.get() {
+            return Ok(http);
+        }
+        let of_data_dir = || Some(operator_token::read(self.data_dir.as_ref()?)?.0);
+        let address = match &self.api {
+            Some(text) => Address::read(text)?,
+            None => of_data_dir().unwrap_or((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into()).into(),
+        };
+        let http = Http::new(address, &self.security, self.timeout)?;
+        Ok(self.http.get_or_init(|| http))
     }
+
+    /// Reports an answer that comes from a proxy or from another program.
+    fn foreign(&self, answer: &Answer) -> CommandError {
+        let address = self.address().map(Address::to_string).unwrap_or_default();
+        match (answer.status, &answer.location) {
+            (300..=399, Some(location)) => CommandError::failed(format!(
+                "{address} redirects to {location}. If you trust that server, pass its address with --api"
+            )),
+            (status @ 502..=504, _) => CommandError::unreachable(&address, &format!("a proxy answered {status}"), FLAG),
+            (status, _) => {
+                CommandError::failed(format!("{address} answered {status}, but not as Polylog does. Check {FLAG}"))
+            }
+        }
+    }
+}
+
+/// Puts the node's own words into an error.
+fn refusal(subject: &str, status: u16, detail: &str) -> CommandError {
+    const LOGIN: &str = "(set the user with --login or POLYLOG_LOGIN)";
+    match status {
+        401 => CommandError::failed(format!("{detail} {LOGIN}")),
+        // Another user would not help with a reserved name, which is forbidden too.
+        403 if detail.contains("user") => CommandError::failed(format!("{subject}: {detail} {LOGIN}")),
+        // The node's sentence already quotes the missing name.
+        404 if detail.ends_with('"') => CommandError::new(NOT_FOUND, detail),
+        404 => CommandError::new(NOT_FOUND, format!("{subject}: {detail}")),
+        _ => CommandError::failed(format!("{subject}: {detail}")),
+    }
+}
+
+fn send(http: &Http, request: &Request<'_>, credentials: Option<&Credentials>) -> Result<Answer, CommandError> {
+    let address = &http.address;
+    http.ask(request, credentials).map_err(|error| match error {
+        ureq::Error::Rustls(why) => CommandError::of_tls(address, &why),
+        ureq::Error::Io(why) => match (kafka_client::tls::refusal(&why), why.kind()) {
+            (Some(why), _) => CommandError::of_tls(address, why),
+            (None, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
+                CommandError::new(UNREACHABLE, format!("no response from {address}: {why}. Check {FLAG}"))
+            }
+            (None, _) => CommandError::unreachable(address, &why, FLAG),
+        },
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => CommandError::unreachable(address, &error, FLAG),
+        ureq::Error::Timeout(_) => CommandError::new(UNREACHABLE, format!("{address} did not answer within --timeout")),
+        _ => CommandError::new(UNREACHABLE, format!("no response from {address}: {error}. Check {FLAG}")),
+    })
 }
 
 pub fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, CommandError> {
@@ -223,20 +306,23 @@ pub fn in_vhost(vhost: Option<&String>) -> String {
 
 pub fn table(rows: &[Value], columns: &[Shown]) -> String {
     let mut table = Table::new(&columns.iter().map(|(column, _)| *column).collect::<Vec<_>>());
-    rows.iter().for_each(|row| table.add(columns.iter().map(|(_, field)| cell(&row[*field]))));
+    for row in rows {
+        table.add(columns.iter().map(|(_, field)| cell(field.split('/').fold(row, |object, name| &object[name]))));
+    }
     table.to_text()
 }
 
-pub fn with_printed_names(mut row: serde_json::Map<String, Value>) -> Value {
+pub fn with_printed_names(mut row: Value) -> Value {
     for (own, printed) in PRINTED_NAMES {
-        if let Some(value) = row.remove(own) {
-            row.insert(printed.to_owned(), value);
+        if let Some(value) = row.as_object_mut().and_then(|fields| fields.remove(own)) {
+            row[printed] = value;
         }
     }
-    row.into()
+    row
 }
 
-fn cell(value: &Value) -> String {
+/// Returns a JSON value as the text of a table's cell.
+pub fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),

@@ -1,88 +1,197 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A minimal HTTP client for the administration commands.
+//! HTTP and HTTPS requests to one address.
 //!
-//! Owns: one connection per request, and parsing of plain and chunked responses.
-//! Must not know: endpoints.
-//! Bounds: `ANSWER_BYTES_MAX`, and the caller's timeout for each read and write.
+//! Owns: the forms of an address, and the rules that keep credentials away from other servers:
+//! - No request follows a redirect.
+//! - A proxy from the environment carries only HTTPS beyond loopback, so the proxy never reads a credential.
+//!
+//! Must not know: endpoints. Bounds: `ANSWER_BYTES_MAX`, and the caller's timeout for each whole request.
 
-use super::credentials::Credentials;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use super::security::{Credentials, Security};
+use crate::outcome::CommandError;
+use model::base64;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::path::Path;
 use std::time::Duration;
+use ureq::config::ConfigBuilder;
+use ureq::http::{self, Uri, header};
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+use ureq::typestate::AgentScope;
 
+pub const DEFAULT_PORT: u16 = 7070;
 const ANSWER_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// An HTTP status and body.
-#[derive(Debug, PartialEq, Eq)]
+/// The place of a node's HTTP server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    is_https: bool,
+    /// An IPv6 host has brackets.
+    host: String,
+    /// `None` is the scheme's own port.
+    port: Option<u16>,
+    /// The path under which a proxy offers the node. Empty, or with a slash at the start and none at the end.
+    prefix: String,
+}
+
+/// A client of one address.
+#[derive(Clone, Debug)]
+pub struct Http {
+    pub address: Address,
+    agent: ureq::Agent,
+}
+
+pub struct Request<'a> {
+    pub method: &'a str,
+    /// Starts with a slash, and may end with a query.
+    pub path: &'a str,
+    pub json: Option<&'a str>,
+}
+
 pub struct Answer {
     pub status: u16,
+    /// The target of a redirect.
+    pub location: Option<String>,
     pub body: Vec<u8>,
 }
 
-/// Sends one request to `server` (`host:port`).
-///
-/// # Errors
-/// The server is unreachable, or its response is not HTTP.
-pub fn ask(
-    server: &str,
-    login: &Credentials,
-    time_limit: Duration,
-    (method, path): (&str, &str),
-    body: Option<&[u8]>,
-) -> io::Result<Answer> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve");
-    for address in server.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, time_limit) {
-            Ok(stream) => return talk(stream, (server, login, time_limit), (method, path), body),
-            Err(error) => last = error,
+impl Address {
+    /// Parses `HOST`, `HOST:PORT` or a URL. Without a scheme, the default port is 7070.
+    pub fn read(text: &str) -> Result<Address, CommandError> {
+        if text.contains('@') {
+            // The message must not repeat the password.
+            return Err(CommandError::usage("--api takes no user; pass the user with --login"));
         }
+        let wrong = || CommandError::usage(format!("--api: {text:?} is neither HOST:PORT nor an http or https URL"));
+        let (is_https, rest, default_port) = match text.split_once("://") {
+            None => (false, text, Some(DEFAULT_PORT)),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest, None),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest, None),
+            Some(_) => return Err(wrong()),
+        };
+        let uri: Uri = format!("http://{rest}").parse().map_err(|_| wrong())?;
+        let authority = uri.authority().ok_or_else(wrong)?;
+        let has_bad_port = authority.port_u16().is_none() && authority.as_str() != authority.host();
+        if authority.host().is_empty() || has_bad_port || rest.contains(['?', '#']) {
+            return Err(wrong());
+        }
+        Ok(Address {
+            is_https,
+            host: authority.host().to_owned(),
+            port: authority.port_u16().or(default_port),
+            prefix: uri.path().trim_end_matches('/').to_owned(),
+        })
     }
-    Err(last)
+
+    /// Whether this address names the plain HTTP server at `socket` itself, and no proxy in front of that server.
+    pub fn is_served_at(&self, socket: SocketAddr) -> bool {
+        let resolve = || (self.bare_host(), self.port.unwrap_or(80)).to_socket_addrs();
+        !self.is_https && self.prefix.is_empty() && resolve().is_ok_and(|mut all| all.any(|one| one == socket))
+    }
+
+    fn is_loopback(&self) -> bool {
+        let host = self.bare_host();
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+    }
+
+    fn bare_host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
 }
 
-fn talk(
-    mut stream: TcpStream,
-    (server, login, time_limit): (&str, &Credentials, Duration),
-    (method, path): (&str, &str),
-    body: Option<&[u8]>,
-) -> io::Result<Answer> {
-    stream.set_read_timeout(Some(time_limit))?;
-    stream.set_write_timeout(Some(time_limit))?;
-    let body = body.unwrap_or_default();
-    let (credentials, length) = (login.authorization(), body.len());
-    write!(
-        stream,
-        "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAuthorization: {credentials}\r\nConnection: close\r\n\
-         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
-    )?;
-    stream.write_all(body)?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-    read(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the response is not valid HTTP"))
+impl From<SocketAddr> for Address {
+    fn from(socket: SocketAddr) -> Address {
+        let host = if socket.is_ipv6() { format!("[{}]", socket.ip()) } else { socket.ip().to_string() };
+        Address { is_https: false, host, port: Some(socket.port()), prefix: String::new() }
+    }
 }
 
-fn read(answer: &[u8]) -> Option<Answer> {
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n")?;
-    let (head, rest) = (std::str::from_utf8(&answer[..end]).ok()?, &answer[end + 4..]);
-    let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    let in_pieces = head.lines().any(|line| line.eq_ignore_ascii_case("transfer-encoding: chunked"));
-    let body = if in_pieces { joined(rest)? } else { rest.to_vec() };
-    Some(Answer { status, body })
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        write!(f, "{}://{}{port}{}", if self.is_https { "https" } else { "http" }, self.host, self.prefix)
+    }
 }
 
-/// Decodes a chunked body.
-fn joined(mut rest: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let end = rest.windows(2).position(|bytes| bytes == b"\r\n")?;
-        let size = std::str::from_utf8(&rest[..end]).ok()?.split(';').next()?;
-        let size = usize::from_str_radix(size.trim(), 16).ok()?;
-        rest = &rest[end + 2..];
-        if size == 0 {
-            return Some(body);
+impl<'a> Request<'a> {
+    pub fn get(path: &'a str) -> Request<'a> {
+        Request { method: "GET", path, json: None }
+    }
+}
+
+impl Http {
+    /// # Errors
+    /// The address needs TLS, and a certificate or a key is unusable.
+    pub fn new(address: Address, security: &Security, timeout: Duration) -> Result<Http, CommandError> {
+        if !address.is_https {
+            return Ok(Http::plain(address, timeout));
         }
-        body.extend_from_slice(rest.get(..size)?);
-        rest = rest.get(size.checked_add(2)?..)?;
+        let mut config = config(timeout).tls_config(tls_config(security)?);
+        if !address.is_loopback() {
+            config = config.proxy(ureq::Proxy::try_from_env());
+        }
+        Ok(Http { address, agent: config.build().into() })
+    }
+
+    /// Returns a client for an address without TLS.
+    pub fn plain(address: Address, timeout: Duration) -> Http {
+        Http { address, agent: config(timeout).build().into() }
+    }
+
+    /// Returns the answer, whatever its status.
+    pub fn ask(&self, request: &Request<'_>, credentials: Option<&Credentials>) -> Result<Answer, ureq::Error> {
+        let mut head = http::Request::builder().method(request.method).uri(format!("{}{}", self.address, request.path));
+        if let Some(credentials) = credentials {
+            head = head.header(header::AUTHORIZATION, authorization(credentials));
+        }
+        let mut response = match request.json {
+            Some(json) => self.agent.run(head.header(header::CONTENT_TYPE, "application/json").body(json)?),
+            None => self.agent.run(head.body(())?),
+        }?;
+        let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
+        Ok(Answer {
+            status: response.status().as_u16(),
+            location: location.map(str::to_owned),
+            body: response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?,
+        })
+    }
+}
+
+fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
+    ureq::Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(timeout))
+        .user_agent(concat!("polylog/", env!("CARGO_PKG_VERSION")))
+        // A busy node evicts idle connections, and a change that meets the eviction could not be repeated safely.
+        .max_idle_connections(0)
+}
+
+fn tls_config(security: &Security) -> Result<TlsConfig, CommandError> {
+    // ureq would panic at a key that does not belong to its certificate.
+    security.tls()?;
+    let owned = |der: &rustls::pki_types::CertificateDer<'_>| Certificate::from_der(der).to_owned();
+    let identity = |(certificate, key): (&Path, &Path)| -> Result<ClientCert, CommandError> {
+        let chain: Vec<_> = kafka_client::tls::read_certificates(certificate)?.iter().map(owned).collect();
+        let read_key = || PrivateKey::from_pem(&std::fs::read(key)?);
+        let key = read_key()
+            .map_err(|error| CommandError::usage(format!("{}: cannot read a private key: {error}", key.display())))?;
+        Ok(ClientCert::new_with_certs(&chain, key))
+    };
+    Ok(TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(kafka_client::tls::provider())
+        .root_certs(RootCerts::new_with_certs(&security.roots()?.iter().map(owned).collect::<Vec<_>>()))
+        .client_cert(security.identity_files().map(identity).transpose()?)
+        .build())
+}
+
+fn authorization(credentials: &Credentials) -> String {
+    match credentials {
+        Credentials::Password { user, password } => {
+            format!("Basic {}", base64::write(format!("{user}:{password}").as_bytes()))
+        }
+        Credentials::Token(token) => format!("Bearer {token}"),
     }
 }
 
@@ -91,15 +200,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_and_chunked_responses_are_parsed() {
-        let answer = |status, body: &[u8]| Some(Answer { status, body: body.to_vec() });
-        assert_eq!(read(b"HTTP/1.1 204 No Content\r\n\r\n"), answer(204, b""));
-        assert_eq!(read(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]"), answer(200, b"[]"));
-        let pieces = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: \
-            chunked\r\n\r\n3\r\n[1,\r\nA;x=y\r\n2222222222\r\n1\r\n]\r\n0\r\n\r\n";
-        assert_eq!(read(pieces), answer(200, b"[1,2222222222]"));
-        for wrong in [&b""[..], b"SSH-2.0\r\n\r\n", b"HTTP/1.1\r\n\r\n", &pieces[..60]] {
-            assert_eq!(read(wrong), None);
+    fn an_address_is_a_host_with_a_port_or_a_url() {
+        for (text, url) in [
+            ("broker", "http://broker:7070"),
+            ("10.0.0.1:80", "http://10.0.0.1:80"),
+            ("[::1]:7071", "http://[::1]:7071"),
+            ("http://broker/", "http://broker"),
+            ("HTTPS://broker:8443/team/polylog/", "https://broker:8443/team/polylog"),
+        ] {
+            assert_eq!(Address::read(text).unwrap().to_string(), url);
+        }
+        for wrong in ["", ":7070", "ftp://broker", "broker:port", "broker:99999", "http://a b", "http://a/?x", "a/#b"] {
+            assert!(Address::read(wrong).is_err(), "{wrong}");
+        }
+        assert!(!Address::read("https://ann:secret@broker").unwrap_err().text.contains("secret"));
+    }
+
+    #[test]
+    fn only_the_plain_address_of_a_node_is_that_node() {
+        let is_node = |text| Address::read(text).unwrap().is_served_at(([127, 0, 0, 1], 7070).into());
+        assert!(is_node("127.0.0.1") && is_node("http://127.0.0.1:7070/"));
+        for other in ["127.0.0.1:7071", "127.0.0.2", "http://127.0.0.1", "https://127.0.0.1:7070", "127.0.0.1/other"] {
+            assert!(!is_node(other), "{other}");
         }
     }
 }

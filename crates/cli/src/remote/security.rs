@@ -1,30 +1,77 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The credentials of the command line, in the forms that HTTP and SASL need.
+//! The flags that say who the user is and which brokers the user trusts. Every protocol takes the same flags.
 
-use contract::login::Mechanism;
-use model::base64;
+use super::HEADING;
+use crate::outcome::CommandError;
+use clap::Args;
+use contract::users::GUEST;
+use kafka_client::tls::{self, Identity, Tls};
+use rustls::pki_types::CertificateDer;
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Clone, Debug)]
+pub struct Security {
+    /// User with password or access key
+    #[arg(long, value_name = "USER:SECRET", env = "POLYLOG_LOGIN", hide_env_values = true, help_heading = HEADING)]
+    login: Option<String>,
+    /// Bearer token, in place of --login
+    #[arg(long, value_name = "TOKEN", env = "POLYLOG_TOKEN", hide_env_values = true, help_heading = HEADING)]
+    token: Option<String>,
+    /// Trust only the authorities in this PEM file
+    #[arg(long, value_name = "FILE", env = "POLYLOG_CA_FILE", hide_env_values = true, help_heading = HEADING)]
+    ca_file: Option<PathBuf>,
+    /// Present this client certificate
+    #[arg(long, value_name = "FILE", env = "POLYLOG_CERT_FILE", hide_env_values = true, help_heading = HEADING)]
+    cert_file: Option<PathBuf>,
+    /// The certificate's key, if --cert-file lacks the key
+    #[arg(long, value_name = "FILE", env = "POLYLOG_KEY_FILE", hide_env_values = true, help_heading = HEADING)]
+    #[arg(requires = "cert_file")]
+    key_file: Option<PathBuf>,
+}
 
 #[derive(Clone)]
 pub enum Credentials {
-    /// `USER:PASSWORD`.
-    Password(String),
+    Password { user: String, password: String },
     Token(String),
 }
 
 impl Credentials {
-    /// The value of HTTP's `Authorization` header.
-    pub fn authorization(&self) -> String {
-        match self {
-            Credentials::Password(login) => format!("Basic {}", base64::write(login.as_bytes())),
-            Credentials::Token(token) => format!("Bearer {token}"),
+    /// The user that a fresh broker admits from loopback.
+    pub fn guest() -> Credentials {
+        Credentials::Password { user: GUEST.to_owned(), password: GUEST.to_owned() }
+    }
+}
+
+impl Security {
+    /// Returns `None` if the flags name no user.
+    pub fn credentials(&self) -> Result<Option<Credentials>, CommandError> {
+        let Some(login) = &self.login else { return Ok(self.token.clone().map(Credentials::Token)) };
+        // The message must not repeat the value, which may be a bare password.
+        let (user, password) = login.split_once(':').ok_or_else(|| CommandError::usage("--login needs USER:SECRET"))?;
+        Ok(Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() }))
+    }
+
+    /// Whether a flag names a file that only TLS uses.
+    pub fn names_tls_files(&self) -> bool {
+        self.ca_file.is_some() || self.cert_file.is_some()
+    }
+
+    /// The authorities of `--ca-file`, or else those of the system.
+    pub fn roots(&self) -> Result<Vec<CertificateDer<'static>>, CommandError> {
+        match &self.ca_file {
+            Some(file) => Ok(tls::read_certificates(file)?),
+            None => tls::system_roots().map_err(|error| CommandError::usage(format!("{error}; pass --ca-file"))),
         }
     }
 
-    /// The SASL mechanism and its only message.
-    pub fn sasl(&self) -> (Mechanism, String) {
-        match self {
-            Credentials::Password(login) => (Mechanism::Plain, format!("\0{}", login.replacen(':', "\0", 1))),
-            Credentials::Token(token) => (Mechanism::OauthBearer, format!("n,,\x01auth=Bearer {token}\x01\x01")),
-        }
+    /// The files of the client's certificate and key.
+    pub fn identity_files(&self) -> Option<(&Path, &Path)> {
+        let certificate = self.cert_file.as_deref()?;
+        Some((certificate, self.key_file.as_deref().unwrap_or(certificate)))
+    }
+
+    pub fn tls(&self) -> Result<Tls, CommandError> {
+        let identity = self.identity_files().map(|(certificate, key)| Identity::read(certificate, key)).transpose()?;
+        Ok(Tls::new(self.roots()?, identity)?)
     }
 }

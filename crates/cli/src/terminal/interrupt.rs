@@ -16,6 +16,11 @@ pub fn happened() -> bool {
     HAPPENED.load(Ordering::Relaxed)
 }
 
+/// The flag that a signal sets, for a wait inside a library.
+pub fn flag() -> &'static AtomicBool {
+    &HAPPENED
+}
+
 /// Installs the signal handlers.
 ///
 /// # Errors

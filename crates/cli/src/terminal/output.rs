@@ -3,10 +3,11 @@
 //!
 //! Owns: the layout. A single result is one JSON document; a stream is one JSON object per line.
 
-use super::outcome::CommandError;
+use crate::outcome::CommandError;
 use serde::Serialize;
 use std::io::{BufWriter, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
+use unicode_width::UnicodeWidthStr;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -19,10 +20,6 @@ pub struct Output {
 impl Output {
     pub fn new(json: bool) -> Output {
         Output { json, out: BufWriter::with_capacity(BUFFER_BYTES, std::io::stdout().lock()) }
-    }
-
-    pub fn is_json(&self) -> bool {
-        self.json
     }
 
     /// Prints a command's result as one JSON document.
@@ -70,11 +67,13 @@ impl Output {
 }
 
 /// Escapes control characters in untrusted text, such as a group name. A terminal would interpret them, and a newline
-/// would forge a table row.
+/// would forge a table row. The marks that change the direction of text could disguise a name in the same way.
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        if letter.is_control() { out.extend(letter.escape_default()) } else { out.push(letter) }
+        let moves_text =
+            matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if letter.is_control() || moves_text { out.extend(letter.escape_default()) } else { out.push(letter) }
     }
     out
 }
@@ -86,7 +85,7 @@ pub enum Column {
     Number(&'static str),
 }
 
-/// A text table with a heading row.
+/// A text table with a heading row. Widths count the terminal's cells, of which a Chinese character takes two.
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
@@ -114,19 +113,17 @@ impl Table {
         let heading: Vec<String> = names().collect();
         let width = |at: usize| {
             let rows = self.rows.iter().chain(std::iter::once(&heading));
-            rows.filter_map(|row| row.get(at)).map(|cell| cell.chars().count()).max().unwrap_or(0)
+            rows.filter_map(|row| row.get(at)).map(|cell| cell.width()).max().unwrap_or(0)
         };
         let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
         let mut out = String::new();
         for row in std::iter::once(&heading).chain(&self.rows) {
             let mut line = String::new();
             for ((cell, column), width) in row.iter().zip(&self.columns).zip(&widths) {
-                if !line.is_empty() {
-                    line.push_str("  ");
-                }
+                let padding = " ".repeat(width - cell.width());
                 match column {
-                    Column::Text(_) => line.push_str(&format!("{cell:<width$}")),
-                    Column::Number(_) => line.push_str(&format!("{cell:>width$}")),
+                    Column::Text(_) => line.extend([cell, &padding, "  "]),
+                    Column::Number(_) => line.extend([&padding, cell, "  "]),
                 }
             }
             out.push_str(line.trim_end());
@@ -134,6 +131,13 @@ impl Table {
         }
         out
     }
+}
+
+/// Returns aligned lines of a label and a value, without the lines whose value is empty.
+pub fn facts(lines: impl IntoIterator<Item = (&'static str, String)>) -> String {
+    let lines: Vec<_> = lines.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+    let width = lines.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
+    lines.iter().map(|(label, value)| format!("{label:width$}  {}\n", plain(value))).collect()
 }
 
 /// A progress line on standard error, redrawn in place. Only a terminal shows the line.
@@ -174,6 +178,17 @@ pub fn counted(number: u64, one: &str) -> String {
     format!("{number} {one}{}", if number == 1 { "" } else { "s" })
 }
 
+/// A time span in its two largest units: `42s`, `5m 3s`, `2d 7h`.
+pub fn age(span_ms: u64) -> String {
+    let seconds = span_ms / 1000;
+    match (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60) {
+        (0, 0, 0, seconds) => format!("{seconds}s"),
+        (0, 0, minutes, seconds) => format!("{minutes}m {seconds}s"),
+        (0, hours, minutes, _) => format!("{hours}h {minutes}m"),
+        (days, hours, ..) => format!("{days}d {hours}h"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,6 +198,24 @@ mod tests {
         let mut table = Table::new(&[Column::Text("GROUP"), Column::Text("STATE")]);
         table.row(["a\x1b[2Jb\nc\u{9b}ä".into(), "Empty".into()]);
         assert_eq!(table.to_text(), "GROUP                  STATE\na\\u{1b}[2Jb\\nc\\u{9b}ä  Empty\n");
+    }
+
+    #[test]
+    fn a_name_cannot_reverse_the_text_behind_it() {
+        assert_eq!(facts([("queue", "a\u{202e}b".to_owned()), ("policy", String::new())]), "queue  a\\u{202e}b\n");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_keep_the_columns_aligned() {
+        let mut table = Table::new(&[Column::Text("NAME"), Column::Number("READY")]);
+        table.row(["订单队列".into(), "1".into()]);
+        table.row(["cafe\u{301}".into(), "2".into()]);
+        assert_eq!(table.to_text(), "NAME      READY\n订单队列      1\ncafe\u{301}          2\n");
+    }
+
+    #[test]
+    fn an_age_has_at_most_two_units() {
+        assert_eq!([999, 61_000, 3_660_000, 90_061_000].map(age), ["0s", "1m 1s", "1h 1m", "1d 1h"]);
     }
 
     #[test]

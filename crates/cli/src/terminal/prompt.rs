@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Questions to the person at the terminal.
 
-use super::outcome::CommandError;
+use super::output::plain;
+use crate::outcome::CommandError;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks for a confirmation. Without a terminal the command fails, so a script must pass `--yes`.
 pub fn confirm(question: &str) -> Result<(), CommandError> {
+    let question = plain(question);
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Err(CommandError::usage(format!("{question} Pass --yes to confirm without a terminal")));
     }

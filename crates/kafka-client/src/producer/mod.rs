@@ -3,20 +3,20 @@
 //!
 //! Owns: open batches, sequence numbers, requests in flight.
 //! Must not know: the source of records.
-//! Bounds: [`GATHERED_BYTES_MAX`] in open batches; [`REQUESTS_MAX`] requests of [`REQUEST_BYTES`] in flight; retries
+//! Bounds: `GATHERED_BYTES_MAX` in open batches; `REQUESTS_MAX` requests of `REQUEST_BYTES` in flight; retries
 //! until the timeout.
 //!
-//! Each record carries its input line number, and sequence numbers follow line order. After a retriable error or a lost
-//! connection, the producer waits for all requests in flight. It then resends unacknowledged batches in order with the
-//! same sequence numbers, so the broker can detect duplicates.
+//! The caller gives each record an ascending number, such as its input line, and errors name these numbers. After a
+//! retriable error or a lost connection, the producer waits for all requests in flight. It then resends unacknowledged
+//! batches in order with the same sequence numbers, so the broker can detect duplicates.
 //!
 //! An oversized batch is halved, down to a single record. The first permanent error stops the producer and names the
-//! line. Earlier records of that partition, and accepted records of other partitions, are still written.
+//! record. Earlier records of that partition, and accepted records of other partitions, are still written.
 
-use super::connection::PendingRequest;
-use super::refusal::ClientError;
-use super::topics::{Topic, millis};
-use super::{Client, PAUSE_MS, Retries, is_ok};
+use crate::client::{BACKOFF, Client, Retries};
+use crate::connection::{PendingRequest, Wait};
+use crate::error::{ClientError, is_ok};
+use crate::topics::{Topic, millis};
 use bytes::Bytes;
 use head_kafka::wire::messages::init_producer_id::InitProducerIdRequest;
 use head_kafka::wire::messages::produce::{
@@ -28,6 +28,7 @@ use model::compression::Compression;
 use model::partitioner::place_of;
 use model::{ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::time::{Duration, Instant};
 
 /// A batch closes at this size, half of a topic's default limit.
@@ -41,11 +42,21 @@ const GATHERED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Upper bound on a record's overhead besides key, value and headers.
 const RECORD_BYTES: usize = 32;
 
+/// The moment at which a record counts as written. The values are those of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// All replicas have the record. Only this choice makes retries free of duplicates.
+    All = -1,
+    /// The leader has the record.
+    Leader = 1,
+    /// The record has left, and the broker sends no response.
+    Nobody = 0,
+}
+
 /// Producer options.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerOptions {
-    /// -1, 0 or 1. Only -1 enables idempotence.
-    pub acks: i16,
+    pub acks: Acks,
     pub compression: Compression,
 }
 
@@ -58,30 +69,30 @@ pub struct Written {
 }
 
 /// The error that stopped the producer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum ProduceError {
     /// The broker rejected a record or a batch.
     Refused {
-        first_line: u64,
-        last_line: u64,
+        first_number: u64,
+        last_number: u64,
         partition: i32,
         error_code: i16,
         message: Option<String>,
     },
     /// The topic has no such partition.
     NoPartition {
-        line: u64,
+        number: u64,
         partition: i32,
         count: usize,
     },
     /// The record cannot be compressed or exceeds the largest batch.
     Unfit {
-        line: u64,
+        number: u64,
         why: String,
     },
     /// Not acknowledged in time.
     Late {
-        first_line: u64,
+        first_number: u64,
         why: String,
     },
     Client(ClientError),
@@ -93,10 +104,29 @@ impl From<ClientError> for ProduceError {
     }
 }
 
+impl fmt::Display for ProduceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ProduceError::Refused { first_number: first, last_number: last, partition, error_code, message } => {
+                write!(f, "partition {partition} refused records {first} to {last}: ")?;
+                write!(f, "{}", message.clone().unwrap_or_else(|| error_names::name_of(*error_code)))
+            }
+            ProduceError::NoPartition { number, partition, .. } => {
+                write!(f, "record {number}: there is no partition {partition}")
+            }
+            ProduceError::Unfit { number, why } => write!(f, "record {number}: {why}"),
+            ProduceError::Late { first_number, why } => write!(f, "record {first_number} timed out: {why}"),
+            ProduceError::Client(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for ProduceError {}
+
 #[derive(Default)]
 struct OpenBatch {
     records: Vec<NewRecord>,
-    lines: Vec<u64>,
+    numbers: Vec<u64>,
     bytes: usize,
 }
 
@@ -104,7 +134,7 @@ struct Outgoing {
     partition: i32,
     base_sequence: i32,
     records: Vec<NewRecord>,
-    lines: Vec<u64>,
+    numbers: Vec<u64>,
     bytes: Bytes,
     /// Time of the first attempt.
     since: Option<Instant>,
@@ -119,7 +149,7 @@ struct InFlight {
 /// Writes records to one topic.
 pub struct Producer {
     topic: Topic,
-    wanted: ProducerOptions,
+    options: ProducerOptions,
     numbering: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: BTreeMap<i32, i32>,
     gathering: BTreeMap<i32, OpenBatch>,
@@ -131,7 +161,7 @@ pub struct Producer {
     /// Batches to resend. No new request goes out until all requests in flight have completed.
     again: Vec<Outgoing>,
     why_again: String,
-    /// The first permanent error. `ended` holds the first rejected line of each failed partition.
+    /// The first permanent error. `ended` holds the first rejected number of each failed partition.
     refused: Option<ProduceError>,
     ended: BTreeMap<i32, u64>,
     written: BTreeMap<i32, Written>,
@@ -139,12 +169,12 @@ pub struct Producer {
 
 impl Producer {
     /// Creates a producer. With `acks=all`, also obtains a producer id.
-    pub fn new(client: &mut Client, topic: Topic, wanted: ProducerOptions) -> Result<Producer, ClientError> {
-        let numbering = if wanted.acks == -1 { Some(producer_id(client)?) } else { None };
+    pub fn new(client: &mut Client, topic: Topic, options: ProducerOptions) -> Result<Producer, ClientError> {
+        let numbering = if options.acks == Acks::All { Some(producer_id(client)?) } else { None };
         let unkeyed = secrets::random::seed() as usize % topic.partitions.len().max(1);
         Ok(Producer {
             topic,
-            wanted,
+            options,
             numbering,
             next_sequence: BTreeMap::new(),
             gathering: BTreeMap::new(),
@@ -165,15 +195,20 @@ impl Producer {
         &self.written
     }
 
-    /// Buffers a record and sends any full batches. `line` must increase with each call.
+    /// Buffers a record and sends any full batches. `number` must increase with each call.
+    ///
+    /// Without `partition`, a key chooses the partition as in the Java client, and keyless batches take turns.
+    ///
+    /// # Errors
+    /// This record or an earlier record cannot be written. Use the producer only for `written` afterwards.
     pub fn add(
         &mut self,
         client: &mut Client,
-        line: u64,
+        number: u64,
         partition: Option<i32>,
         record: NewRecord,
     ) -> Result<(), ProduceError> {
-        let partition = match self.place(line, partition, record.key.as_deref()) {
+        let partition = match self.place(number, partition, record.key.as_deref()) {
             Ok(partition) => partition,
             Err(error) => return self.end_with(client, error),
         };
@@ -183,7 +218,7 @@ impl Producer {
         let bytes = RECORD_BYTES + payload + headers;
         if bytes > i32::MAX as usize / 2 {
             let why = "the record exceeds the maximum batch size".to_owned();
-            return self.end_with(client, ProduceError::Unfit { line, why });
+            return self.end_with(client, ProduceError::Unfit { number, why });
         }
         let gathering = self.gathering.entry(partition).or_default();
         if gathering.bytes + bytes > BATCH_BYTES && !gathering.records.is_empty() {
@@ -191,7 +226,7 @@ impl Producer {
         }
         let gathering = self.gathering.entry(partition).or_default();
         gathering.records.push(record);
-        gathering.lines.push(line);
+        gathering.numbers.push(number);
         gathering.bytes += bytes;
         self.gathered_bytes += bytes;
         if gathering.bytes >= BATCH_BYTES {
@@ -231,8 +266,8 @@ impl Producer {
 
     /// Whether an earlier batch of the same partition was rejected.
     fn is_behind(&self, batch: &Outgoing) -> bool {
-        let first_line = batch.lines.first().copied().unwrap_or_default();
-        self.ended.get(&batch.partition).is_some_and(|line| first_line >= *line)
+        let first_number = batch.numbers.first().copied().unwrap_or_default();
+        self.ended.get(&batch.partition).is_some_and(|number| first_number >= *number)
     }
 
     fn send_ready(&mut self, client: &mut Client) -> Result<(), ProduceError> {
@@ -242,11 +277,11 @@ impl Producer {
         Ok(())
     }
 
-    fn place(&self, line: u64, partition: Option<i32>, key: Option<&[u8]>) -> Result<i32, ProduceError> {
+    fn place(&self, number: u64, partition: Option<i32>, key: Option<&[u8]>) -> Result<i32, ProduceError> {
         let count = self.topic.partitions.len();
         if let Some(partition) = partition {
             let known = self.topic.partitions.iter().any(|known| known.index == partition);
-            return if known { Ok(partition) } else { Err(ProduceError::NoPartition { line, partition, count }) };
+            return if known { Ok(partition) } else { Err(ProduceError::NoPartition { number, partition, count }) };
         }
         let place = key.map_or(self.unkeyed, |key| place_of(key, count));
         Ok(self.topic.partitions.get(place).map_or(0, |partition| partition.index))
@@ -267,7 +302,7 @@ impl Producer {
         let next = self.next_sequence.entry(partition).or_default();
         let base_sequence = *next;
         *next = sequence_plus(base_sequence, gathering.records.len() as i32);
-        let batch = self.encode(partition, base_sequence, gathering.records, gathering.lines)?;
+        let batch = self.encode(partition, base_sequence, gathering.records, gathering.numbers)?;
         self.ready.push_back(batch);
         Ok(())
     }
@@ -277,19 +312,19 @@ impl Producer {
         partition: i32,
         base_sequence: i32,
         records: Vec<NewRecord>,
-        lines: Vec<u64>,
+        numbers: Vec<u64>,
     ) -> Result<Outgoing, ProduceError> {
         let numbering = match self.numbering {
             Some((producer_id, producer_epoch)) => Numbering { producer_id, producer_epoch, base_sequence },
             None => Numbering::NONE,
         };
         let mut batch = batch::build(&records, numbering);
-        if self.wanted.compression != Compression::None {
-            let line = lines.first().copied().unwrap_or_default();
-            batch = batch::compressed(&batch, self.wanted.compression)
-                .map_err(|why| ProduceError::Unfit { line, why: format!("compression failed: {why}") })?;
+        if self.options.compression != Compression::None {
+            let number = numbers.first().copied().unwrap_or_default();
+            batch = batch::compressed(&batch, self.options.compression)
+                .map_err(|why| ProduceError::Unfit { number, why: format!("compression failed: {why}") })?;
         }
-        Ok(Outgoing { partition, base_sequence, records, lines, bytes: batch.bytes().clone(), since: None })
+        Ok(Outgoing { partition, base_sequence, records, numbers, bytes: batch.bytes().clone(), since: None })
     }
 
     /// Sends ready batches to one broker, in order and at most one per partition.
@@ -322,17 +357,17 @@ impl Producer {
         }
         self.ready = passed;
         let request = self.request(client.timeout(), &batches);
-        let acks = self.wanted.acks;
+        let acks = self.options.acks;
         let sent = client.broker(leader).and_then(|broker| broker.send(&request));
         match sent {
-            Ok(_unanswered) if acks == 0 => {
+            Ok(_unanswered) if acks == Acks::Nobody => {
                 for batch in batches {
                     self.written.entry(batch.partition).or_default().records += batch.records.len() as u64;
                 }
             }
             Ok(sent) => self.in_flight.push_back(InFlight { broker: leader, sent: Some(sent), batches }),
             // Treat the failure as a lost response. The retry reports a broker that stays unreachable.
-            Err(error) if error.is_lost_connection() && acks != 0 => {
+            Err(error) if error.is_lost_connection() && acks != Acks::Nobody => {
                 self.why_again = error.to_string();
                 self.in_flight.push_back(InFlight { broker: leader, sent: None, batches });
             }
@@ -356,7 +391,7 @@ impl Producer {
             .collect();
         ProduceRequest {
             transactional_id: None,
-            acks: self.wanted.acks,
+            acks: self.options.acks as i16,
             timeout_ms: millis(timeout),
             topic_data: vec![TopicProduceData {
                 name: self.topic.name.as_str().into(),
@@ -373,7 +408,7 @@ impl Producer {
                 None => Err(None),
                 Some(sent) => client
                     .broker(broker)
-                    .and_then(|broker| broker.receive::<ProduceRequest>(sent, Duration::ZERO))
+                    .and_then(|broker| broker.receive::<ProduceRequest>(sent, Wait::default()))
                     .map_err(Some),
             };
             match answer {
@@ -441,16 +476,16 @@ impl Producer {
             return self.halve(batch);
         }
         let named = result.record_errors.first();
-        let line_of = |index: i32| usize::try_from(index).ok().and_then(|index| batch.lines.get(index)).copied();
-        let named_line = named.and_then(|named| line_of(named.batch_index));
+        let number_of = |index: i32| usize::try_from(index).ok().and_then(|index| batch.numbers.get(index)).copied();
+        let named_number = named.and_then(|named| number_of(named.batch_index));
         let message = named
             .and_then(|named| named.batch_index_error_message.as_ref())
             .or(result.error_message.as_ref())
             .map(ToString::to_string);
-        self.ended.insert(batch.partition, batch.lines.first().copied().unwrap_or_default());
+        self.ended.insert(batch.partition, batch.numbers.first().copied().unwrap_or_default());
         self.refused.get_or_insert(ProduceError::Refused {
-            first_line: named_line.or(batch.lines.first().copied()).unwrap_or_default(),
-            last_line: named_line.or(batch.lines.last().copied()).unwrap_or_default(),
+            first_number: named_number.or(batch.numbers.first().copied()).unwrap_or_default(),
+            last_number: named_number.or(batch.numbers.last().copied()).unwrap_or_default(),
             partition: batch.partition,
             error_code,
             message,
@@ -460,12 +495,12 @@ impl Producer {
 
     fn halve(&mut self, mut batch: Outgoing) -> Result<(), ProduceError> {
         let middle = batch.records.len() / 2;
-        let (records, lines) = (batch.records.split_off(middle), batch.lines.split_off(middle));
+        let (records, numbers) = (batch.records.split_off(middle), batch.numbers.split_off(middle));
         let later_sequence = sequence_plus(batch.base_sequence, middle as i32);
-        for (base_sequence, records, lines) in
-            [(batch.base_sequence, batch.records, batch.lines), (later_sequence, records, lines)]
+        for (base_sequence, records, numbers) in
+            [(batch.base_sequence, batch.records, batch.numbers), (later_sequence, records, numbers)]
         {
-            let mut half = self.encode(batch.partition, base_sequence, records, lines)?;
+            let mut half = self.encode(batch.partition, base_sequence, records, numbers)?;
             half.since = batch.since;
             self.again.push(half);
         }
@@ -478,13 +513,13 @@ impl Producer {
         if again.is_empty() {
             return Ok(());
         }
-        again.sort_by_key(|batch| batch.lines.first().copied());
+        again.sort_by_key(|batch| batch.numbers.first().copied());
         let late = again.iter().find(|batch| batch.since.is_some_and(|since| since.elapsed() > client.timeout()));
         if let Some(batch) = late {
-            let first_line = batch.lines.first().copied().unwrap_or_default();
-            return Err(ProduceError::Late { first_line, why: std::mem::take(&mut self.why_again) });
+            let first_number = batch.numbers.first().copied().unwrap_or_default();
+            return Err(ProduceError::Late { first_number, why: std::mem::take(&mut self.why_again) });
         }
-        std::thread::sleep(Duration::from_millis(PAUSE_MS));
+        std::thread::sleep(BACKOFF);
         client.reconnect()?;
         self.topic = client.topic(&self.topic.name)?;
         for batch in again.into_iter().rev() {

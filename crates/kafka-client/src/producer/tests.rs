@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests the producer against a fake broker that checks sequence numbers and injects failures.
 
-use super::super::connection::Connection;
 use super::*;
+use crate::Config;
+use crate::connection::Connection;
 use bytes::BytesMut;
 use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsResponse};
 use head_kafka::wire::messages::init_producer_id::InitProducerIdResponse;
@@ -194,18 +195,22 @@ fn append(log: &mut Log, bytes: &Bytes, batch_bytes_max: usize) -> (i16, i64) {
     (0, offset)
 }
 
-const WANTED: ProducerOptions = ProducerOptions { acks: -1, compression: Compression::None };
+const WANTED: ProducerOptions = ProducerOptions { acks: Acks::All, compression: Compression::None };
+
+fn config() -> Config {
+    Config { timeout: Duration::from_secs(60), ..Config::new("test") }
+}
 
 /// Writes ten batches of ten records, one request each.
 fn write_hundred(broker: &Broker) -> (Result<(), ProduceError>, Written) {
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
+    let mut client = Client::connect(&broker.address, config()).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, WANTED).unwrap();
     let mut write = || {
-        for line in 1..=100u64 {
-            let value = Some(Bytes::from(line.to_string()));
-            producer.add(&mut client, line, None, NewRecord { value, ..NewRecord::default() })?;
-            if line.is_multiple_of(10) {
+        for number in 1..=100u64 {
+            let value = Some(Bytes::from(number.to_string()));
+            producer.add(&mut client, number, None, NewRecord { value, ..NewRecord::default() })?;
+            if number.is_multiple_of(10) {
                 producer.push(&mut client)?;
             }
         }
@@ -251,25 +256,26 @@ fn batches_that_are_too_large_are_halved_while_others_are_under_way() {
 }
 
 #[test]
-fn a_permanent_error_stops_the_producer_and_names_the_lines() {
+fn a_permanent_error_stops_the_producer_and_names_the_records() {
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(87)], usize::MAX);
     let (outcome, written) = write_hundred(&broker);
-    let expected = ProduceError::Refused { first_line: 11, last_line: 20, partition: 0, error_code: 87, message: None };
+    let expected =
+        ProduceError::Refused { first_number: 11, last_number: 20, partition: 0, error_code: 87, message: None };
     assert_eq!(outcome, Err(expected));
     assert_eq!(written.records, 10);
     assert_eq!(broker.log.lock().unwrap().values, hundred()[..10], "no later batch may overtake the rejected batch");
 }
 
 #[test]
-fn records_before_an_invalid_line_are_written() {
+fn records_before_an_invalid_record_are_written() {
     let broker = Broker::start(Vec::new(), usize::MAX);
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
+    let mut client = Client::connect(&broker.address, config()).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, WANTED).unwrap();
-    let record = |line: u64| NewRecord { value: Some(Bytes::from(line.to_string())), ..NewRecord::default() };
-    (1..=5).for_each(|line| producer.add(&mut client, line, None, record(line)).unwrap());
+    let record = |number: u64| NewRecord { value: Some(Bytes::from(number.to_string())), ..NewRecord::default() };
+    (1..=5).for_each(|number| producer.add(&mut client, number, None, record(number)).unwrap());
     let outcome = producer.add(&mut client, 6, Some(7), record(6));
-    assert_eq!(outcome, Err(ProduceError::NoPartition { line: 6, partition: 7, count: 1 }));
+    assert_eq!(outcome, Err(ProduceError::NoPartition { number: 6, partition: 7, count: 1 }));
     assert_eq!(broker.log.lock().unwrap().values, hundred()[..5]);
     assert_eq!(producer.written()[&0].records, 5);
 }
@@ -278,13 +284,13 @@ fn records_before_an_invalid_line_are_written() {
 fn retries_keep_the_order_without_idempotence() {
     // The broker appends unsequenced batches in arrival order.
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(19)], usize::MAX);
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
+    let mut client = Client::connect(&broker.address, config()).unwrap();
     let topic = client.topic("t").unwrap();
-    let mut producer = Producer::new(&mut client, topic, ProducerOptions { acks: 1, ..WANTED }).unwrap();
-    for line in 1..=100u64 {
-        let value = Some(Bytes::from(line.to_string()));
-        producer.add(&mut client, line, None, NewRecord { value, ..NewRecord::default() }).unwrap();
-        if line.is_multiple_of(10) {
+    let mut producer = Producer::new(&mut client, topic, ProducerOptions { acks: Acks::Leader, ..WANTED }).unwrap();
+    for number in 1..=100u64 {
+        let value = Some(Bytes::from(number.to_string()));
+        producer.add(&mut client, number, None, NewRecord { value, ..NewRecord::default() }).unwrap();
+        if number.is_multiple_of(10) {
             producer.push(&mut client).unwrap();
         }
     }
@@ -296,7 +302,7 @@ fn retries_keep_the_order_without_idempotence() {
 fn an_answer_is_not_awaited_on_another_connection() {
     use head_kafka::wire::messages::metadata::MetadataRequest;
     let broker = Broker::start(Vec::new(), usize::MAX);
-    let mut first = Connection::open(&broker.address, Duration::from_secs(20), None).unwrap();
+    let mut first = Connection::open(&broker.address, &config()).unwrap();
     let request = MetadataRequest {
         topics: None,
         allow_auto_topic_creation: false,
@@ -305,8 +311,8 @@ fn an_answer_is_not_awaited_on_another_connection() {
     };
     let sent = first.send(&request).unwrap();
     drop(first);
-    let mut second = Connection::open(&broker.address, Duration::from_secs(20), None).unwrap();
-    let answer = second.receive::<MetadataRequest>(sent, Duration::ZERO);
-    assert!(matches!(answer, Err(ClientError::Unreachable { .. })), "{answer:?}");
+    let mut second = Connection::open(&broker.address, &config()).unwrap();
+    let answer = second.receive::<MetadataRequest>(sent, Wait::default());
+    assert!(matches!(answer, Err(ClientError::Lost { .. })), "{answer:?}");
     assert!(!second.is_broken());
 }

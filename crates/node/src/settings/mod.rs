@@ -25,13 +25,19 @@ use std::path::{Path, PathBuf};
 pub const ADMIN_PASSWORD: &str = "POLYLOG_ADMIN_PASSWORD";
 
 /// `POLYLOG_` variables that are not settings.
-const OTHER_VARIABLES: [&str; 10] = [
+const OTHER_VARIABLES: [&str; 16] = [
     ADMIN_PASSWORD,
+    "POLYLOG_AMQP_SERVER",
     "POLYLOG_API",
+    "POLYLOG_CA_FILE",
+    "POLYLOG_CERT_FILE",
     "POLYLOG_CONFIG",
+    "POLYLOG_KEY_FILE",
     "POLYLOG_LOGIN",
+    "POLYLOG_MECHANISM",
     "POLYLOG_PLANTED",
     "POLYLOG_SERVER",
+    "POLYLOG_TLS",
     "POLYLOG_TOKEN",
     // The S3 servers of the tests.
     "POLYLOG_GARAGE",

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Announces a started node: to the log, the terminal, the service manager and the ready line.
 //!
-//! Must not know: any particular protocol. Each head supplies its own lines through `contract::Protocol`.
+//! Each head supplies its own lines through `contract::Protocol`, and the crate `cli` supplies the first example.
 
 use super::listeners::Listening;
 use node::net::accept;
@@ -77,7 +77,8 @@ impl Report {
         for (name, line) in rows {
             text.push_str(&format!("  {name:width$}  {line}\n"));
         }
-        text.push_str("\nTry it:\n\n");
+        text.push_str(&self.own_examples());
+        text.push_str("\nTry it with stock clients:\n\n");
         let with_examples = self.protocols.iter().filter(|listening| !listening.protocol.try_it.is_empty());
         for endpoint in with_examples.filter_map(|listening| listening.endpoints.first()) {
             let address = accept::local_address(endpoint.address).to_string();
@@ -89,6 +90,20 @@ impl Report {
         let mut out = std::io::stdout().lock();
         // A closed standard output must not stop the node.
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    }
+
+    /// Returns the first commands for a newcomer, which need no other program. `produce` and `consume` speak Kafka.
+    fn own_examples(&self) -> String {
+        let endpoints = self.protocols.iter().flat_map(|listening| &listening.endpoints);
+        let mut usable = endpoints.filter(|endpoint| endpoint.protocol.name == "kafka" && endpoint.tls.is_none());
+        let Some(endpoint) = usable.next() else { return String::new() };
+        // After `cargo run`, the program is not in PATH, but the path that started the program works.
+        let program = std::env::args_os().next().and_then(|path| path.into_string().ok());
+        let needs_no_quotes =
+            |path: &String| path.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
+        let program = program.filter(needs_no_quotes).unwrap_or_else(|| "polylog".to_owned());
+        let commands = cli::first_commands(&program, accept::local_address(endpoint.address));
+        format!("\nTry it in a second terminal:\n\n  {}\n", commands.join("\n  "))
     }
 
     /// Writes the ready line to an inherited descriptor. Opening the descriptor through `/proc` avoids unsafe code.

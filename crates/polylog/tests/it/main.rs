@@ -13,6 +13,7 @@ mod head_kafka;
 mod head_line;
 mod head_mqtt;
 mod head_rocketmq;
+mod kafka_client;
 mod node;
 mod polylog;
 mod s3;

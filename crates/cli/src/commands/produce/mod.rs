@@ -1,33 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog produce` writes one record per input line.
+//! `polylog produce` writes one message for each input line, to a topic, a queue or an exchange.
 //!
-//! Owns: the conversion of lines to records.
-//! Must not know: batches, requests.
+//! Owns: the conversion of lines to records. Must not know: batches, requests.
 //!
-//! The command flushes whenever the input pauses, so typed lines reach the broker immediately.
-//!
-//! JSON: one final document, `{topic, records, partitions: [{partition, records, first_offset, last_offset}]}`. The
-//! document counts acknowledged records and is printed even after an error.
+//! The command flushes whenever the input pauses, so typed lines reach the broker immediately. The summary counts the
+//! acknowledged messages and is printed even after an error.
 
-use super::broker::Broker;
-use super::lines;
-use super::now_ms;
-use super::outcome::CommandError;
-use super::output::{Output, Progress, counted};
+mod to_exchange;
+mod to_topic;
+
 use super::record_text::{read_json, unescape};
-use crate::client::Client;
-use crate::client::producer::{Producer, ProducerOptions};
-use crate::interrupt;
+use crate::now_ms;
+use crate::outcome::CommandError;
+use crate::remote::kafka::Broker;
+use crate::terminal::output::{Output, Progress, plain};
+use crate::terminal::{interrupt, lines};
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 use model::batch::NewRecord;
-use model::compression::Compression;
-use serde::Serialize;
 use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
+use to_exchange::ExchangeFlags;
+use to_topic::TopicFlags;
 
 /// Buffered records are sent after this long without input.
 const IDLE_MS: u64 = 20;
@@ -35,13 +32,16 @@ const IDLE_MS: u64 = 20;
 const INTERRUPT_POLL_MS: u64 = 200;
 
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("target").required(true)))]
 pub struct Produce {
-    topic: String,
+    /// Write to this topic
+    #[arg(group = "target")]
+    topic: Option<String>,
     /// Read this file instead of standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Input format: one value per line (lines), or objects as printed by `consume --json` (json)
-    #[arg(long, value_enum, default_value = "lines")]
+    /// One value per line (lines), or the objects that `consume --json` prints (json)
+    #[arg(long, value_name = "FORMAT", value_enum, default_value = "lines", hide_possible_values = true)]
     input: Input,
     /// Split each line into key and value at this separator; \t is a tab
     #[arg(long, short = 'K', value_name = "TEXT")]
@@ -49,17 +49,13 @@ pub struct Produce {
     /// Treat a key or value equal to this text as null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
-    /// Add this header to every record; repeatable
+    /// Add this header to every message; repeatable
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = read_header)]
     headers: Vec<(Bytes, Bytes)>,
-    /// Write to this partition, regardless of the key
-    #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
-    partition: Option<i32>,
-    #[arg(long, short = 'z', value_enum, default_value = "none")]
-    compression: Compressed,
-    /// Wait for all replicas (all; retries never duplicate), for the leader (1), or not at all (0)
-    #[arg(long, value_enum, default_value = "all")]
-    acks: Acks,
+    #[command(flatten)]
+    to_topic: TopicFlags,
+    #[command(flatten)]
+    to_exchange: ExchangeFlags,
     #[command(flatten)]
     broker: Broker,
 }
@@ -70,22 +66,16 @@ enum Input {
     Json,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Compressed {
-    None,
-    Gzip,
-    Snappy,
-    Lz4,
-    Zstd,
-}
+/// The destination of the records.
+trait Sink {
+    /// Takes one record, and may send a batch. `partition` comes from a JSON line.
+    fn add(&mut self, line: u64, record: NewRecord, partition: Option<i32>) -> Result<(), CommandError>;
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Acks {
-    All,
-    #[value(name = "1")]
-    Leader,
-    #[value(name = "0")]
-    Nobody,
+    /// Sends all records and waits for their acknowledgements.
+    fn flush(&mut self) -> Result<(), CommandError>;
+
+    /// Ends the work, and returns the summary as JSON and as a sentence.
+    fn finish(&mut self) -> (serde_json::Value, String);
 }
 
 fn read_header(text: &str) -> Result<(Bytes, Bytes), String> {
@@ -101,7 +91,6 @@ struct LineParser {
     key_separator: Option<Vec<u8>>,
     null: Option<Vec<u8>>,
     headers: Vec<(Bytes, Option<Bytes>)>,
-    partition: Option<i32>,
 }
 
 impl LineParser {
@@ -110,7 +99,7 @@ impl LineParser {
         if self.input == Input::Json {
             let (mut record, partition) = read_json(&line, timestamp_ms)?;
             record.headers.extend(self.headers.iter().cloned());
-            return Ok((record, self.partition.or(partition)));
+            return Ok((record, partition));
         }
         let (key, value) = match &self.key_separator {
             None => (None, line),
@@ -121,23 +110,8 @@ impl LineParser {
         };
         let unless_null = |bytes: Bytes| (self.null.as_deref() != Some(&bytes[..])).then_some(bytes);
         let (key, value) = (key.and_then(unless_null), unless_null(value));
-        Ok((NewRecord { timestamp_ms, key, value, headers: self.headers.clone() }, self.partition))
+        Ok((NewRecord { timestamp_ms, key, value, headers: self.headers.clone() }, None))
     }
-}
-
-#[derive(Serialize)]
-struct Summary {
-    topic: String,
-    records: u64,
-    partitions: Vec<SummaryPartition>,
-}
-
-#[derive(Serialize)]
-struct SummaryPartition {
-    partition: i32,
-    records: u64,
-    first_offset: Option<i64>,
-    last_offset: Option<i64>,
 }
 
 impl Produce {
@@ -147,7 +121,6 @@ impl Produce {
             key_separator: self.key_separator()?,
             null: self.null.as_ref().map(|null| null.clone().into_bytes()),
             headers: self.headers.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
-            partition: self.partition,
         };
         let (input, typed): (Box<dyn Read + Send>, bool) = match &self.file {
             None => (Box::new(std::io::stdin()), std::io::stdin().is_terminal()),
@@ -157,27 +130,21 @@ impl Produce {
                 (Box::new(file), false)
             }
         };
-        let mut client = self.broker.connect()?;
-        let topic = client.topic(&self.topic)?;
-        let wanted = ProducerOptions {
-            acks: match self.acks {
-                Acks::All => -1,
-                Acks::Leader => 1,
-                Acks::Nobody => 0,
-            },
-            compression: match self.compression {
-                Compressed::None => Compression::None,
-                Compressed::Gzip => Compression::Gzip,
-                Compressed::Snappy => Compression::Snappy,
-                Compressed::Lz4 => Compression::Lz4,
-                Compressed::Zstd => Compression::Zstd,
-            },
+        let mut sink: Box<dyn Sink> = match &self.topic {
+            Some(topic) => Box::new(self.to_topic.open(topic, &self.broker)?),
+            None => Box::new(self.to_exchange.open(&self.broker)?),
         };
-        let mut producer = Producer::new(&mut client, topic, wanted)?;
         interrupt::listen().map_err(|why| CommandError::failed(format!("cannot listen for signals: {why}")))?;
-        let outcome = send_all(&mut client, &mut producer, &parser, input, typed);
-        let said = self.summary(&producer);
-        outcome.and(said)
+        if typed {
+            eprintln!("Type one message on each line, and end with Ctrl-D.");
+        }
+        let outcome = send_all(&mut *sink, &parser, input, typed);
+        let (document, sentence) = sink.finish();
+        if self.broker.json {
+            return outcome.and(Output::new(true).document(&document));
+        }
+        eprintln!("{}", plain(&sentence));
+        outcome
     }
 
     fn key_separator(&self) -> Result<Option<Vec<u8>>, CommandError> {
@@ -192,39 +159,10 @@ impl Produce {
             Ok(Some(separator))
         }
     }
-
-    fn summary(&self, producer: &Producer) -> Result<(), CommandError> {
-        let partitions: Vec<SummaryPartition> = producer
-            .written()
-            .iter()
-            .map(|(partition, written)| SummaryPartition {
-                partition: *partition,
-                records: written.records,
-                first_offset: written.first_offset,
-                last_offset: written.last_offset,
-            })
-            .collect();
-        let records = partitions.iter().map(|partition| partition.records).sum();
-        let mut output = Output::new(self.broker.json);
-        if output.is_json() {
-            return output.document(&Summary { topic: self.topic.clone(), records, partitions });
-        }
-        let mut text = format!("{} written to {}", counted(records, "record"), self.topic);
-        if let [one] = &partitions[..]
-            && let (Some(first), Some(last)) = (one.first_offset, one.last_offset)
-        {
-            text.push_str(&format!(", partition {}, offsets {first} to {last}", one.partition));
-        } else if partitions.len() > 1 {
-            text.push_str(&format!(", {}", counted(partitions.len() as u64, "partition")));
-        }
-        eprintln!("{text}");
-        Ok(())
-    }
 }
 
 fn send_all(
-    client: &mut Client,
-    producer: &mut Producer,
+    sink: &mut dyn Sink,
     parser: &LineParser,
     input: Box<dyn Read + Send>,
     typed: bool,
@@ -244,7 +182,7 @@ fn send_all(
                 for text in lines::lines(&piece) {
                     line += 1;
                     match parser.record(text) {
-                        Ok((record, partition)) => producer.add(client, line, partition, record)?,
+                        Ok((record, partition)) => sink.add(line, record, partition)?,
                         Err(why) => {
                             outcome = Err(CommandError::failed(format!("line {line}: {why}")));
                             break 'parser;
@@ -258,14 +196,14 @@ fn send_all(
                 break;
             }
             Err(RecvTimeoutError::Timeout) => {
-                producer.finish(client)?;
+                sink.flush()?;
                 wait_ms = INTERRUPT_POLL_MS;
             }
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
     // The lines before an invalid line are still written.
-    producer.finish(client)?;
+    sink.flush()?;
     progress.end();
     // Ctrl-C is a normal way to stop typing. For a file or pipe, the exit code must show that input was left unread.
     if interrupt::happened() && !typed && outcome.is_ok() {

@@ -8,3 +8,4 @@ pub mod process;
 pub mod rocketmq_client;
 pub mod s3;
 pub mod schema;
+pub mod tls_node;

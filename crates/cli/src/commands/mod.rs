@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The tree of client commands, and the place of each command in `polylog --help`.
+
+mod binding;
+mod connection;
+mod consume;
+mod definitions;
+mod exchange;
+mod flags;
+mod group;
+mod mosquitto_acl;
+mod nodes;
+mod permission;
+mod policy;
+mod produce;
+mod queue;
+mod quota;
+pub mod ready;
+mod record_text;
+mod rule;
+mod status;
+mod topic;
+mod user;
+mod vhost;
+
+use crate::help::{Row, Task};
+use crate::outcome::CommandError;
+use clap::Subcommand;
+
+/// A command that talks to a running broker.
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// Write lines to a topic, a queue or an exchange
+    Produce(produce::Produce),
+    /// Print the records of a topic
+    Consume(consume::Consume),
+    /// Create, list, describe, alter, trim and delete topics
+    #[command(subcommand)]
+    Topic(topic::TopicCommand),
+    /// List, describe, reset and delete consumer groups
+    #[command(subcommand)]
+    Group(group::GroupCommand),
+    /// Create, list, describe, purge and delete queues
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
+    /// Create, list, describe and delete exchanges
+    #[command(subcommand)]
+    Exchange(exchange::ExchangeCommand),
+    /// Connect exchanges to queues, topics and other exchanges
+    #[command(subcommand)]
+    Binding(binding::BindingCommand),
+    /// Manage policies, which configure queues and exchanges by name pattern
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// Export or import definitions in RabbitMQ's format
+    #[command(subcommand)]
+    Definitions(definitions::DefinitionsCommand),
+    /// Say whether the broker is well; the exit code is 0 only for a well broker
+    Status(status::Status),
+    /// List and close the connections of clients
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
+    /// List and drain the nodes of a cluster
+    #[command(subcommand)]
+    Node(nodes::NodeCommand),
+    /// List shards and move them between nodes
+    #[command(subcommand)]
+    Shard(nodes::ShardCommand),
+    /// Manage users with their passwords, keys and tokens
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Create, list and delete vhosts
+    #[command(subcommand)]
+    Vhost(vhost::VhostCommand),
+    /// Manage the permissions of users in vhosts
+    #[command(subcommand)]
+    Permission(permission::PermissionCommand),
+    /// Allow and deny actions on topics and groups
+    #[command(subcommand)]
+    Rule(rule::RuleCommand),
+    /// Limit users, client ids, vhosts and addresses
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+}
+
+/// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
+pub const OVERVIEW: &[Row] = &[
+    Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
+    Row::new(Task::Messages, &["topic", "group"], "Manage topics and consumer groups"),
+    Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
+    Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
+    Row::new(Task::Operation, &["status"], "Say whether the broker is well"),
+    Row::new(Task::Operation, &["connection"], "List and close the connections of clients"),
+    Row::new(Task::Operation, &["node", "shard"], "See a cluster, drain a node, move a shard"),
+    Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
+    Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
+];
+
+impl Command {
+    /// # Errors
+    /// The command failed. [`crate::outcome::finish`] prints the error.
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            Command::Produce(command) => command.run(),
+            Command::Consume(command) => command.run(),
+            Command::Topic(command) => command.run(),
+            Command::Group(command) => command.run(),
+            Command::Queue(command) => command.run(),
+            Command::Exchange(command) => command.run(),
+            Command::Binding(command) => command.run(),
+            Command::Policy(command) => command.run(),
+            Command::Definitions(command) => command.run(),
+            Command::Status(command) => command.run(),
+            Command::Connection(command) => command.run(),
+            Command::Node(command) => command.run(),
+            Command::Shard(command) => command.run(),
+            Command::User(command) => command.run(),
+            Command::Vhost(command) => command.run(),
+            Command::Permission(command) => command.run(),
+            Command::Rule(command) => command.run(),
+            Command::Quota(command) => command.run(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Collects each command without subcommands, under its whole name.
+    fn verbs(command: &clap::Command, name: &str, found: &mut Vec<(String, clap::Command)>) {
+        if !command.has_subcommands() {
+            found.push((name.to_owned(), command.clone()));
+        }
+        command.get_subcommands().for_each(|inner| verbs(inner, &format!("{name} {}", inner.get_name()), found));
+    }
+
+    #[test]
+    fn every_list_and_every_other_verb_can_print_json() {
+        let mut found = Vec::new();
+        verbs(&Command::augment_subcommands(clap::Command::new("polylog")), "polylog", &mut found);
+        assert!(found.iter().any(|(name, _)| name == "polylog queue list"));
+        for (name, verb) in found {
+            assert!(verb.get_arguments().any(|flag| flag.get_long() == Some("json")), "`{name}` has no --json");
+        }
+    }
+}

@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog status`: one screen that says whether the broker is well.
+//!
+//! The verdict rests on `/readyz`, which needs no login. The other parts appear as far as the user may see them.
+//! A *problem* keeps clients from working and makes the exit code 1. A *warning* asks for attention soon.
+//!
+//! JSON: `{well, problems, warnings, node, totals, nodes, shards}`, with null for a part that the user may not see.
+
+use crate::outcome::{CommandError, FAILED};
+use crate::remote::api::{Api, parse};
+use crate::terminal::output::{Output, age, counted, facts, plain};
+use clap::Args;
+use ops::admin::cluster::{ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::queues::Totals;
+use ops::api::shapes::{NodeAnswer, StorageShape};
+use ops::text::bytes;
+use serde::Serialize;
+
+/// Less free space on the disk causes a warning.
+const DISK_FREE_PERCENT_MIN: u64 = 5;
+
+#[derive(Args, Debug)]
+pub struct Status {
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    well: bool,
+    problems: Vec<String>,
+    warnings: Vec<String>,
+    node: Option<NodeAnswer>,
+    totals: Option<Totals>,
+    nodes: Option<Vec<ClusterNode>>,
+    shards: Option<Vec<ClusterShard>>,
+}
+
+impl Status {
+    pub fn run(&self) -> Result<(), CommandError> {
+        let api = &self.api;
+        let mut report = Report::default();
+        let readiness = api.readiness()?;
+        if readiness != "ready" {
+            report.problems.push(readiness);
+        }
+        if let Err(error) = report.add_details(api) {
+            report.warnings.push(format!("details are missing: {}", error.text));
+        }
+        report.judge();
+        let text = report.to_text(&api.address()?.to_string());
+        Output::new(api.json).document_or_texts(&report, std::iter::once(text))?;
+        if report.well { Ok(()) } else { Err(CommandError::new(FAILED, "")) }
+    }
+}
+
+impl Report {
+    /// Stops at the first refusal. The parts that need the fewest rights come first.
+    fn add_details(&mut self, api: &Api) -> Result<(), CommandError> {
+        self.node = Some(parse(api.call("node", "GET", "node", None)?)?);
+        // The totals need every namespace's shard, so their failure must not hide the list of shards.
+        let totals = api.call("totals", "GET", "totals", None).and_then(parse);
+        let totals = totals.map(|totals| self.totals = Some(totals));
+        self.nodes = Some(api.rows("nodes", "")?);
+        self.shards = Some(api.rows("shards", "")?);
+        totals
+    }
+
+    fn judge(&mut self) {
+        if let Some(StorageShape { disk_bytes: Some(all), disk_free_bytes: Some(free), .. }) =
+            self.node.as_ref().map(|node| &node.storage)
+            && *free < all / 100 * DISK_FREE_PERCENT_MIN
+        {
+            self.warnings.push(format!("the disk has only {} of {} free", bytes(*free), bytes(*all)));
+        }
+        for ClusterNode { id, state, reachable, .. } in self.nodes.iter().flatten() {
+            match state {
+                NodeWord::Dead => self.warnings.push(format!("node {id} fell silent")),
+                NodeWord::CutOff => self.warnings.push(format!("node {id} cannot write to the bucket")),
+                NodeWord::Active | NodeWord::Draining if !reachable => {
+                    self.warnings.push(format!("node {id} is not reachable"));
+                }
+                NodeWord::Active | NodeWord::Draining | NodeWord::Drained | NodeWord::Left => {}
+            }
+        }
+        for ClusterShard { id, state, .. } in self.shards.iter().flatten() {
+            match state {
+                ShardWord::Serving => {}
+                ShardWord::Opening | ShardWord::Releasing => self.warnings.push(format!("shard {id} is moving")),
+                ShardWord::Unowned => self.problems.push(format!("shard {id} has no owner")),
+                ShardWord::Failed => self.problems.push(format!("shard {id} failed to open; see the nodes' logs")),
+            }
+        }
+        self.well = self.problems.is_empty();
+    }
+
+    fn to_text(&self, address: &str) -> String {
+        let mut lines = Vec::new();
+        lines.extend(self.problems.iter().map(|problem| ("problem", problem.clone())));
+        lines.extend(self.warnings.iter().map(|warning| ("warning", warning.clone())));
+        if let Some(node) = &self.node {
+            lines.extend(node_lines(node));
+        }
+        if let Some((nodes, shards)) = self.nodes.as_ref().zip(self.shards.as_ref()) {
+            let running = nodes.iter().filter(|node| node.is_running()).count();
+            let serving = shards.iter().filter(|shard| shard.state == ShardWord::Serving).count();
+            let (nodes, shards) = (counted(nodes.len() as u64, "node"), counted(shards.len() as u64, "shard"));
+            lines.push(("cluster", format!("{running} of {nodes} running, {serving} of {shards} serving")));
+        }
+        if let Some(Totals { topics, queues, consumers, ready, unacknowledged, .. }) = &self.totals {
+            lines.push(("topics", topics.to_string()));
+            let (ready, consumers) = (counted(*ready, "message"), counted(*consumers, "consumer"));
+            lines.push((
+                "queues",
+                format!("{queues}, with {ready} ready, {unacknowledged} unacknowledged, {consumers}"),
+            ));
+        }
+        let verdict = if self.well { "well" } else { "NOT well" };
+        let gap = if lines.is_empty() { "" } else { "\n" };
+        format!("The broker at {} is {verdict}.\n{gap}{}", plain(address), facts(lines))
+    }
+}
+
+fn node_lines(node: &NodeAnswer) -> Vec<(&'static str, String)> {
+    let NodeAnswer { version, node_id, storage, .. } = node;
+    let mut lines = vec![("node", format!("{node_id}, Polylog {version}, up {}", age(node.uptime_ms)))];
+    for (at, alike) in node.listeners.chunk_by(|one, other| one.protocol == other.protocol).enumerate() {
+        let addresses: Vec<&str> = alike.iter().map(|listener| listener.address.as_str()).collect();
+        lines.push((
+            if at == 0 { "listeners" } else { "" },
+            format!("{:8}  {}", alike[0].protocol, addresses.join(", ")),
+        ));
+    }
+    let mut stored = vec![storage.mode.to_string()];
+    stored.extend(
+        storage.used_bytes.zip(storage.data_dir.as_ref()).map(|(used, dir)| format!("{} in {dir}", bytes(used))),
+    );
+    stored.extend(storage.disk_free_bytes.map(|free| format!("{} free", bytes(free))));
+    lines.push(("storage", stored.join(", ")));
+    lines.extend(storage.bucket.as_ref().map(|bucket| ("bucket", bucket.url.clone())));
+    lines.extend(node.memory.resident_bytes.map(|resident| ("memory", bytes(resident))));
+    lines.push(("clients", counted(node.connections, "connection")));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_without_service_is_a_problem_and_a_moving_shard_is_a_warning() {
+        let judged = |state| {
+            let shard = ClusterShard { id: 3, node: None, epoch: None, state, pinned: false };
+            let mut report = Report { shards: Some(vec![shard]), ..Report::default() };
+            report.judge();
+            report.to_text("here")
+        };
+        assert_eq!(judged(ShardWord::Serving), "The broker at here is well.\n");
+        assert_eq!(judged(ShardWord::Opening), "The broker at here is well.\n\nwarning  shard 3 is moving\n");
+        assert_eq!(judged(ShardWord::Unowned), "The broker at here is NOT well.\n\nproblem  shard 3 has no owner\n");
+    }
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A small blocking Kafka client with TLS and SASL. The client speaks only the published protocol, so it works with
+//! Polylog and with Apache Kafka.
+//!
+//! | to | use |
+//! |---|---|
+//! | connect and log in | [`Client::connect`] with a [`Config`], its [`Tls`] and its [`Sasl`] |
+//! | find or create a topic | [`Client::topic`], [`Client::create_topic`] |
+//! | find offsets | [`Client::bounds`], [`Client::offsets`] |
+//! | write records | [`producer::Producer`] |
+//! | read records | [`fetcher::Fetcher`] |
+//! | read or commit a group's offsets | [`Client::committed`], [`Client::commit`] |
+//! | share partitions with other consumers | [`member::Member`] |
+//! | send any other request | [`Client::call`], after a row in `request.rs` |
+//!
+//! ```no_run
+//! use kafka_client::fetcher::{Fetcher, Visit};
+//! use kafka_client::{Client, ClientError, Config, Sasl, Tls, tls};
+//! use std::time::Duration;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let config = Config {
+//!     tls: Some(Tls::new(tls::system_roots()?, None)?),
+//!     sasl: Some(Sasl::ScramSha512 { user: "ann".into(), password: "secret".into() }),
+//!     ..Config::new("example")
+//! };
+//! let mut client = Client::connect("broker.example:9093", config)?;
+//! let mut fetcher = Fetcher::new(client.topic("orders")?, [(0, 0)]);
+//! for fetched in fetcher.poll(&mut client, Duration::from_secs(1), &mut |reset| eprintln!("{reset}"))? {
+//!     fetcher.walk::<ClientError>(&fetched, |offset, record| {
+//!         println!("{offset}: {:?}", record.value);
+//!         Ok(Visit::Taken)
+//!     })?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Every call runs on the caller's thread, and every wait and every series of retries has a deadline. A broker closes a
+//! connection whose login has expired; producers, fetchers and lookups then connect and log in again.
+//!
+//! Owns: the connections to one cluster. Must not know: flags, signals, or how a caller shows results and errors.
+//! Missing: transactions, reading only committed records, and the consumer protocol of KIP-848.
+
+mod assignor;
+mod client;
+mod connection;
+pub mod error;
+pub mod fetcher;
+pub mod groups;
+pub mod member;
+pub mod producer;
+mod request;
+mod sasl;
+pub mod socket;
+pub mod tls;
+pub mod topics;
+
+pub use client::{Client, Config};
+pub use error::ClientError;
+pub use request::Request;
+pub use sasl::Sasl;
+pub use tls::Tls;

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog user`, `vhost` and `permission`.
+
+use super::{Cli, finish};
+use crate::support::amqp_client::{AmqpClient, Received};
+use head_amqp::wire::Method;
+use serde_json::json;
+
+#[test]
+fn users_are_created_authorized_and_disconnected() {
+    let cli = Cli::new();
+    let log_in = |user: &str, password: &str| match AmqpClient::log_in(cli.node.amqp(), user, password).1 {
+        Received::Method(Method::ConnectionTune(_)) => true,
+        Received::Method(Method::ConnectionClose(_)) => false,
+        other => panic!("{other:?}"),
+    };
+    let made = cli.run_with("user create ann --tag monitoring", "first\n");
+    assert_eq!((made.code, made.err.lines().next()), (0, Some("created: ann")), "{}", made.err);
+    assert_eq!(cli.run_with("user create ann", "other\n").code, 1);
+    assert_eq!(cli.run("user password ann").code, 2, "no password was given");
+    assert!(log_in("ann", "first") && !log_in("ann", "other"));
+    cli.run_with("user password ann", "second\n").ok();
+    cli.run("user tag ann management").ok();
+    assert!(log_in("ann", "second") && !log_in("ann", "first"));
+    assert_eq!(cli.run("user list").ok(), "NAME   TAGS           KEYS\nann    management\nguest  administrator\n");
+
+    cli.run("vhost create shop").ok();
+    cli.run("permission set ann --vhost shop --configure ^ann- --write .* --read ^ann-").ok();
+    let listed = "VHOST  USER   CONFIGURE  WRITE  READ\n\
+                  /      guest  .*         .*     .*\n\
+                  shop   ann    ^ann-      .*     ^ann-\n\
+                  shop   guest  .*         .*     .*\n";
+    assert_eq!(cli.run("permission list").ok(), listed);
+    let wrong = cli.run("permission set ann --vhost shop --write (");
+    assert!(wrong.code == 1 && wrong.err.starts_with("polylog: ann in shop: "), "{}", wrong.err);
+    assert_eq!(cli.run("permission set nobody").code, 3);
+
+    let mut client = AmqpClient::connect(cli.node.amqp());
+    client.declare("orders");
+    client.publish("orders", b"one");
+    let queues = "VHOST  NAME    READY  UNACKED  CONSUMERS  ARGUMENTS\n\
+                  /      orders      1        0          0  x-queue-type=classic\n";
+    assert_eq!(cli.run("queue list").ok(), queues);
+    assert_eq!(cli.run("queue list --vhost shop --json").json(), json!({"queues": []}));
+    assert!(cli.run("exchange list --vhost /").ok().contains("amq.topic"));
+    assert!(cli.run("binding list").ok().contains("orders"));
+
+    // An idle client is disconnected as soon as its permissions are revoked.
+    cli.run("permission set ann").ok();
+    let mut idle = AmqpClient::open(cli.node.amqp(), "ann", "second").0;
+    cli.run("permission clear ann").ok();
+    let Received::Method(Method::ConnectionClose(close)) = idle.hear() else { panic!("no close") };
+    assert_eq!(close.reply_code, 320);
+
+    cli.run("permission clear ann --vhost shop").ok();
+    assert_eq!(cli.run("vhost delete shop").code, 2, "there is no terminal to confirm on");
+    cli.run("vhost delete shop --yes").ok();
+    assert_eq!(cli.run("vhost delete shop --yes").code, 3);
+    assert_eq!(cli.run("vhost list --json").json()["vhosts"].as_array().unwrap().len(), 1);
+    cli.run("user delete ann --yes").ok();
+    assert!(!log_in("ann", "second"));
+    let mut stranger = cli.command("user list");
+    stranger.env("POLYLOG_LOGIN", "guest:wrong");
+    let refused = finish(stranger, "");
+    assert!(refused.code == 1 && refused.err.contains("POLYLOG_LOGIN"), "{}", refused.err);
+}
