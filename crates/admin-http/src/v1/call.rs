@@ -16,8 +16,8 @@ use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::Operation;
 use ops::api::operation::Parameter;
 use ops::text::query;
+use schemars::json_schema;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use std::str::FromStr;
 
 const LIMIT_DEFAULT: usize = 100;
@@ -35,7 +35,7 @@ const SORTS: [(&str, Sort); 7] = [
 
 const LIMIT: Parameter = Parameter {
     name: "limit",
-    schema: || json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX, "default": LIMIT_DEFAULT }),
+    schema: |_| json_schema!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX, "default": LIMIT_DEFAULT }),
     meaning: "The largest number of rows.",
 };
 
@@ -52,7 +52,7 @@ pub const LIST: Group = &[
 ];
 pub const SORT: Group = &[Parameter {
     name: "sort",
-    schema: || json!({ "type": "string", "enum": SORTS.map(|(name, _)| name), "default": SORTS[0].0 }),
+    schema: |_| json_schema!({ "type": "string", "enum": SORTS.map(|(name, _)| name), "default": SORTS[0].0 }),
     meaning: "The order. `messages` is the sum of `ready` and `unacknowledged`.",
 }];
 pub const PARTITIONS: Group = &[LIMIT, Parameter::of::<u32>("after", "The `next_after` of the previous page.")];

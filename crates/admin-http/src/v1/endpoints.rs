@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The table of all operations. The router and the OpenAPI document both come from this table.
-//!
-//! A row reads `id: METHOD path, login, [query parameters] (body) -> answer = handler;`. The compiler checks the
-//! handler against the body and answer types that the document publishes.
+//! The endpoints that belong to no head. `table.rs` explains a row.
 
 use super::call::*;
-use super::{Answer, Endpoint, Text};
+use super::table::{Endpoint, Text, endpoints};
 use crate::management::definitions;
 use crate::{about, metrics_text, readyz};
 use axum::response::IntoResponse;
@@ -25,43 +22,9 @@ use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::users::{User, UserChange};
-use ops::admin::{Page, Result, Saved};
-use ops::api::operation::{Content, Login};
-use ops::api::shapes::{Imported, NodeAnswer};
-use ops::api::{Operation, document};
-use serde_json::Value;
-
-macro_rules! endpoints {
-    (@request) => { Content::Empty };
-    (@request $request:ty) => { Content::of::<$request>() };
-    (|$call:ident| $(
-        #[doc = $summary:literal]
-        $id:ident: $method:ident $path:literal, $login:ident, [$($group:ident),*] $(($body:ident: $request:ty))?
-            -> $answer:ty = $handler:expr;
-    )+) => {
-        &[$(Endpoint {
-            operation: Operation {
-                id: stringify!($id),
-                summary: $summary,
-                method: stringify!($method),
-                path: $path,
-                login: Login::$login,
-                parameters: &[$($group),*],
-                request: endpoints!(@request $($request)?),
-                answer: <$answer as Answer>::CONTENT,
-            },
-            run: |$call| Box::pin(async move {
-                // Some handlers do not read the call.
-                let _ = $call;
-                $(let $body: $request = $call.body()?;)?
-                let answer: Result<$answer> = $handler;
-                answer.map(Answer::respond)
-            }),
-        }),+]
-    };
-}
-
-pub(super) use endpoints;
+use ops::admin::{Page, Saved};
+use ops::api::document;
+use ops::api::shapes::{Document, Imported, NodeAnswer};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
@@ -71,7 +34,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Returns the metrics in the text format of Prometheus.
     metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics_text(call.pages).await));
     /// Returns this document.
-    openapi: GET "/v1/openapi.json", Required, [] -> Value = Ok(openapi());
+    openapi: GET "/v1/openapi.json", Required, [] -> Document = Ok(Document(openapi()));
     /// Describes the node: identity, listeners, disk and memory.
     node: GET "/v1/node", Required, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
@@ -80,11 +43,11 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Required, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Moves all shards off a node, and answers when other nodes serve the shards.
-    drain_node: POST "/v1/nodes/{id}/drain", Required, [] -> () = call.admin()?.drain_node(call.name()).await;
+    drain_node: POST "/v1/nodes/{id}/drain", Required, [] = call.admin()?.drain_node(call.name()).await;
     /// Lists the shards with their owners.
     shards: GET "/v1/shards", Required, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
     /// Hands a shard to another node, and answers when that node serves the shard.
-    move_shard: POST "/v1/shards/{id}/move", Required, [] (change: ShardMove) -> () =
+    move_shard: POST "/v1/shards/{id}/move", Required, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
 
     /// Lists topics.
@@ -94,13 +57,13 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     topic: GET "/v1/topics/{name}", Required, [NAMESPACE, PARTITIONS] -> TopicAnswer =
         call.admin()?.topic(call.namespace(), call.name(), call.parsed("after")?, call.limit()?).await;
     /// Creates a topic, or answers 409 if the topic exists.
-    create_topic: PUT "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) -> () =
+    create_topic: PUT "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) =
         call.admin()?.create_topic(call.namespace(), call.name(), change).await;
     /// Changes a topic's settings or adds partitions.
-    alter_topic: PATCH "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) -> () =
+    alter_topic: PATCH "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) =
         call.admin()?.alter_topic(call.namespace(), call.name(), change).await;
     /// Deletes a topic with its records.
-    delete_topic: DELETE "/v1/topics/{name}", Required, [NAMESPACE] -> () =
+    delete_topic: DELETE "/v1/topics/{name}", Required, [NAMESPACE] =
         call.admin()?.delete_topic(call.namespace(), call.name()).await;
     /// Deletes the oldest records of a topic.
     trim_topic: POST "/v1/topics/{name}/trim", Required, [NAMESPACE] (trim: Trim) -> Moves =
@@ -118,7 +81,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     group: GET "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] -> GroupAnswer =
         call.admin()?.group(call.namespace(), call.group()).await;
     /// Deletes a group without members.
-    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] -> () =
+    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] =
         call.admin()?.delete_group(call.namespace(), call.group()).await;
     /// Sets the committed offsets of a group without members.
     reset_group: POST "/v1/groups/{id}/reset", Required, [NAMESPACE, PROTOCOL] (reset: Reset) -> Moves =
@@ -137,12 +100,12 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     declare_queue: PUT "/v1/queues/{name}", Required, [NAMESPACE] (queue: NewQueue) -> Saved =
         call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await;
     /// Deletes a queue or a stream with its messages.
-    delete_queue: DELETE "/v1/queues/{name}", Required, [NAMESPACE, IF_UNUSED, IF_EMPTY] -> () = {
+    delete_queue: DELETE "/v1/queues/{name}", Required, [NAMESPACE, IF_UNUSED, IF_EMPTY] = {
         let (if_unused, if_empty) = (call.flag("if_unused")?, call.flag("if_empty")?);
         call.admin()?.delete_queue(call.namespace(), call.name(), if_unused, if_empty).await
     };
     /// Deletes the ready messages of a queue.
-    purge_queue: DELETE "/v1/queues/{name}/messages", Required, [NAMESPACE] -> () =
+    purge_queue: DELETE "/v1/queues/{name}/messages", Required, [NAMESPACE] =
         call.admin()?.purge_queue(call.namespace(), call.name()).await;
     /// Takes messages from a queue, and by default returns them to the queue.
     take: POST "/v1/queues/{name}/take", Required, [NAMESPACE] (take: Take) -> Messages =
@@ -161,7 +124,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     declare_exchange: PUT "/v1/exchanges/{name}", Required, [NAMESPACE] (exchange: NewExchange) -> Saved =
         call.admin()?.declare_exchange(call.namespace(), call.name(), &exchange).await;
     /// Deletes an exchange with its bindings.
-    delete_exchange: DELETE "/v1/exchanges/{name}", Required, [NAMESPACE, IF_UNUSED] -> () =
+    delete_exchange: DELETE "/v1/exchanges/{name}", Required, [NAMESPACE, IF_UNUSED] =
         call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
     /// Lists bindings. The name filters test the source.
     bindings: GET "/v1/bindings", Required, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
@@ -170,7 +133,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     bind: POST "/v1/exchanges/{name}/bindings", Required, [NAMESPACE] (binding: NewBinding) -> Binding =
         call.admin()?.bind(call.namespace(), call.name(), &binding).await;
     /// Removes a binding.
-    unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Required, [NAMESPACE] -> () = {
+    unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Required, [NAMESPACE] = {
         let ends = Ends { source: Some(call.name()), destination: None };
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };
@@ -182,7 +145,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     connection: GET "/v1/connections/{id}", Required, [] -> Connection =
         call.admin()?.connection(call.connection_id()?).await;
     /// Closes a connection.
-    close_connection: DELETE "/v1/connections/{id}", Required, [REASON] -> () = {
+    close_connection: DELETE "/v1/connections/{id}", Required, [REASON] = {
         let reason = call.text("reason").unwrap_or("closed by an operator");
         call.admin()?.close_connection(call.connection_id()?, reason).await
     };
@@ -206,12 +169,12 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     create_token: PUT "/v1/users/{name}/tokens/{key}", Required, [] (new: NewToken) -> Issued =
         call.admin()?.create_token(call.name(), &call.names[1], new).await;
     /// Revokes an access key or a token.
-    delete_key: DELETE "/v1/users/{name}/keys/{key}", Required, [] -> () =
+    delete_key: DELETE "/v1/users/{name}/keys/{key}", Required, [] =
         call.admin()?.delete_key(call.name(), &call.names[1]).await;
     /// Deletes a user with the user's permissions.
-    delete_user: DELETE "/v1/users/{name}", Required, [] -> () = call.admin()?.delete_user(call.name()).await;
+    delete_user: DELETE "/v1/users/{name}", Required, [] = call.admin()?.delete_user(call.name()).await;
     /// Replaces the limits of a user.
-    limit_user: PUT "/v1/users/{name}/limits", Required, [] (limits: NewLimits) -> () =
+    limit_user: PUT "/v1/users/{name}/limits", Required, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::User(call.name()), &limits).await;
 
     /// Lists namespaces.
@@ -222,16 +185,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     save_namespace: PUT "/v1/namespaces/{name}", Required, [] (change: NamespaceChange) -> Saved =
         call.admin()?.save_namespace(call.name(), &change).await;
     /// Deletes a namespace with all its contents.
-    delete_namespace: DELETE "/v1/namespaces/{name}", Required, [] -> () =
+    delete_namespace: DELETE "/v1/namespaces/{name}", Required, [] =
         call.admin()?.delete_namespace(call.name()).await;
     /// Replaces the limits of a namespace.
-    limit_namespace: PUT "/v1/namespaces/{name}/limits", Required, [] (limits: NewLimits) -> () =
+    limit_namespace: PUT "/v1/namespaces/{name}/limits", Required, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
 
     /// Lists the quotas of users, client ids, namespaces and addresses.
     quotas: GET "/v1/quotas", Required, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?);
     /// Sets or removes limits of one subject.
-    change_quota: POST "/v1/quotas", Required, [] (change: QuotaChange) -> () =
+    change_quota: POST "/v1/quotas", Required, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
 
     /// Lists permissions. The name filters test the user.
@@ -241,7 +204,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     set_permission: PUT "/v1/permissions/{user}", Required, [NAMESPACE] (new: NewPermission) -> Saved =
         call.admin()?.set_permission(call.namespace(), call.name(), &new).await;
     /// Withdraws a user's permission in a namespace.
-    clear_permission: DELETE "/v1/permissions/{user}", Required, [NAMESPACE] -> () =
+    clear_permission: DELETE "/v1/permissions/{user}", Required, [NAMESPACE] =
         call.admin()?.clear_permission(call.namespace(), call.name()).await;
     /// Lists key permissions. The name filters test the user.
     key_permissions: GET "/v1/key-permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<KeyPermission> =
@@ -250,7 +213,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     set_key_permission: PUT "/v1/key-permissions/{user}", Required, [NAMESPACE] (new: NewKeyPermission) -> Saved =
         call.admin()?.set_key_permission(call.namespace(), call.name(), &new).await;
     /// Removes all key permissions of a user in a namespace.
-    clear_key_permissions: DELETE "/v1/key-permissions/{user}", Required, [NAMESPACE] -> () =
+    clear_key_permissions: DELETE "/v1/key-permissions/{user}", Required, [NAMESPACE] =
         call.admin()?.clear_key_permissions(call.namespace(), call.name()).await;
 
     /// Lists rules, and permissions in the words of rules. The name filters test the user.
@@ -260,7 +223,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     add_rule: POST "/v1/rules", Required, [NAMESPACE] (rule: NewRule) -> Saved =
         call.admin()?.add_rule(call.namespace(), &rule).await;
     /// Removes exactly this rule from a namespace.
-    remove_rule: POST "/v1/rules/remove", Required, [NAMESPACE] (rule: NewRule) -> () =
+    remove_rule: POST "/v1/rules/remove", Required, [NAMESPACE] (rule: NewRule) =
         call.admin()?.remove_rule(call.namespace(), &rule).await;
 
     /// Lists policies.
@@ -273,49 +236,17 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     set_policy: PUT "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] (policy: NewPolicy) -> Saved =
         call.admin()?.set_policy(call.namespace(), call.policy_kind()?, call.name(), policy).await;
     /// Deletes a policy and updates existing objects.
-    delete_policy: DELETE "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] -> () =
+    delete_policy: DELETE "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] =
         call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await;
 
     /// Exports the definitions in RabbitMQ's format. The export of one namespace has no users.
-    export_definitions: GET "/v1/definitions", Required, [ANY_NAMESPACE] -> Value =
-        definitions::export(call.admin()?, call.any_namespace()).await;
+    export_definitions: GET "/v1/definitions", Required, [ANY_NAMESPACE] -> Document =
+        definitions::export(call.admin()?, call.any_namespace()).await.map(Document);
     /// Imports definitions in RabbitMQ's format.
-    import_definitions: POST "/v1/definitions", Required, [ANY_NAMESPACE] (document: Value) -> Imported =
-        definitions::import(call.admin()?, call.any_namespace(), &document).await;
+    import_definitions: POST "/v1/definitions", Required, [ANY_NAMESPACE] (document: Document) -> Imported =
+        definitions::import(call.admin()?, call.any_namespace(), &document.0).await;
 };
 
-fn openapi() -> Value {
+fn openapi() -> serde_json::Value {
     document(crate::VERSION, ENDPOINTS.iter().map(|endpoint| &endpoint.operation))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_reference_resolves_and_every_field_has_a_description() {
-        let document = openapi();
-        let text = document.to_string();
-        let references: Vec<&str> =
-            text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
-        assert!(references.len() > ENDPOINTS.len());
-        for pointer in references {
-            assert!(document.pointer(pointer).is_some(), "{pointer}");
-        }
-        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
-            let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.values());
-            assert!(fields.chain([schema]).all(|schema| schema["description"].is_string()), "{name}");
-        }
-    }
-
-    #[test]
-    fn only_health_checks_and_metrics_can_do_without_a_login() {
-        for Endpoint { operation, .. } in ENDPOINTS {
-            assert!(
-                ["alive", "ready", "metrics"].contains(&operation.id) || operation.login == Login::Required,
-                "{}",
-                operation.id
-            );
-        }
-    }
 }

@@ -4,13 +4,10 @@
 //! The OpenAPI document leaves these operations out, so that no new client learns them.
 
 use super::call::*;
-use super::endpoints::endpoints;
-use super::{Answer, Endpoint};
+use super::table::{Endpoint, endpoints};
 use ops::admin::bindings::{DestinationKind, Ends, NewBinding};
 use ops::admin::exchanges::{Exchange, NewExchange};
-use ops::admin::{Page, Result, Saved};
-use ops::api::Operation;
-use ops::api::operation::{Content, Login};
+use ops::admin::{Page, Saved};
 use serde_json::{Value, json};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
@@ -27,7 +24,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     declare_route: PUT "/v1/routes/{name}", Required, [NAMESPACE] (exchange: NewExchange) -> Saved =
         call.admin()?.declare_exchange(call.namespace(), call.name(), &exchange).await;
     /// Deletes an exchange with its bindings.
-    delete_route: DELETE "/v1/routes/{name}", Required, [NAMESPACE, IF_UNUSED] -> () =
+    delete_route: DELETE "/v1/routes/{name}", Required, [NAMESPACE, IF_UNUSED] =
         call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
     /// Binds a queue or an exchange. The answer calls an exchange a `route`.
     bind_route: POST "/v1/routes/{name}/bindings", Required, [NAMESPACE] (new: NewBinding) -> Value = {
@@ -39,7 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         Ok(answer)
     };
     /// Removes a binding.
-    unbind_route: DELETE "/v1/routes/{name}/bindings/{id}", Required, [NAMESPACE] -> () = {
+    unbind_route: DELETE "/v1/routes/{name}/bindings/{id}", Required, [NAMESPACE] = {
         let ends = Ends { source: Some(call.name()), destination: None };
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };

@@ -8,53 +8,19 @@
 mod call;
 mod endpoints;
 mod former_paths;
+pub mod table;
 
 pub use endpoints::ENDPOINTS;
 
-use super::answer::{self, Refused};
+use super::answer::Refused;
 use super::{Pages, login};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use call::Call;
-use ops::admin::host::Pending;
 use ops::admin::{Result, Right};
-use ops::api::Operation;
 use ops::api::operation::{Content, Login};
-use ops::api::shape::Shape;
-use serde::Serialize;
-
-/// An operation's description and its handler.
-pub struct Endpoint {
-    pub operation: Operation,
-    run: for<'a> fn(&'a Call<'a>) -> Pending<'a, Result<Response>>,
-}
-
-/// A handler's result. The same type selects the response and the documented schema.
-trait Answer {
-    const CONTENT: Content;
-
-    fn respond(self) -> Response;
-}
-
-impl<T: Shape + Serialize> Answer for T {
-    const CONTENT: Content = Content::of::<T>();
-
-    fn respond(self) -> Response {
-        if T::IS_EMPTY { StatusCode::NO_CONTENT.into_response() } else { answer::json(&self) }
-    }
-}
-
-/// A plain-text answer with its own status.
-struct Text(Response);
-
-impl Answer for Text {
-    const CONTENT: Content = Content::Text;
-
-    fn respond(self) -> Response {
-        self.0
-    }
-}
+use table::Endpoint;
 
 /// Returns every endpoint that the router serves. The OpenAPI document leaves out the former paths.
 pub fn served() -> impl Iterator<Item = &'static Endpoint> {
@@ -87,7 +53,7 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
     admin.require(Right::Manage)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
-        Content::Text | Content::Json { .. } => super::body::read(&pages.about.memory, body).await?,
+        Content::Text | Content::Json(_) => super::body::read(&pages.about.memory, body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
     let _turn = pages.turn().await?;

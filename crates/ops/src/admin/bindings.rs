@@ -11,57 +11,57 @@ use super::exchanges::declare_built_ins;
 use super::listing::{Key, Row, Selector};
 use super::messages::Payload;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Scope};
-use crate::api::shape::{objects, requests, words};
 use bytes::Bytes;
 use kernel::auth::{self, Action, Resource, Verdict};
 use kernel::queue::BindTo;
 use kernel::survey::{BindingFigures, Survey};
 use model::base64;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-words! {
-    /// The kind of object that a binding leads to.
-    DestinationKind {
-        /// A queue, or a topic if no queue has the name.
-        Queue = "queue",
-        /// Another exchange.
-        #[serde(alias = "route")]
-        Exchange = "exchange",
-    }
+/// The kind of object that a binding leads to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DestinationKind {
+    /// A queue, or a topic if no queue has the name.
+    Queue,
+    /// Another exchange.
+    #[serde(alias = "route")]
+    Exchange,
 }
 
-objects! {
-    /// A binding.
-    Binding {
-        /// The namespace.
-        namespace: String,
-        /// A hash of destination, key and arguments, unique among the bindings of the source.
-        id: String,
-        /// The exchange from which messages come.
-        source: String,
-        /// The name of the destination.
-        destination: String,
-        /// The kind of the destination.
-        destination_type: DestinationKind,
-        /// The key or pattern that messages must match; base64 if the key is not UTF-8.
-        key: String,
-        /// The arguments, such as the headers that messages must match.
-        arguments: Fields,
-    }
+/// A binding.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Binding {
+    /// The namespace.
+    pub namespace: String,
+    /// A hash of destination, key and arguments, unique among the bindings of the source.
+    pub id: String,
+    /// The exchange from which messages come.
+    pub source: String,
+    /// The name of the destination.
+    pub destination: String,
+    /// The kind of the destination.
+    pub destination_type: DestinationKind,
+    /// The key or pattern that messages must match; base64 if the key is not UTF-8.
+    pub key: String,
+    /// The arguments, such as the headers that messages must match.
+    pub arguments: Fields,
 }
 
-requests! {
-    /// Creates a binding, unless the same binding exists.
-    NewBinding {
-        /// The name of the destination.
-        destination: String,
-        /// The kind of the destination. The default is `queue`.
-        destination_type: Option<DestinationKind>,
-        /// The key or pattern that messages must match. The default is empty.
-        key: Option<String>,
-        /// The arguments, such as the headers that messages must match.
-        arguments: Option<Fields>,
-    }
+/// Creates a binding, unless the same binding exists.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBinding {
+    /// The name of the destination.
+    pub destination: String,
+    /// The kind of the destination. The default is `queue`.
+    pub destination_type: Option<DestinationKind>,
+    /// The key or pattern that messages must match. The default is empty.
+    pub key: Option<String>,
+    /// The arguments, such as the headers that messages must match.
+    pub arguments: Option<Fields>,
 }
 
 impl Row for Binding {

@@ -5,8 +5,9 @@
 
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right};
-use crate::api::shape::{objects, requests, words};
 use model::{NodeId, ShardId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The cluster as the answering node sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -15,82 +16,84 @@ pub struct Cluster {
     pub shards: Vec<ClusterShard>,
 }
 
-objects! {
-    /// A node. A node that has died or left stays in the list for 10 minutes.
-    ClusterNode {
-        /// The node's id, which clients see as the broker's id.
-        id: u32,
-        /// The node's zone.
-        zone: Option<String>,
-        /// The node's state.
-        state: NodeWord,
-        /// Beats flow in both directions between this node and the answering node.
-        reachable: bool,
-        /// This node gave the answer.
-        is_local: bool,
-        /// The address at which other nodes connect; null outside a cluster.
-        address: Option<String>,
-        /// The address of the node's HTTP server; null outside a cluster.
-        http: Option<String>,
-        /// The version of the node's binary.
-        version: String,
-        /// The shards that the node opens, serves or releases.
-        shards: Vec<u32>,
-    }
-
-    /// A shard with its owner.
-    ClusterShard {
-        /// The shard's number.
-        id: u32,
-        /// The node that opens, serves or releases the shard.
-        node: Option<u32>,
-        /// Grows with every change of the owner; null outside a cluster.
-        epoch: Option<u32>,
-        /// The shard's state.
-        state: ShardWord,
-        /// An operator moved the shard recently, so balancing rests.
-        pinned: bool,
-    }
+/// A node. A node that has died or left stays in the list for 10 minutes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterNode {
+    /// The node's id, which clients see as the broker's id.
+    pub id: u32,
+    /// The node's zone.
+    pub zone: Option<String>,
+    /// The node's state.
+    pub state: NodeWord,
+    /// Beats flow in both directions between this node and the answering node.
+    pub reachable: bool,
+    /// This node gave the answer.
+    pub is_local: bool,
+    /// The address at which other nodes connect; null outside a cluster.
+    pub address: Option<String>,
+    /// The address of the node's HTTP server; null outside a cluster.
+    pub http: Option<String>,
+    /// The version of the node's binary.
+    pub version: String,
+    /// The shards that the node opens, serves or releases.
+    pub shards: Vec<u32>,
 }
 
-words! {
-    /// The state of a node.
-    NodeWord {
-        /// The node takes its share of the shards.
-        Active = "active",
-        /// The node is handing over its shards.
-        Draining = "draining",
-        /// The node runs without shards, and may be stopped.
-        Drained = "drained",
-        /// The node runs, but cannot write to the bucket.
-        CutOff = "cut_off",
-        /// The node fell silent.
-        Dead = "dead",
-        /// The node stopped in good order.
-        Left = "left",
-    }
-
-    /// The state of a shard.
-    ShardWord {
-        /// A node is claiming or loading the shard.
-        Opening = "opening",
-        /// The owner answers clients.
-        Serving = "serving",
-        /// The owner is handing the shard over.
-        Releasing = "releasing",
-        /// No node has taken the shard yet.
-        Unowned = "unowned",
-        /// The shard failed to open. The nodes' logs give the reason.
-        Failed = "failed",
-    }
+/// A shard with its owner.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterShard {
+    /// The shard's number.
+    pub id: u32,
+    /// The node that opens, serves or releases the shard.
+    pub node: Option<u32>,
+    /// Grows with every change of the owner; null outside a cluster.
+    pub epoch: Option<u32>,
+    /// The shard's state.
+    pub state: ShardWord,
+    /// An operator moved the shard recently, so balancing rests.
+    pub pinned: bool,
 }
 
-requests! {
-    /// Hands a shard to another node.
-    ShardMove {
-        /// The id of the new owner.
-        node: u32,
-    }
+/// The state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeWord {
+    /// The node takes its share of the shards.
+    Active,
+    /// The node is handing over its shards.
+    Draining,
+    /// The node runs without shards, and may be stopped.
+    Drained,
+    /// The node runs, but cannot write to the bucket.
+    CutOff,
+    /// The node fell silent.
+    Dead,
+    /// The node stopped in good order.
+    Left,
+}
+
+/// The state of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ShardWord {
+    /// A node is claiming or loading the shard.
+    Opening,
+    /// The owner answers clients.
+    Serving,
+    /// The owner is handing the shard over.
+    Releasing,
+    /// No node has taken the shard yet.
+    Unowned,
+    /// The shard failed to open. The nodes' logs give the reason.
+    Failed,
+}
+
+/// Hands a shard to another node.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShardMove {
+    /// The id of the new owner.
+    pub node: u32,
 }
 
 impl Row for ClusterNode {

@@ -8,114 +8,118 @@
 
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Right, Scope, queues};
-use crate::api::shape::objects;
 use contract::view::ConnectionView;
 use kernel::survey::{ConsumerFigures, QueueMeasure};
 use model::NamespaceId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-objects! {
-    /// A client connection.
-    Connection {
-        /// A number that is unique until the node restarts.
-        id: u64,
-        /// Both addresses, as `peer -> local`.
-        name: String,
-        /// The protocol, such as `kafka` or `amqp`.
-        protocol: String,
-        /// The name of the listener that accepted the connection.
-        listener: String,
-        /// The namespace.
-        namespace: String,
-        /// The user; null for a client without a login.
-        user: Option<String>,
-        /// The login mechanism.
-        mechanism: String,
-        /// The client's address.
-        peer: Address,
-        /// The node's address.
-        local: Address,
-        /// The connection uses TLS.
-        tls: bool,
-        /// The start of the connection, in milliseconds since 1970.
-        connected_at_ms: u64,
-        /// The node has stopped reading the client's publishes.
-        blocked: bool,
-        /// The name that the client gave itself.
-        client_name: String,
-        /// The client's description of itself.
-        client_properties: Fields,
-        /// Negotiated values, such as `heartbeat_s`.
-        tuning: BTreeMap<String, u64>,
-        /// The open channels, if the protocol has channels.
-        channels: Vec<Channel>,
-    }
+/// A client connection.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Connection {
+    /// A number that is unique until the node restarts.
+    pub id: u64,
+    /// Both addresses, as `peer -> local`.
+    pub name: String,
+    /// The protocol, such as `kafka` or `amqp`.
+    pub protocol: String,
+    /// The name of the listener that accepted the connection.
+    pub listener: String,
+    /// The namespace.
+    pub namespace: String,
+    /// The user; null for a client without a login.
+    pub user: Option<String>,
+    /// The login mechanism.
+    pub mechanism: String,
+    /// The client's address.
+    pub peer: Address,
+    /// The node's address.
+    pub local: Address,
+    /// The connection uses TLS.
+    pub tls: bool,
+    /// The start of the connection, in milliseconds since 1970.
+    pub connected_at_ms: u64,
+    /// The node has stopped reading the client's publishes.
+    pub blocked: bool,
+    /// The name that the client gave itself.
+    pub client_name: String,
+    /// The client's description of itself.
+    pub client_properties: Fields,
+    /// Negotiated values, such as `heartbeat_s`.
+    pub tuning: BTreeMap<String, u64>,
+    /// The open channels, if the protocol has channels.
+    pub channels: Vec<Channel>,
+}
 
-    /// One end of a connection.
-    Address {
-        /// The IP address.
-        host: String,
-        /// The TCP port.
-        port: u16,
-    }
+/// One end of a connection.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Address {
+    /// The IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+}
 
-    /// A channel of a connection.
-    Channel {
-        /// The number within the connection.
-        number: u16,
-        /// The broker confirms publishes.
-        confirming: bool,
-        /// The channel uses transactions.
-        transactional: bool,
-        /// The number of consumers.
-        consumers: u64,
-        /// Deliveries that the client has not settled.
-        unacknowledged: u64,
-        /// Publishes that the broker has not confirmed.
-        unconfirmed: u64,
-        /// The limit of unsettled deliveries for each new consumer; 0 means no limit.
-        prefetch: u16,
-        /// The limit of unsettled deliveries for the whole channel; 0 means no limit.
-        shared_prefetch: u16,
-    }
+/// A channel of a connection.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Channel {
+    /// The number within the connection.
+    pub number: u16,
+    /// The broker confirms publishes.
+    pub confirming: bool,
+    /// The channel uses transactions.
+    pub transactional: bool,
+    /// The number of consumers.
+    pub consumers: u64,
+    /// Deliveries that the client has not settled.
+    pub unacknowledged: u64,
+    /// Publishes that the broker has not confirmed.
+    pub unconfirmed: u64,
+    /// The limit of unsettled deliveries for each new consumer; 0 means no limit.
+    pub prefetch: u16,
+    /// The limit of unsettled deliveries for the whole channel; 0 means no limit.
+    pub shared_prefetch: u16,
+}
 
-    /// A consumer of a queue.
-    Consumer {
-        /// The namespace.
-        namespace: String,
-        /// The queue.
-        queue: String,
-        /// The consumer's name within its channel.
-        tag: String,
-        /// The client; null if the user may not see the connection.
-        client: Option<ConsumerClient>,
-        /// The consumer acknowledges its deliveries.
-        acknowledges: bool,
-        /// The consumer excludes other consumers.
-        exclusive: bool,
-        /// False while another consumer is the queue's single active consumer.
-        active: bool,
-        /// The limit of unsettled deliveries.
-        prefetch: Option<u32>,
-        /// Deliveries that the consumer has not settled.
-        unacknowledged: u32,
-    }
+/// A consumer of a queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Consumer {
+    /// The namespace.
+    pub namespace: String,
+    /// The queue.
+    pub queue: String,
+    /// The consumer's name within its channel.
+    pub tag: String,
+    /// The client; null if the user may not see the connection.
+    pub client: Option<ConsumerClient>,
+    /// The consumer acknowledges its deliveries.
+    pub acknowledges: bool,
+    /// The consumer excludes other consumers.
+    pub exclusive: bool,
+    /// False while another consumer is the queue's single active consumer.
+    pub active: bool,
+    /// The limit of unsettled deliveries.
+    pub prefetch: Option<u32>,
+    /// Deliveries that the consumer has not settled.
+    pub unacknowledged: u32,
+}
 
-    /// The connection and the channel of a consumer.
-    ConsumerClient {
-        /// The connection's id.
-        connection_id: u64,
-        /// The connection's name.
-        connection_name: String,
-        /// The channel's number.
-        channel: u16,
-        /// The connection's user.
-        user: Option<String>,
-        /// The client's address.
-        peer: Address,
-    }
+/// The connection and the channel of a consumer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ConsumerClient {
+    /// The connection's id.
+    pub connection_id: u64,
+    /// The connection's name.
+    pub connection_name: String,
+    /// The channel's number.
+    pub channel: u16,
+    /// The connection's user.
+    pub user: Option<String>,
+    /// The client's address.
+    pub peer: Address,
 }
 
 impl Row for Connection {

@@ -10,55 +10,55 @@ use super::dialect::QueueChange;
 use super::error::optional;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
-use crate::api::shape::{objects, requests};
 use kernel::Command;
 use kernel::auth::Principal;
 use kernel::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use kernel::routing::Kind;
 use kernel::survey::Survey;
 use model::TopicId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-objects! {
-    /// An exchange passes each message on to the queues that are bound to it.
-    Exchange {
-        /// The namespace.
-        namespace: String,
-        /// The name; empty for the default exchange.
-        name: String,
-        /// The way in which the exchange matches bindings, such as `direct`, `fanout`, `topic` or `headers`.
-        r#type: String,
-        /// The exchange survives a restart.
-        durable: bool,
-        /// The broker deletes the exchange with its last binding.
-        auto_delete: bool,
-        /// The exchange accepts messages from other exchanges only.
-        internal: bool,
-        /// The arguments of the declaration.
-        arguments: Fields,
-        /// The name of the policy that applies.
-        policy: Option<String>,
-        /// Messages that clients published to the exchange since the node started.
-        received: u64,
-        /// Copies of those messages that reached a queue.
-        routed: u64,
-    }
+/// An exchange passes each message on to the queues that are bound to it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Exchange {
+    /// The namespace.
+    pub namespace: String,
+    /// The name; empty for the default exchange.
+    pub name: String,
+    /// The way in which the exchange matches bindings, such as `direct`, `fanout`, `topic` or `headers`.
+    pub r#type: String,
+    /// The exchange survives a restart.
+    pub durable: bool,
+    /// The broker deletes the exchange with its last binding.
+    pub auto_delete: bool,
+    /// The exchange accepts messages from other exchanges only.
+    pub internal: bool,
+    /// The arguments of the declaration.
+    pub arguments: Fields,
+    /// The name of the policy that applies.
+    pub policy: Option<String>,
+    /// Messages that clients published to the exchange since the node started.
+    pub received: u64,
+    /// Copies of those messages that reached a queue.
+    pub routed: u64,
 }
 
-requests! {
-    /// Declares an exchange. An existing exchange must match the declaration.
-    NewExchange {
-        /// `direct`, `fanout`, `topic`, `headers`, `x-consistent-hash` or `x-delayed-message`.
-        r#type: String,
-        /// The exchange survives a restart. The default is true.
-        durable: Option<bool>,
-        /// The broker deletes the exchange with its last binding. The default is false.
-        auto_delete: Option<bool>,
-        /// The exchange accepts messages from other exchanges only. The default is false.
-        internal: Option<bool>,
-        /// The arguments that an AMQP client would send, such as `alternate-exchange`.
-        arguments: Option<Fields>,
-    }
+/// Declares an exchange. An existing exchange must match the declaration.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewExchange {
+    /// `direct`, `fanout`, `topic`, `headers`, `x-consistent-hash` or `x-delayed-message`.
+    pub r#type: String,
+    /// The exchange survives a restart. The default is true.
+    pub durable: Option<bool>,
+    /// The broker deletes the exchange with its last binding. The default is false.
+    pub auto_delete: Option<bool>,
+    /// The exchange accepts messages from other exchanges only. The default is false.
+    pub internal: Option<bool>,
+    /// The arguments that an AMQP client would send, such as `alternate-exchange`.
+    pub arguments: Option<Fields>,
 }
 
 impl Row for Exchange {

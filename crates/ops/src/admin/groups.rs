@@ -10,10 +10,11 @@ use super::dialect::{Commits, GroupDialect};
 use super::error::optional;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
-use crate::api::shape::{objects, requests};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::reply::Described;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -34,122 +35,127 @@ pub struct GroupName<'a> {
     pub protocol: Option<&'a str>,
 }
 
-requests! {
-    /// Sends a group's oldest dead letters back to that group alone.
-    Resend {
-        /// From 1 to 1,000, which is the default. Large messages lower the count.
-        count_max: Option<u32>,
-    }
+/// Sends a group's oldest dead letters back to that group alone.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Resend {
+    /// From 1 to 1,000, which is the default. Large messages lower the count.
+    pub count_max: Option<u32>,
 }
 
-objects! {
-    /// A group in a list.
-    GroupSummary {
-        /// The id.
-        group_id: String,
-        /// The protocol of the members.
-        protocol: String,
-        /// `consumer` for consumers; empty for a group that only commits offsets.
-        protocol_type: String,
-        /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
-        state: String,
-    }
+/// A group in a list.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupSummary {
+    /// The id.
+    pub group_id: String,
+    /// The protocol of the members.
+    pub protocol: String,
+    /// `consumer` for consumers; empty for a group that only commits offsets.
+    pub protocol_type: String,
+    /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
+    pub state: String,
+}
 
-    /// A group.
-    GroupAnswer {
-        /// The id.
-        group_id: String,
-        /// The protocol of the members.
-        protocol: String,
-        /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
-        state: String,
-        /// `consumer` for consumers; empty for a group that only commits offsets.
-        protocol_type: String,
-        /// The assignment strategy, or the kind of consumer; empty until the members agree.
-        protocol_name: String,
-        /// The generation, which increases with each rebalance.
-        generation_id: i32,
-        /// The members.
-        members: Vec<MemberShape>,
-        /// The committed offsets, by topic and partition.
-        offsets: Vec<CommittedShape>,
-        /// False if the group has more than 100,000 committed offsets.
-        offsets_complete: bool,
-        /// The sum of the lags in `offsets`.
-        lag_total: u64,
-        /// Null if the protocol has no leases, retries or dead letters.
-        unfinished: Option<Unfinished>,
-    }
+/// A group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupAnswer {
+    /// The id.
+    pub group_id: String,
+    /// The protocol of the members.
+    pub protocol: String,
+    /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
+    pub state: String,
+    /// `consumer` for consumers; empty for a group that only commits offsets.
+    pub protocol_type: String,
+    /// The assignment strategy, or the kind of consumer; empty until the members agree.
+    pub protocol_name: String,
+    /// The generation, which increases with each rebalance.
+    pub generation_id: i32,
+    /// The members.
+    pub members: Vec<MemberShape>,
+    /// The committed offsets, by topic and partition.
+    pub offsets: Vec<CommittedShape>,
+    /// False if the group has more than 100,000 committed offsets.
+    pub offsets_complete: bool,
+    /// The sum of the lags in `offsets`.
+    pub lag_total: u64,
+    /// Null if the protocol has no leases, retries or dead letters.
+    pub unfinished: Option<Unfinished>,
+}
 
-    /// The messages that a group has received and not acknowledged.
-    Unfinished {
-        /// Messages that are invisible until their lease ends.
-        leased: u64,
-        /// Messages that have failed and get another attempt. A pulling group's retry counts once the retry is due.
-        retrying: u64,
-        /// Dead letters that nobody has sent back.
-        dead_letters: u64,
-        /// The topic that gets the dead letters.
-        dead_letter_topic: String,
-        /// The offset of the first dead letter that nobody has sent back.
-        dead_letter_offset: u64,
-        /// Up to 100 of the leases.
-        leases: Vec<LeaseShape>,
-    }
+/// The messages that a group has received and not acknowledged.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Unfinished {
+    /// Messages that are invisible until their lease ends.
+    pub leased: u64,
+    /// Messages that have failed and get another attempt. A pulling group's retry counts once the retry is due.
+    pub retrying: u64,
+    /// Dead letters that nobody has sent back.
+    pub dead_letters: u64,
+    /// The topic that gets the dead letters.
+    pub dead_letter_topic: String,
+    /// The offset of the first dead letter that nobody has sent back.
+    pub dead_letter_offset: u64,
+    /// Up to 100 of the leases.
+    pub leases: Vec<LeaseShape>,
+}
 
-    /// A leased message.
-    LeaseShape {
-        /// The topic.
-        topic: String,
-        /// The partition's index.
-        partition: u32,
-        /// The message's offset.
-        offset: u64,
-        /// 1 for the first delivery.
-        deliveries: u32,
-        /// The end of the lease, in Unix milliseconds.
-        until_ms: u64,
-    }
+/// A leased message.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LeaseShape {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: u32,
+    /// The message's offset.
+    pub offset: u64,
+    /// 1 for the first delivery.
+    pub deliveries: u32,
+    /// The end of the lease, in Unix milliseconds.
+    pub until_ms: u64,
+}
 
-    /// The result of sending dead letters back. All dead letters also stay in their topic.
-    Resent {
-        /// Dead letters that the group will receive again.
-        resent: u64,
-        /// Dead letters that have no way back, such as the dead letters of a deleted topic.
-        skipped: u64,
-        /// Dead letters that still wait.
-        remaining: u64,
-    }
+/// The result of sending dead letters back. All dead letters also stay in their topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Resent {
+    /// Dead letters that the group will receive again.
+    pub resent: u64,
+    /// Dead letters that have no way back, such as the dead letters of a deleted topic.
+    pub skipped: u64,
+    /// Dead letters that still wait.
+    pub remaining: u64,
+}
 
-    /// A member of a group.
-    MemberShape {
-        /// The id that the broker assigned.
-        member_id: String,
-        /// The id under which a static member keeps its partitions across restarts.
-        group_instance_id: Option<String>,
-        /// The name that the client gave itself.
-        client_id: String,
-        /// The client's address.
-        client_host: String,
-        /// The assigned partitions by topic; empty unless the member is a consumer.
-        assigned: BTreeMap<String, Vec<i32>>,
-    }
+/// A member of a group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct MemberShape {
+    /// The id that the broker assigned.
+    pub member_id: String,
+    /// The id under which a static member keeps its partitions across restarts.
+    pub group_instance_id: Option<String>,
+    /// The name that the client gave itself.
+    pub client_id: String,
+    /// The client's address.
+    pub client_host: String,
+    /// The assigned partitions by topic; empty unless the member is a consumer.
+    pub assigned: BTreeMap<String, Vec<i32>>,
+}
 
-    /// A committed offset.
-    CommittedShape {
-        /// The topic.
-        topic: String,
-        /// The partition's index.
-        partition: u32,
-        /// The next offset that the group will read.
-        committed_offset: u64,
-        /// The first readable offset; null if the partition did not answer.
-        start_offset: Option<u64>,
-        /// The offset that the next record will get.
-        end_offset: Option<u64>,
-        /// The readable offsets between the commit and the end.
-        lag: Option<u64>,
-    }
+/// A committed offset.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CommittedShape {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: u32,
+    /// The next offset that the group will read.
+    pub committed_offset: u64,
+    /// The first readable offset; null if the partition did not answer.
+    pub start_offset: Option<u64>,
+    /// The offset that the next record will get.
+    pub end_offset: Option<u64>,
+    /// The readable offsets between the commit and the end.
+    pub lag: Option<u64>,
 }
 
 impl Row for GroupSummary {

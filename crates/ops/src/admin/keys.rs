@@ -5,37 +5,39 @@
 //! Invariant: only the answer to the creation shows a secret.
 
 use super::{Admin, AdminError, Result, Right, registry};
-use crate::api::shape::{objects, requests};
 use contract::settings::DAY;
 use contract::users::{self, KEYS_MAX};
 use kernel::auth::facts::{Account, FactKey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const LIFETIME_MS_DEFAULT: u64 = 30 * DAY;
 const LIFETIME_MS_MAX: u64 = 3650 * DAY;
 
-objects! {
-    /// A new access key or token.
-    Issued {
-        /// The node never shows this secret again.
-        secret: String,
-        /// The expiry of a token, in Unix milliseconds.
-        expires_at_ms: Option<u64>,
-    }
+/// A new access key or token.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Issued {
+    /// The node never shows this secret again.
+    pub secret: String,
+    /// The expiry of a token, in Unix milliseconds.
+    pub expires_at_ms: Option<u64>,
 }
 
-requests! {
-    /// Creates an access key.
-    NewAccessKey {
-        /// Imports this secret. By default the node makes a random secret.
-        secret: Option<String>,
-    }
+/// Creates an access key.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewAccessKey {
+    /// Imports this secret. By default the node makes a random secret.
+    pub secret: Option<String>,
+}
 
-    /// Creates a bearer token.
-    NewToken {
-        /// The default is 30 days, and the maximum is 3,650 days.
-        lifetime_ms: Option<u64>,
-    }
+/// Creates a bearer token.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// The default is 30 days, and the maximum is 3,650 days.
+    pub lifetime_ms: Option<u64>,
 }
 
 impl Admin {

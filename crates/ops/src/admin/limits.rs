@@ -6,10 +6,11 @@
 
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right};
-use crate::api::shape::{objects, requests};
 use kernel::auth::Access;
 use kernel::auth::facts::{Fact, FactKey};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use std::collections::BTreeMap;
 
@@ -21,40 +22,39 @@ pub type Limits = BTreeMap<String, Number>;
 /// New amounts by the name of their measure. Null removes a limit.
 pub type NewLimits = BTreeMap<String, Option<Number>>;
 
-objects! {
-    /// The limits of one subject. The name `<default>` stands for every name without a limit of its own.
-    Quota {
-        /// The user.
-        user: Option<String>,
-        /// The name that clients give themselves.
-        client_id: Option<String>,
-        /// The namespace.
-        namespace: Option<String>,
-        /// The IP address.
-        address: Option<String>,
-        /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`.
-        limits: Limits,
-    }
+/// The limits of one subject. The name `<default>` stands for every name without a limit of its own.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Quota {
+    /// The user.
+    pub user: Option<String>,
+    /// The name that clients give themselves.
+    pub client_id: Option<String>,
+    /// The namespace.
+    pub namespace: Option<String>,
+    /// The IP address.
+    pub address: Option<String>,
+    /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`.
+    pub limits: Limits,
 }
 
 impl Row for Quota {
     const PLURAL: &'static str = "quotas";
 }
 
-requests! {
-    /// Changes the limits of a user, a client id, both of these, a namespace or an address.
-    QuotaChange {
-        /// The user, who need not exist yet, or `<default>`.
-        user: Option<String>,
-        /// The name that clients give themselves, or `<default>`.
-        client_id: Option<String>,
-        /// The namespace, or `<default>`.
-        namespace: Option<String>,
-        /// The IP address, or `<default>`.
-        address: Option<String>,
-        /// The amounts by measure. Null removes a limit, and an absent measure stays unchanged.
-        limits: NewLimits,
-    }
+/// Changes the limits of a user, a client id, both of these, a namespace or an address.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaChange {
+    /// The user, who need not exist yet, or `<default>`.
+    pub user: Option<String>,
+    /// The name that clients give themselves, or `<default>`.
+    pub client_id: Option<String>,
+    /// The namespace, or `<default>`.
+    pub namespace: Option<String>,
+    /// The IP address, or `<default>`.
+    pub address: Option<String>,
+    /// The amounts by measure. Null removes a limit, and an absent measure stays unchanged.
+    pub limits: NewLimits,
 }
 
 /// A user or a namespace that must exist.

@@ -8,11 +8,12 @@
 //! Invariant: a selector holds at most `2 * (skip + limit) + SLACK` entries, however many objects exist.
 
 use super::{AdminError, Result};
-use crate::api::shape::{Shape, object_schema, reference};
 use kernel::auth::Pattern;
 use kernel::survey::QueueMeasure;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use serde_json::{Map, Value, json};
+use serde_json::json;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// Extra room in a selector, so that a small page is not sorted again after every few offers.
@@ -99,7 +100,7 @@ impl<T> Page<T> {
 }
 
 /// A shape that appears in lists.
-pub trait Row: Shape + Serialize {
+pub trait Row: JsonSchema + Serialize {
     /// The field of a page that holds the rows, in lower-case ASCII.
     const PLURAL: &'static str;
 }
@@ -115,24 +116,28 @@ impl<T: Row> Serialize for Page<T> {
     }
 }
 
-fn schema_name(plural: &str) -> String {
-    format!("{}{}Answer", plural[..1].to_ascii_uppercase(), &plural[1..])
-}
-
-impl<T: Row> Shape for Page<T> {
-    fn schema() -> Value {
-        reference(&schema_name(T::PLURAL))
+impl<T: Row> JsonSchema for Page<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("{}{}Answer", T::PLURAL[..1].to_ascii_uppercase(), &T::PLURAL[1..]).into()
     }
 
-    fn define(definitions: &mut Map<String, Value>) {
-        let fields = vec![
-            ("total", u64::schema(), true, "The number of objects that the user may see."),
-            ("matched", u64::schema(), true, "The number of visible objects that pass the filter."),
-            (T::PLURAL, Vec::<T>::schema(), true, "The rows of this page."),
-            ("next_after", Option::<String>::schema(), true, "The `after` of the next page; null on the last page."),
-        ];
-        definitions.insert(schema_name(T::PLURAL), object_schema("One page of a list.", fields));
-        T::define(definitions);
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let described = |mut schema: Schema, meaning: &str| {
+            schema.insert("description".to_owned(), meaning.into());
+            schema
+        };
+        let (count, cursor) = (u64::json_schema(generator), Option::<String>::json_schema(generator));
+        json_schema!({
+            "type": "object",
+            "description": "One page of a list.",
+            "properties": {
+                "total": described(count.clone(), "The number of objects that the user may see."),
+                "matched": described(count, "The number of visible objects that pass the filter."),
+                (T::PLURAL): described(Vec::<T>::json_schema(generator), "The rows of this page."),
+                "next_after": described(cursor, "The `after` of the next page; null on the last page."),
+            },
+            "required": ["total", "matched", T::PLURAL, "next_after"],
+        })
     }
 }
 

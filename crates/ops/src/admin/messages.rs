@@ -11,7 +11,6 @@ use super::dialect::Envelope;
 use super::error::{denied, not_now};
 use super::host::Link;
 use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
-use crate::api::shape::{objects, requests, words};
 use bytes::Bytes;
 use kernel::command::{Isolation, Publish, Read};
 use kernel::error::PublishError;
@@ -19,6 +18,8 @@ use kernel::queue::{QueueError, Route, Settle, SettleAction, TakenRecord};
 use kernel::{Command, Reply};
 use model::batch::{self, Header};
 use model::{Offset, ShardId, base64};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// An answer ends with the message that crosses this size.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -30,125 +31,135 @@ const READ_BYTES_MAX: u32 = 1024 * 1024;
 /// A record shows at most this many headers. An empty header takes 2 stored bytes but about 100 bytes as a row.
 const HEADERS_MAX: usize = 100;
 
-words! {
-    /// The way in which JSON text carries bytes.
-    Encoding {
-        /// The text is the bytes in UTF-8.
-        Text = "string",
-        /// The text is the bytes in base64.
-        Base64 = "base64",
-    }
-
-    /// The fate of taken messages.
-    Settlement {
-        /// Return the messages to the queue, marked as redelivered.
-        Requeue = "requeue",
-        /// Delete the messages.
-        Ack = "ack",
-        /// Send the messages to the queue's dead letters, or delete them.
-        Reject = "reject",
-    }
+/// The way in which JSON text carries bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Encoding {
+    /// The text is the bytes in UTF-8.
+    #[serde(rename = "string")]
+    Text,
+    /// The text is the bytes in base64.
+    Base64,
 }
 
-objects! {
-    /// Bytes in JSON.
-    Payload {
-        /// The encoded bytes, possibly truncated.
-        data: String,
-        /// The encoding of `data`.
-        encoding: Encoding,
-        /// The size before truncation.
-        bytes: u64,
-    }
-
-    /// A message from a queue.
-    Message {
-        /// The exchange to which the message was published.
-        exchange: String,
-        /// The routing key.
-        key: String,
-        /// The queue has delivered the message before.
-        redelivered: bool,
-        /// The number of ready messages behind this message.
-        remaining: u64,
-        /// The AMQP properties, including `headers`.
-        properties: Fields,
-        /// The body.
-        payload: Payload,
-    }
-
-    /// Messages from the head of a queue.
-    Messages {
-        /// The messages in queue order.
-        messages: Vec<Message>,
-    }
-
-    /// The result of a publish.
-    Published {
-        /// At least one queue or topic took the message, and none refused it.
-        routed: bool,
-    }
-
-    /// A record from a topic.
-    Record {
-        /// The offset within the partition.
-        offset: u64,
-        /// Milliseconds since 1970.
-        timestamp_ms: i64,
-        /// The key.
-        key: Option<Payload>,
-        /// The value.
-        value: Option<Payload>,
-        /// The first 100 headers.
-        headers: Vec<RecordHeader>,
-    }
-
-    /// A header of a record.
-    RecordHeader {
-        /// The name.
-        name: String,
-        /// The value.
-        value: Option<Payload>,
-    }
-
-    /// Consecutive records of one partition.
-    Records {
-        /// The records in offset order.
-        records: Vec<Record>,
-        /// The offset at which to continue.
-        next_offset: u64,
-        /// The offset that the partition's next record will get.
-        end_offset: u64,
-    }
+/// The fate of taken messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Settlement {
+    /// Return the messages to the queue, marked as redelivered.
+    Requeue,
+    /// Delete the messages.
+    Ack,
+    /// Send the messages to the queue's dead letters, or delete them.
+    Reject,
 }
 
-requests! {
-    /// A message to publish.
-    NewMessage {
-        /// The exchange. Without an exchange, the message goes to the queue that `key` names.
-        #[serde(alias = "route")]
-        exchange: Option<String>,
-        /// The routing key. The default is empty.
-        key: Option<String>,
-        /// The AMQP properties, including `headers`.
-        properties: Option<Fields>,
-        /// The body.
-        payload: String,
-        /// The encoding of `payload`. The default is `string`.
-        encoding: Option<Encoding>,
-    }
+/// Bytes in JSON.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Payload {
+    /// The encoded bytes, possibly truncated.
+    pub data: String,
+    /// The encoding of `data`.
+    pub encoding: Encoding,
+    /// The size before truncation.
+    pub bytes: u64,
+}
 
-    /// Takes messages from the head of a queue. An answer ends early after 10,000 messages, 8 MiB or 2 seconds.
-    Take {
-        /// The largest number of messages. The default is 1.
-        count: Option<u64>,
-        /// The fate of the messages. The default is `requeue`.
-        settlement: Option<Settlement>,
-        /// The preferred encoding. A body that is not UTF-8 always comes as base64.
-        encoding: Option<Encoding>,
-        /// Truncates each body to this size.
-        payload_bytes_max: Option<u64>,
-    }
+/// A message from a queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Message {
+    /// The exchange to which the message was published.
+    pub exchange: String,
+    /// The routing key.
+    pub key: String,
+    /// The queue has delivered the message before.
+    pub redelivered: bool,
+    /// The number of ready messages behind this message.
+    pub remaining: u64,
+    /// The AMQP properties, including `headers`.
+    pub properties: Fields,
+    /// The body.
+    pub payload: Payload,
+}
+
+/// Messages from the head of a queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Messages {
+    /// The messages in queue order.
+    pub messages: Vec<Message>,
+}
+
+/// The result of a publish.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Published {
+    /// At least one queue or topic took the message, and none refused it.
+    pub routed: bool,
+}
+
+/// A record from a topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Record {
+    /// The offset within the partition.
+    pub offset: u64,
+    /// Milliseconds since 1970.
+    pub timestamp_ms: i64,
+    /// The key.
+    pub key: Option<Payload>,
+    /// The value.
+    pub value: Option<Payload>,
+    /// The first 100 headers.
+    pub headers: Vec<RecordHeader>,
+}
+
+/// A header of a record.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RecordHeader {
+    /// The name.
+    pub name: String,
+    /// The value.
+    pub value: Option<Payload>,
+}
+
+/// Consecutive records of one partition.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Records {
+    /// The records in offset order.
+    pub records: Vec<Record>,
+    /// The offset at which to continue.
+    pub next_offset: u64,
+    /// The offset that the partition's next record will get.
+    pub end_offset: u64,
+}
+
+/// A message to publish.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewMessage {
+    /// The exchange. Without an exchange, the message goes to the queue that `key` names.
+    #[serde(alias = "route")]
+    pub exchange: Option<String>,
+    /// The routing key. The default is empty.
+    pub key: Option<String>,
+    /// The AMQP properties, including `headers`.
+    pub properties: Option<Fields>,
+    /// The body.
+    pub payload: String,
+    /// The encoding of `payload`. The default is `string`.
+    pub encoding: Option<Encoding>,
+}
+
+/// Takes messages from the head of a queue. An answer ends early after 10,000 messages, 8 MiB or 2 seconds.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Take {
+    /// The largest number of messages. The default is 1.
+    pub count: Option<u64>,
+    /// The fate of the messages. The default is `requeue`.
+    pub settlement: Option<Settlement>,
+    /// The preferred encoding. A body that is not UTF-8 always comes as base64.
+    pub encoding: Option<Encoding>,
+    /// Truncates each body to this size.
+    pub payload_bytes_max: Option<u64>,
 }
 
 impl Payload {

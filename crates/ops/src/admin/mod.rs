@@ -43,8 +43,9 @@ pub use listing::{Page, Query};
 pub use rights::Right;
 pub use scope::Scope;
 
-use crate::api::shape::objects;
 use host::Host;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -78,10 +79,9 @@ impl Admin {
     }
 }
 
-objects! {
-    /// The result of a change that creates an object unless the object exists.
-    Saved {
-        /// False if the object existed before.
-        created: bool,
-    }
+/// The result of a change that creates an object unless the object exists.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Saved {
+    /// False if the object existed before.
+    pub created: bool,
 }

@@ -9,51 +9,51 @@ use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
 use super::permissions::NewPermission;
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
-use crate::api::shape::{objects, requests};
 use contract::users::GUEST;
 use kernel::auth::access::is_administrator;
 use kernel::auth::facts::{self, FactKey};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::queue::QueueError;
 use kernel::{Command, Reply};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 const DESCRIPTION: &str = "description";
 const TRACING: &str = "tracing";
 const TAGS: &str = "tags";
 const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
 
-objects! {
-    /// A namespace. AMQP clients call a namespace a virtual host.
-    Namespace {
-        /// The name.
-        name: String,
-        /// Free text for operators.
-        description: String,
-        /// Free labels for operators.
-        tags: Vec<String>,
-        /// The type of a durable queue whose declaration names no type.
-        default_queue_type: Option<String>,
-        /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
-        tracing: bool,
-        /// The shard that owns the namespace's queues, exchanges and groups.
-        shard: u32,
-        /// The namespace's limits.
-        limits: Limits,
-    }
+/// A namespace. AMQP clients call a namespace a virtual host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Namespace {
+    /// The name.
+    pub name: String,
+    /// Free text for operators.
+    pub description: String,
+    /// Free labels for operators.
+    pub tags: Vec<String>,
+    /// The type of a durable queue whose declaration names no type.
+    pub default_queue_type: Option<String>,
+    /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
+    pub tracing: bool,
+    /// The shard that owns the namespace's queues, exchanges and groups.
+    pub shard: u32,
+    /// The namespace's limits.
+    pub limits: Limits,
 }
 
-requests! {
-    /// Creates or changes a namespace. An absent field keeps its value.
-    NamespaceChange {
-        /// Free text for operators.
-        description: Option<String>,
-        /// Free labels for operators, without commas.
-        tags: Option<Vec<String>>,
-        /// The type of a durable queue whose declaration names no type.
-        default_queue_type: Option<String>,
-        /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
-        tracing: Option<bool>,
-    }
+/// Creates or changes a namespace. An absent field keeps its value.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NamespaceChange {
+    /// Free text for operators.
+    pub description: Option<String>,
+    /// Free labels for operators, without commas.
+    pub tags: Option<Vec<String>>,
+    /// The type of a durable queue whose declaration names no type.
+    pub default_queue_type: Option<String>,
+    /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
+    pub tracing: Option<bool>,
 }
 
 impl Row for Namespace {

@@ -7,81 +7,86 @@
 
 use super::groups::GroupName;
 use super::{Admin, AdminError, Result, Scope, groups, topics};
-use crate::api::shape::{objects, requests, words};
 use kernel::auth::Action;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{self, Isolation, Locate, LocateBy};
 use kernel::{Command, Reply};
 use model::Offset;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-words! {
-    /// The point from which a position counts.
-    Anchor {
-        /// The partition's first offset plus `value`.
-        Start = "start",
-        /// The partition's end offset plus `value`, so `value` is 0 or negative.
-        End = "end",
-        /// The offset that is being moved, plus `value`.
-        Current = "current",
-        /// The offset `value`.
-        Offset = "offset",
-        /// The first record at or after `value` milliseconds since 1970, else the end.
-        Time = "time",
-    }
+/// The point from which a position counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Anchor {
+    /// The partition's first offset plus `value`.
+    Start,
+    /// The partition's end offset plus `value`, so `value` is 0 or negative.
+    End,
+    /// The offset that is being moved, plus `value`.
+    Current,
+    /// The offset `value`.
+    Offset,
+    /// The first record at or after `value` milliseconds since 1970, else the end.
+    Time,
 }
 
-requests! {
-    /// A position in each chosen partition. A position outside a partition becomes the partition's start or end.
-    Position {
-        /// The point from which `value` counts.
-        anchor: Anchor,
-        /// The default is 0.
-        value: Option<i64>,
-    }
-
-    /// Deletes the oldest records of a topic.
-    Trim {
-        /// The first record to keep.
-        before: Position,
-        /// The partitions to trim. An absent or empty list means all partitions.
-        partitions: Option<Vec<u32>>,
-        /// Returns the plan and changes nothing.
-        dry_run: Option<bool>,
-    }
-
-    /// Sets the committed offsets of a group without members. Naming topics creates a missing group.
-    Reset {
-        /// The next record that the group will read.
-        to: Position,
-        /// Partitions by topic; an empty list means all partitions. The default is every committed partition.
-        topics: Option<BTreeMap<String, Vec<u32>>>,
-        /// Returns the plan and changes nothing.
-        dry_run: Option<bool>,
-    }
+/// A position in each chosen partition. A position outside a partition becomes the partition's start or end.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Position {
+    /// The point from which `value` counts.
+    pub anchor: Anchor,
+    /// The default is 0.
+    pub value: Option<i64>,
 }
 
-objects! {
-    /// The plan of a trim or a reset.
-    Moves {
-        /// One move for each partition.
-        moves: Vec<Move>,
-    }
+/// Deletes the oldest records of a topic.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Trim {
+    /// The first record to keep.
+    pub before: Position,
+    /// The partitions to trim. An absent or empty list means all partitions.
+    pub partitions: Option<Vec<u32>>,
+    /// Returns the plan and changes nothing.
+    pub dry_run: Option<bool>,
+}
 
-    /// The old and the new offset of one partition.
-    Move {
-        /// The topic.
-        topic: String,
-        /// The partition's index.
-        partition: u32,
-        /// The old offset; null if the group had no commit.
-        from_offset: Option<u64>,
-        /// The new offset.
-        to_offset: u64,
-        /// The requested position lay outside the partition.
-        clamped: bool,
-    }
+/// Sets the committed offsets of a group without members. Naming topics creates a missing group.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Reset {
+    /// The next record that the group will read.
+    pub to: Position,
+    /// Partitions by topic; an empty list means all partitions. The default is every committed partition.
+    pub topics: Option<BTreeMap<String, Vec<u32>>>,
+    /// Returns the plan and changes nothing.
+    pub dry_run: Option<bool>,
+}
+
+/// The plan of a trim or a reset.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Moves {
+    /// One move for each partition.
+    pub moves: Vec<Move>,
+}
+
+/// The old and the new offset of one partition.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Move {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: u32,
+    /// The old offset; null if the group had no commit.
+    pub from_offset: Option<u64>,
+    /// The new offset.
+    pub to_offset: u64,
+    /// The requested position lay outside the partition.
+    pub clamped: bool,
 }
 
 impl Admin {

@@ -6,79 +6,83 @@
 use super::listing::{Key, Row, Selector};
 use super::rules::{self, Rule};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
-use crate::api::shape::{objects, requests};
 use kernel::auth::facts::{FactKey, Grant, KeyGrant, NameGrant};
 use kernel::auth::{Access, views};
 use model::NamespaceId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-objects! {
-    /// Lets a user into a namespace. Three regular expressions match names of topics, queues, exchanges and groups.
-    Permission {
-        /// The namespace.
-        namespace: String,
-        /// The user.
-        user: String,
-        /// The user may create, alter and delete these objects.
-        configure: String,
-        /// The user may publish and bind to these objects.
-        write: String,
-        /// The user may consume and bind from these objects.
-        read: String,
-        /// False if the user has rules only. The three expressions then repeat the expressions of `rules`.
-        stored: bool,
-        /// The user's rules, which apply in addition.
-        rules: Option<RulesAsPermission>,
-    }
-
-    /// Rules in the words of a permission. These expressions do not cover groups.
-    RulesAsPermission {
-        /// Rules allow creating, altering and deleting these objects.
-        configure: String,
-        /// Rules allow publishing and binding to these objects.
-        write: String,
-        /// Rules allow consuming and binding from these objects.
-        read: String,
-        /// The rules that no permission can express, such as denials.
-        not_expressible: Vec<String>,
-    }
-
-    /// Restricts a user to some routing keys of one exchange that matches keys by pattern.
-    KeyPermission {
-        /// The namespace.
-        namespace: String,
-        /// The user.
-        user: String,
-        /// The exchange.
-        exchange: String,
-        /// The user may publish with keys that match this regular expression.
-        write: String,
-        /// The user may bind with keys that match this regular expression.
-        read: String,
-    }
+/// Lets a user into a namespace. Three regular expressions match names of topics, queues, exchanges and groups.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Permission {
+    /// The namespace.
+    pub namespace: String,
+    /// The user.
+    pub user: String,
+    /// The user may create, alter and delete these objects.
+    pub configure: String,
+    /// The user may publish and bind to these objects.
+    pub write: String,
+    /// The user may consume and bind from these objects.
+    pub read: String,
+    /// False if the user has rules only. The three expressions then repeat the expressions of `rules`.
+    pub stored: bool,
+    /// The user's rules, which apply in addition.
+    pub rules: Option<RulesAsPermission>,
 }
 
-requests! {
-    /// Three regular expressions over names. An empty expression matches no name.
-    NewPermission {
-        /// The user may create, alter and delete these objects.
-        configure: String,
-        /// The user may publish and bind to these objects.
-        write: String,
-        /// The user may consume and bind from these objects.
-        read: String,
-    }
+/// Rules in the words of a permission. These expressions do not cover groups.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RulesAsPermission {
+    /// Rules allow creating, altering and deleting these objects.
+    pub configure: String,
+    /// Rules allow publishing and binding to these objects.
+    pub write: String,
+    /// Rules allow consuming and binding from these objects.
+    pub read: String,
+    /// The rules that no permission can express, such as denials.
+    pub not_expressible: Vec<String>,
+}
 
-    /// Two regular expressions over the routing keys of one exchange. `{username}` stands for the user's name.
-    NewKeyPermission {
-        /// The exchange.
-        #[serde(alias = "route")]
-        exchange: String,
-        /// The user may publish with these keys.
-        write: String,
-        /// The user may bind with these keys.
-        read: String,
-    }
+/// Restricts a user to some routing keys of one exchange that matches keys by pattern.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyPermission {
+    /// The namespace.
+    pub namespace: String,
+    /// The user.
+    pub user: String,
+    /// The exchange.
+    pub exchange: String,
+    /// The user may publish with keys that match this regular expression.
+    pub write: String,
+    /// The user may bind with keys that match this regular expression.
+    pub read: String,
+}
+
+/// Three regular expressions over names. An empty expression matches no name.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPermission {
+    /// The user may create, alter and delete these objects.
+    pub configure: String,
+    /// The user may publish and bind to these objects.
+    pub write: String,
+    /// The user may consume and bind from these objects.
+    pub read: String,
+}
+
+/// Two regular expressions over the routing keys of one exchange. `{username}` stands for the user's name.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyPermission {
+    /// The exchange.
+    #[serde(alias = "route")]
+    pub exchange: String,
+    /// The user may publish with these keys.
+    pub write: String,
+    /// The user may bind with these keys.
+    pub read: String,
 }
 
 impl Row for Permission {

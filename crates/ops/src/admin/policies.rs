@@ -13,11 +13,12 @@ use super::host::{Host, Lock};
 use super::listing::{Key, Row, Selector};
 use super::topics::alter_command;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Right, Saved, Scope, registry};
-use crate::api::shape::{objects, requests, words};
 use kernel::auth::facts::Settings;
 use kernel::error::AlterError;
 use kernel::queue::Alter;
 use kernel::{Command, Reply};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A namespace refuses more policies, both kinds counted together.
@@ -26,58 +27,58 @@ const PENDING: &str = "policies-pending";
 /// A client may declare an object under the old policies during a round, so rounds repeat until one changes nothing.
 const ROUNDS_MAX: usize = 10;
 
-words! {
-    /// At most one policy of each kind applies to an object.
-    PolicyKind {
-        /// Sets any argument.
-        Regular = "regular",
-        /// Sets upper limits, and needs an administrator.
-        Operator = "operator",
-    }
+/// At most one policy of each kind applies to an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyKind {
+    /// Sets any argument.
+    Regular,
+    /// Sets upper limits, and needs an administrator.
+    Operator,
 }
 
-objects! {
-    /// A policy.
-    Policy {
-        /// The namespace.
-        namespace: String,
-        /// The name, unique for each kind.
-        name: String,
-        /// The kind.
-        kind: PolicyKind,
-        /// A regular expression over the names of objects.
-        pattern: String,
-        /// The types of objects that the policy covers.
-        apply_to: String,
-        /// The matching policy with the highest priority applies.
-        priority: i64,
-        /// The settings.
-        definition: Fields,
-    }
-
-    /// The policies that apply to one object.
-    AppliedPolicies {
-        /// The name of the regular policy.
-        regular: Option<String>,
-        /// The name of the operator policy.
-        operator: Option<String>,
-        /// The combined settings of both policies.
-        definition: Fields,
-    }
+/// A policy.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Policy {
+    /// The namespace.
+    pub namespace: String,
+    /// The name, unique for each kind.
+    pub name: String,
+    /// The kind.
+    pub kind: PolicyKind,
+    /// A regular expression over the names of objects.
+    pub pattern: String,
+    /// The types of objects that the policy covers.
+    pub apply_to: String,
+    /// The matching policy with the highest priority applies.
+    pub priority: i64,
+    /// The settings.
+    pub definition: Fields,
 }
 
-requests! {
-    /// Creates or replaces a policy.
-    NewPolicy {
-        /// A regular expression over the names of objects.
-        pattern: String,
-        /// `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
-        apply_to: Option<String>,
-        /// The matching policy with the highest priority applies. The default is 0.
-        priority: Option<i64>,
-        /// The settings, such as `max-length`.
-        definition: Fields,
-    }
+/// The policies that apply to one object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AppliedPolicies {
+    /// The name of the regular policy.
+    pub regular: Option<String>,
+    /// The name of the operator policy.
+    pub operator: Option<String>,
+    /// The combined settings of both policies.
+    pub definition: Fields,
+}
+
+/// Creates or replaces a policy.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPolicy {
+    /// A regular expression over the names of objects.
+    pub pattern: String,
+    /// `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
+    pub apply_to: Option<String>,
+    /// The matching policy with the highest priority applies. The default is 0.
+    pub priority: Option<i64>,
+    /// The settings, such as `max-length`.
+    pub definition: Fields,
 }
 
 impl Row for Policy {

@@ -10,96 +10,98 @@ use super::policies::AppliedPolicies;
 use super::scope::surveyed;
 use super::topics::summaries;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
-use crate::api::shape::{objects, requests};
 use kernel::Command;
 use kernel::catalog::Topic;
 use kernel::queue::Lifetime;
 use kernel::queue_ledger::Depth;
 use kernel::survey::{Flow, QueueFigures, Survey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-objects! {
-    /// A queue or a stream.
-    Queue {
-        /// The namespace.
-        namespace: String,
-        /// The name.
-        name: String,
-        /// `classic`, `quorum` or `stream`.
-        r#type: String,
-        /// The queue survives a restart.
-        durable: bool,
-        /// The broker deletes the queue when its last consumer leaves.
-        auto_delete: bool,
-        /// The id of the connection that owns an exclusive queue.
-        owner: Option<u64>,
-        /// The arguments of the declaration.
-        arguments: Fields,
-        /// The policies that apply.
-        policies: AppliedPolicies,
-        /// Messages that wait for a consumer. A stream counts all its records here.
-        ready: u64,
-        /// Messages that are delivered or held, and not yet settled.
-        unacknowledged: u64,
-        /// The size of all messages.
-        bytes: u64,
-        /// The size of the ready messages.
-        ready_bytes: u64,
-        /// The number of consumers; null for a stream, whose readers the broker does not count.
-        consumers: Option<u64>,
-        /// The last use of a queue without consumers, in milliseconds since 1970.
-        idle_since_ms: Option<u64>,
-        /// The queue's counters; null until a message has moved.
-        traffic: Option<Traffic>,
-    }
-
-    /// Message counters since the node started.
-    Traffic {
-        /// Messages that entered.
-        published: u64,
-        /// Deliveries to consumers that acknowledge.
-        delivered: u64,
-        /// Deliveries to consumers that do not acknowledge.
-        delivered_no_ack: u64,
-        /// Single messages fetched with acknowledgement.
-        taken: u64,
-        /// Single messages fetched without acknowledgement.
-        taken_no_ack: u64,
-        /// Repeated deliveries.
-        redelivered: u64,
-        /// Acknowledgements.
-        acked: u64,
-    }
-
-    /// Sums over all objects that the user may see. Streams count as topics.
-    Totals {
-        /// The number of topics.
-        topics: u64,
-        /// The number of queues.
-        queues: u64,
-        /// The number of named exchanges.
-        exchanges: u64,
-        /// The number of queue consumers.
-        consumers: u64,
-        /// Messages that wait for a consumer.
-        ready: u64,
-        /// Messages that are delivered or held, and not yet settled.
-        unacknowledged: u64,
-        /// The counters of the existing queues.
-        traffic: Traffic,
-    }
+/// A queue or a stream.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Queue {
+    /// The namespace.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+    /// `classic`, `quorum` or `stream`.
+    pub r#type: String,
+    /// The queue survives a restart.
+    pub durable: bool,
+    /// The broker deletes the queue when its last consumer leaves.
+    pub auto_delete: bool,
+    /// The id of the connection that owns an exclusive queue.
+    pub owner: Option<u64>,
+    /// The arguments of the declaration.
+    pub arguments: Fields,
+    /// The policies that apply.
+    pub policies: AppliedPolicies,
+    /// Messages that wait for a consumer. A stream counts all its records here.
+    pub ready: u64,
+    /// Messages that are delivered or held, and not yet settled.
+    pub unacknowledged: u64,
+    /// The size of all messages.
+    pub bytes: u64,
+    /// The size of the ready messages.
+    pub ready_bytes: u64,
+    /// The number of consumers; null for a stream, whose readers the broker does not count.
+    pub consumers: Option<u64>,
+    /// The last use of a queue without consumers, in milliseconds since 1970.
+    pub idle_since_ms: Option<u64>,
+    /// The queue's counters; null until a message has moved.
+    pub traffic: Option<Traffic>,
 }
 
-requests! {
-    /// Declares a queue. An existing queue must match the declaration.
-    NewQueue {
-        /// The queue survives a restart. The default is true.
-        durable: Option<bool>,
-        /// The broker deletes the queue when its last consumer leaves. The default is false.
-        auto_delete: Option<bool>,
-        /// The arguments that an AMQP client would send, such as `x-queue-type` or `x-max-length`.
-        arguments: Option<Fields>,
-    }
+/// Message counters since the node started.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Traffic {
+    /// Messages that entered.
+    pub published: u64,
+    /// Deliveries to consumers that acknowledge.
+    pub delivered: u64,
+    /// Deliveries to consumers that do not acknowledge.
+    pub delivered_no_ack: u64,
+    /// Single messages fetched with acknowledgement.
+    pub taken: u64,
+    /// Single messages fetched without acknowledgement.
+    pub taken_no_ack: u64,
+    /// Repeated deliveries.
+    pub redelivered: u64,
+    /// Acknowledgements.
+    pub acked: u64,
+}
+
+/// Sums over all objects that the user may see. Streams count as topics.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Totals {
+    /// The number of topics.
+    pub topics: u64,
+    /// The number of queues.
+    pub queues: u64,
+    /// The number of named exchanges.
+    pub exchanges: u64,
+    /// The number of queue consumers.
+    pub consumers: u64,
+    /// Messages that wait for a consumer.
+    pub ready: u64,
+    /// Messages that are delivered or held, and not yet settled.
+    pub unacknowledged: u64,
+    /// The counters of the existing queues.
+    pub traffic: Traffic,
+}
+
+/// Declares a queue. An existing queue must match the declaration.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewQueue {
+    /// The queue survives a restart. The default is true.
+    pub durable: Option<bool>,
+    /// The broker deletes the queue when its last consumer leaves. The default is false.
+    pub auto_delete: Option<bool>,
+    /// The arguments that an AMQP client would send, such as `x-queue-type` or `x-max-length`.
+    pub arguments: Option<Fields>,
 }
 
 impl Row for Queue {

@@ -6,64 +6,64 @@
 
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
-use crate::api::shape::{objects, requests};
 use kernel::auth::facts::Grant;
 use kernel::auth::registry::{Change, Changed};
 use kernel::auth::{self, Action, EVERYONE, Kind, Names, Verdict, views};
 use model::NamespaceId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// Stands for all users.
 const ALL_USERS: &str = "*";
 
-objects! {
-    /// A rule, or a part of a permission in the words of rules.
-    Rule {
-        /// The namespace.
-        namespace: String,
-        /// The user, or `*` for all users.
-        user: String,
-        /// `allow` or `deny`.
-        effect: String,
-        /// The action, or the part of a permission that is not expressible.
-        action: String,
-        /// The kind of object.
-        resource: String,
-        /// The rule covers this name only.
-        name: Option<String>,
-        /// The rule covers the names with this prefix.
-        prefix: Option<String>,
-        /// The rule covers only the routing keys that match this filter.
-        keys: Option<String>,
-        /// The rule covers only clients in this address range.
-        source: Option<String>,
-        /// False if the row shows a part of a permission, and changes only with that permission.
-        stored: bool,
-        /// A regular expression of the permission that no rule can express. The row covers only the matches.
-        not_expressible: Option<String>,
-    }
+/// A rule, or a part of a permission in the words of rules.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Rule {
+    /// The namespace.
+    pub namespace: String,
+    /// The user, or `*` for all users.
+    pub user: String,
+    /// `allow` or `deny`.
+    pub effect: String,
+    /// The action, or the part of a permission that is not expressible.
+    pub action: String,
+    /// The kind of object.
+    pub resource: String,
+    /// The rule covers this name only.
+    pub name: Option<String>,
+    /// The rule covers the names with this prefix.
+    pub prefix: Option<String>,
+    /// The rule covers only the routing keys that match this filter.
+    pub keys: Option<String>,
+    /// The rule covers only clients in this address range.
+    pub source: Option<String>,
+    /// False if the row shows a part of a permission, and changes only with that permission.
+    pub stored: bool,
+    /// A regular expression of the permission that no rule can express. The row covers only the matches.
+    pub not_expressible: Option<String>,
 }
 
-requests! {
-    /// A rule. Without `name` and `prefix`, the rule covers all names.
-    NewRule {
-        /// The user, or `*` for all users. The user need not exist yet.
-        user: String,
-        /// `allow` or `deny`. A denial wins over all other rules and permissions.
-        effect: String,
-        /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
-        /// `replicate` or `init_producer`.
-        action: String,
-        /// `topic` (which includes exchanges and queues), `group`, `transaction` or `namespace`.
-        resource: String,
-        /// Covers this name only.
-        name: Option<String>,
-        /// Covers the names with this prefix.
-        prefix: Option<String>,
-        /// Covers only these routing keys of the topic `name`, for example `devices.{client_id}.*.#`.
-        keys: Option<String>,
-        /// Covers only clients with this IP address, or in this CIDR range.
-        source: Option<String>,
-    }
+/// A rule. Without `name` and `prefix`, the rule covers all names.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewRule {
+    /// The user, or `*` for all users. The user need not exist yet.
+    pub user: String,
+    /// `allow` or `deny`. A denial wins over all other rules and permissions.
+    pub effect: String,
+    /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
+    /// `replicate` or `init_producer`.
+    pub action: String,
+    /// `topic` (which includes exchanges and queues), `group`, `transaction` or `namespace`.
+    pub resource: String,
+    /// Covers this name only.
+    pub name: Option<String>,
+    /// Covers the names with this prefix.
+    pub prefix: Option<String>,
+    /// Covers only these routing keys of the topic `name`, for example `devices.{client_id}.*.#`.
+    pub keys: Option<String>,
+    /// Covers only clients with this IP address, or in this CIDR range.
+    pub source: Option<String>,
 }
 
 impl Row for Rule {

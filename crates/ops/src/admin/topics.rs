@@ -6,91 +6,94 @@
 use super::dialect::SettingChanges;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope};
-use crate::api::shape::{objects, requests};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
 use kernel::reply::Described;
 use kernel::{Command, Reply};
 use model::TopicId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A page of topics ends early at this many partitions, but always holds one topic.
 const PAGE_PARTITIONS_MAX: usize = 20_000;
 
-objects! {
-    /// A topic in a list.
-    TopicSummary {
-        /// The name.
-        name: String,
-        /// The id, as Kafka's tools show it.
-        topic_id: String,
-        /// The number of partitions.
-        partition_count: u32,
-        /// The offsets between start and end of all partitions. A compacted topic holds fewer records.
-        records: u64,
-        /// The stored size of the records.
-        stored_bytes: u64,
-        /// Dead bytes that the topic's live records keep on disk.
-        pinned_bytes: u64,
-    }
-
-    /// A topic with one page of its partitions.
-    TopicAnswer {
-        /// The name.
-        name: String,
-        /// The id, as Kafka's tools show it.
-        topic_id: String,
-        /// The number of partitions.
-        partition_count: u32,
-        /// The settings.
-        settings: TopicSettingsShape,
-        /// The partitions on this page, sorted by index.
-        partitions: Vec<PartitionShape>,
-        /// The `after` of the next page of partitions; null on the last page.
-        next_after: Option<u32>,
-    }
-
-    /// The effective and the explicit settings of a topic.
-    TopicSettingsShape {
-        /// Retention deletes records beyond this age; null means no limit.
-        retention_ms: Option<u64>,
-        /// Retention deletes a partition's oldest records beyond this size; null means no limit.
-        retention_bytes: Option<u64>,
-        /// The largest batch that the topic accepts.
-        batch_bytes_max: u32,
-        /// The explicit settings. All other settings have their defaults.
-        set: BTreeMap<String, String>,
-    }
-
-    /// A partition.
-    PartitionShape {
-        /// The number within the topic.
-        partition: u32,
-        /// The shard that owns the partition.
-        shard: u32,
-        /// The leader epoch.
-        leader_epoch: i32,
-        /// The first readable offset.
-        start_offset: u64,
-        /// The offset that the next record will get.
-        end_offset: u64,
-        /// The stored size of the records.
-        stored_bytes: u64,
-        /// The partition's share of the dead bytes in segments that still hold its records.
-        pinned_bytes: u64,
-    }
+/// A topic in a list.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TopicSummary {
+    /// The name.
+    pub name: String,
+    /// The id, as Kafka's tools show it.
+    pub topic_id: String,
+    /// The number of partitions.
+    pub partition_count: u32,
+    /// The offsets between start and end of all partitions. A compacted topic holds fewer records.
+    pub records: u64,
+    /// The stored size of the records.
+    pub stored_bytes: u64,
+    /// Dead bytes that the topic's live records keep on disk.
+    pub pinned_bytes: u64,
 }
 
-requests! {
-    /// Creates or changes a topic. An absent field keeps its value or its default.
-    TopicChange {
-        /// The number of partitions. A topic can only grow.
-        partition_count: Option<u32>,
-        /// Settings under Kafka's names, such as `retention.ms`. Null restores a setting's default.
-        settings: Option<SettingChanges>,
-    }
+/// A topic with one page of its partitions.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TopicAnswer {
+    /// The name.
+    pub name: String,
+    /// The id, as Kafka's tools show it.
+    pub topic_id: String,
+    /// The number of partitions.
+    pub partition_count: u32,
+    /// The settings.
+    pub settings: TopicSettingsShape,
+    /// The partitions on this page, sorted by index.
+    pub partitions: Vec<PartitionShape>,
+    /// The `after` of the next page of partitions; null on the last page.
+    pub next_after: Option<u32>,
+}
+
+/// The effective and the explicit settings of a topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TopicSettingsShape {
+    /// Retention deletes records beyond this age; null means no limit.
+    pub retention_ms: Option<u64>,
+    /// Retention deletes a partition's oldest records beyond this size; null means no limit.
+    pub retention_bytes: Option<u64>,
+    /// The largest batch that the topic accepts.
+    pub batch_bytes_max: u32,
+    /// The explicit settings. All other settings have their defaults.
+    pub set: BTreeMap<String, String>,
+}
+
+/// A partition.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PartitionShape {
+    /// The number within the topic.
+    pub partition: u32,
+    /// The shard that owns the partition.
+    pub shard: u32,
+    /// The leader epoch.
+    pub leader_epoch: i32,
+    /// The first readable offset.
+    pub start_offset: u64,
+    /// The offset that the next record will get.
+    pub end_offset: u64,
+    /// The stored size of the records.
+    pub stored_bytes: u64,
+    /// The partition's share of the dead bytes in segments that still hold its records.
+    pub pinned_bytes: u64,
+}
+
+/// Creates or changes a topic. An absent field keeps its value or its default.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TopicChange {
+    /// The number of partitions. A topic can only grow.
+    pub partition_count: Option<u32>,
+    /// Settings under Kafka's names, such as `retention.ms`. Null restores a setting's default.
+    pub settings: Option<SettingChanges>,
 }
 
 impl Row for TopicSummary {

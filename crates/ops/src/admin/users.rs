@@ -7,40 +7,40 @@
 use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
-use crate::api::shape::{objects, requests};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
 use kernel::auth::facts::{Account, FactKey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-objects! {
-    /// A user.
-    User {
-        /// The login name.
-        name: String,
-        /// The tags `management`, `monitoring`, `policymaker` and `administrator` give administrative rights.
-        tags: Vec<String>,
-        /// The namespace for protocols that cannot name one. Null means `/`.
-        namespace: Option<String>,
-        /// The names of the user's access keys and tokens.
-        keys: Vec<String>,
-        /// The user's limits.
-        limits: Limits,
-    }
+/// A user.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct User {
+    /// The login name.
+    pub name: String,
+    /// The tags `management`, `monitoring`, `policymaker` and `administrator` give administrative rights.
+    pub tags: Vec<String>,
+    /// The namespace for protocols that cannot name one. Null means `/`.
+    pub namespace: Option<String>,
+    /// The names of the user's access keys and tokens.
+    pub keys: Vec<String>,
+    /// The user's limits.
+    pub limits: Limits,
 }
 
-requests! {
-    /// Creates or changes a user. An absent field keeps its value.
-    UserChange {
-        /// A user without a password logs in with an access key, a token or a certificate.
-        password: Option<String>,
-        /// A hash from Mosquitto's password file (`$6$` or `$7$`), in place of `password`.
-        password_hash: Option<String>,
-        /// The namespace for protocols that cannot name one.
-        namespace: Option<String>,
-        /// Replaces all tags.
-        tags: Option<Vec<String>>,
-    }
+/// Creates or changes a user. An absent field keeps its value.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserChange {
+    /// A user without a password logs in with an access key, a token or a certificate.
+    pub password: Option<String>,
+    /// A hash from Mosquitto's password file (`$6$` or `$7$`), in place of `password`.
+    pub password_hash: Option<String>,
+    /// The namespace for protocols that cannot name one.
+    pub namespace: Option<String>,
+    /// Replaces all tags.
+    pub tags: Option<Vec<String>>,
 }
 
 impl Row for User {

@@ -2,9 +2,10 @@
 //! The OpenAPI 3.1 document, built from the operations and their shapes.
 
 use super::operation::{Content, Login, Operation};
-use super::shape::Shape;
+use super::schemas::Schemas;
 use super::shapes::Problem;
-use serde_json::{Map, Value, json};
+use schemars::SchemaGenerator;
+use serde_json::{Value, json};
 
 /// The media type of a [`Problem`].
 pub const PROBLEM_TYPE: &str = "application/problem+json";
@@ -12,12 +13,18 @@ pub const PROBLEM_TYPE: &str = "application/problem+json";
 const ABOUT: &str = "Administers one Polylog node. Every change needs a user with the matching right.";
 
 /// Returns the document of the given operations for a program of the given version.
+///
+/// # Panics
+/// A request and an answer have different schemas under one name.
 pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operation>) -> Value {
-    let mut definitions = Map::new();
-    Problem::define(&mut definitions);
+    let (mut requests, mut answers) = (Schemas::of_requests(), Schemas::of_answers());
     let mut paths = json!({});
     for operation in operations {
-        paths[operation.path][operation.method.to_ascii_lowercase()] = describe(operation, &mut definitions);
+        paths[operation.path][operation.method.to_ascii_lowercase()] = describe(operation, &mut requests, &mut answers);
+    }
+    let mut definitions = answers.into_definitions();
+    for (name, schema) in requests.into_definitions() {
+        assert_eq!(*definitions.entry(&name).or_insert_with(|| schema.clone()), schema, "{name} has two schemas");
     }
     json!({
         "openapi": "3.1.1",
@@ -33,27 +40,27 @@ pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operatio
     })
 }
 
-fn describe(operation: &Operation, definitions: &mut Map<String, Value>) -> Value {
+fn describe(operation: &Operation, requests: &mut Schemas, answers: &mut Schemas) -> Value {
     let in_path = operation.path.split(['{', '}']).skip(1).step_by(2);
-    let in_path =
-        in_path.map(|name| json!({ "name": name, "in": "path", "required": true, "schema": String::schema() }));
+    let in_path = in_path.map(|name| json!({ "name": name, "in": "path", "required": true, "schema": text() }));
     let in_query = operation.query_parameters().map(|parameter| {
-        let schema = (parameter.schema)();
+        let schema = requests.add(parameter.schema);
         json!({ "name": parameter.name, "in": "query", "description": parameter.meaning, "schema": schema })
     });
-    let mut responses = match media(operation.answer, definitions) {
+    let parameters: Value = in_path.chain(in_query).collect();
+    let mut responses = match media(operation.answer, answers) {
         Some(content) => json!({ "200": { "description": "Success.", "content": content } }),
         None => json!({ "204": { "description": "Success." } }),
     };
-    let problem = json!({ PROBLEM_TYPE: { "schema": Problem::schema() } });
+    let problem = json!({ PROBLEM_TYPE: { "schema": answers.add(SchemaGenerator::subschema_for::<Problem>) } });
     responses["default"] = json!({ "description": "The request failed.", "content": problem });
     if matches!(operation.answer, Content::Text) {
-        responses["default"]["content"]["text/plain"] = json!({ "schema": String::schema() });
+        responses["default"]["content"]["text/plain"] = json!({ "schema": text() });
     }
     let mut described = json!({
         "operationId": operation.id,
         "summary": operation.summary.trim(),
-        "parameters": in_path.chain(in_query).collect::<Value>(),
+        "parameters": parameters,
         "responses": responses,
         "security": match operation.login {
             Login::Ignored => json!([]),
@@ -61,19 +68,20 @@ fn describe(operation: &Operation, definitions: &mut Map<String, Value>) -> Valu
             Login::Required => json!([{ "basic": [] }, { "bearer": [] }]),
         },
     });
-    if let Some(content) = media(operation.request, definitions) {
+    if let Some(content) = media(operation.request, requests) {
         described["requestBody"] = json!({ "required": true, "content": content });
     }
     described
 }
 
-fn media(content: Content, definitions: &mut Map<String, Value>) -> Option<Value> {
+fn media(content: Content, schemas: &mut Schemas) -> Option<Value> {
     match content {
         Content::Empty => None,
-        Content::Text => Some(json!({ "text/plain": { "schema": String::schema() } })),
-        Content::Json { schema, define } => {
-            define(definitions);
-            Some(json!({ "application/json": { "schema": schema() } }))
-        }
+        Content::Text => Some(json!({ "text/plain": { "schema": text() } })),
+        Content::Json(schema) => Some(json!({ "application/json": { "schema": schemas.add(schema) } })),
     }
+}
+
+fn text() -> Value {
+    json!({ "type": "string" })
 }

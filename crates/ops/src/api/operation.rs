@@ -3,8 +3,10 @@
 //!
 //! The node builds its router and its OpenAPI document from the same descriptions, so the two cannot differ.
 
-use super::shape::Shape;
-use serde_json::{Map, Value};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+/// Returns a schema, or a reference to a definition that the function has added to the generator.
+pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
@@ -34,7 +36,7 @@ pub enum Login {
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter {
     pub name: &'static str,
-    pub schema: fn() -> Value,
+    pub schema: SchemaOf,
     pub meaning: &'static str,
 }
 
@@ -43,7 +45,7 @@ pub struct Parameter {
 pub enum Content {
     Empty,
     Text,
-    Json { schema: fn() -> Value, define: fn(&mut Map<String, Value>) },
+    Json(SchemaOf),
 }
 
 impl Operation {
@@ -53,13 +55,13 @@ impl Operation {
 }
 
 impl Parameter {
-    pub const fn of<T: Shape>(name: &'static str, meaning: &'static str) -> Parameter {
-        Parameter { name, schema: T::schema, meaning }
+    pub const fn of<T: JsonSchema>(name: &'static str, meaning: &'static str) -> Parameter {
+        Parameter { name, schema: SchemaGenerator::subschema_for::<T>, meaning }
     }
 }
 
 impl Content {
-    pub const fn of<T: Shape>() -> Content {
-        if T::IS_EMPTY { Content::Empty } else { Content::Json { schema: T::schema, define: T::define } }
+    pub const fn of<T: JsonSchema>() -> Content {
+        Content::Json(SchemaGenerator::subschema_for::<T>)
     }
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupRequest, OffsetCommitRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -67,6 +68,33 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
     // Every link on the index page is documented too.
     for link in node.get("/").1.split("href=\"").skip(1) {
         assert!(paths.contains_key(link.split('"').next().unwrap()), "{link}");
+    }
+}
+
+#[test]
+fn the_document_is_whole_described_and_strict_and_only_three_operations_need_no_login() {
+    let dir = TestDir::new();
+    let document = good(&Node::start(&dir.data()), "/v1/openapi.json");
+    let paths = document["paths"].as_object().unwrap();
+    let mut ids = BTreeSet::new();
+    for operation in paths.values().flat_map(|at_path| at_path.as_object().unwrap().values()) {
+        let id = operation["operationId"].as_str().unwrap();
+        assert!(ids.insert(id), "two operations have the id {id}");
+        let needs_login = operation["security"] == json!([{ "basic": [] }, { "bearer": [] }]);
+        assert_eq!(needs_login, !["alive", "ready", "metrics"].contains(&id), "{id}");
+    }
+    let text = document.to_string();
+    let references: Vec<&str> = text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    assert!(references.len() > ids.len());
+    for pointer in references {
+        assert!(document.pointer(pointer).is_some(), "{pointer}");
+    }
+    for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
+        let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.values());
+        assert!(fields.chain([schema]).all(|schema| schema["description"].is_string()), "{name} lacks a comment");
+        if schema["enum"].is_null() {
+            assert_eq!(schema["additionalProperties"], false, "{name} lacks deny_unknown_fields");
+        }
     }
 }
 

@@ -28,20 +28,13 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
                 }
             }
             "type" => {
-                let is = match rule.as_str().unwrap() {
-                    "object" => value.is_object(),
-                    "array" => value.is_array(),
-                    "string" => value.is_string(),
-                    "boolean" => value.is_boolean(),
-                    "integer" => value.is_i64() || value.is_u64(),
-                    "number" => value.is_number(),
-                    "null" => value.is_null(),
-                    other => panic!("unknown type {other}"),
-                };
-                if !is {
+                let types = rule.as_array().map_or(std::slice::from_ref(rule), Vec::as_slice);
+                if !types.iter().any(|name| has_type(value, name.as_str().unwrap())) {
                     return wrong(format!("is no {rule}"));
                 }
             }
+            // Bounds apply to numbers only. `type` decides whether null is allowed.
+            "minimum" | "maximum" if !value.is_number() => {}
             "minimum" if value.as_f64() < rule.as_f64() => return wrong(format!("is below {rule}")),
             "maximum" if value.as_f64() > rule.as_f64() => return wrong(format!("is above {rule}")),
             "minimum" | "maximum" => {}
@@ -72,6 +65,7 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
                         continue;
                     }
                     match rule {
+                        Value::Bool(true) => {}
                         Value::Bool(false) => return wrong(format!("{name} is not described")),
                         schema => fits(document, schema, field, &format!("{place}.{name}"))?,
                     }
@@ -81,4 +75,17 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
         }
     }
     Ok(())
+}
+
+fn has_type(value: &Value, name: &str) -> bool {
+    match name {
+        "object" => value.is_object(),
+        "array" => value.is_array(),
+        "string" => value.is_string(),
+        "boolean" => value.is_boolean(),
+        "integer" => value.is_i64() || value.is_u64(),
+        "number" => value.is_number(),
+        "null" => value.is_null(),
+        other => panic!("unknown type {other}"),
+    }
 }

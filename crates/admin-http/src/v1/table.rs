@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The form of a table of endpoints. The router and the OpenAPI document both come from such tables.
+//!
+//! A row reads `id: METHOD path, login, [query parameters] (body) -> answer = handler;`. A row without an answer
+//! responds with 204. The compiler checks the handler against the body and answer types that the document publishes.
+//!
+//! Must not know: which endpoints exist.
+
+use super::call::Call;
+use crate::answer;
+use axum::response::Response;
+use ops::admin::Result;
+use ops::admin::host::Pending;
+use ops::api::Operation;
+use ops::api::operation::Content;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// An operation's description and its handler.
+pub struct Endpoint {
+    pub operation: Operation,
+    pub run: for<'a> fn(&'a Call<'a>) -> Pending<'a, Result<Response>>,
+}
+
+/// A handler's result. The same type selects the response and the documented schema.
+pub trait Answer {
+    const CONTENT: Content;
+
+    fn respond(self) -> Response;
+}
+
+impl<T: JsonSchema + Serialize> Answer for T {
+    const CONTENT: Content = Content::of::<T>();
+
+    fn respond(self) -> Response {
+        answer::json(&self)
+    }
+}
+
+/// A plain-text answer with its own status.
+pub struct Text(pub Response);
+
+impl Answer for Text {
+    const CONTENT: Content = Content::Text;
+
+    fn respond(self) -> Response {
+        self.0
+    }
+}
+
+/// Builds a `&[Endpoint]` from rows.
+macro_rules! endpoints {
+    (@request) => { ops::api::operation::Content::Empty };
+    (@request $request:ty) => { ops::api::operation::Content::of::<$request>() };
+    (@answer) => { ops::api::operation::Content::Empty };
+    (@answer $answer:ty) => { <$answer as $crate::v1::table::Answer>::CONTENT };
+    (@respond $handler:expr) => {
+        $handler.map(|()| axum::response::IntoResponse::into_response(axum::http::StatusCode::NO_CONTENT))
+    };
+    (@respond $handler:expr, $answer:ty) => { $handler.map(<$answer as $crate::v1::table::Answer>::respond) };
+    (|$call:ident| $(
+        #[doc = $summary:literal]
+        $id:ident: $method:ident $path:literal, $login:ident, [$($group:ident),*] $(($body:ident: $request:ty))?
+            $(-> $answer:ty)? = $handler:expr;
+    )+) => {
+        &[$($crate::v1::table::Endpoint {
+            operation: ops::api::Operation {
+                id: stringify!($id),
+                summary: $summary,
+                method: stringify!($method),
+                path: $path,
+                login: ops::api::operation::Login::$login,
+                parameters: &[$($group),*],
+                request: endpoints!(@request $($request)?),
+                answer: endpoints!(@answer $($answer)?),
+            },
+            run: |$call| Box::pin(async move {
+                // Some handlers do not read the call.
+                let _ = $call;
+                $(let $body: $request = $call.body()?;)?
+                endpoints!(@respond $handler $(, $answer)?)
+            }),
+        }),+]
+    };
+}
+
+pub(crate) use endpoints;
