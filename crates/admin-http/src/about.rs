@@ -2,43 +2,17 @@
 //! `/v1/node` reports the node's identity, storage and memory. The endpoint works in every phase and omits values that
 //! are not known yet.
 
-use super::Pages;
+use crate::pages::Pages;
 use kernel::Shard;
 use kernel::shard::ShardFigures;
 use node::Node;
 use node::process::machine;
-use node::settings::StorageMode;
 use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
-use ops::metrics::{Limits, MachineLevels};
+use ops::metrics::MachineLevels;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
-
-/// Facts that are fixed at startup.
-pub struct About {
-    /// A member of a cluster learns its id during the start.
-    pub node_id: OnceLock<i32>,
-    pub cluster_id: String,
-    pub started_at_ms: u64,
-    pub started: Instant,
-    pub storage: StorageMode,
-    /// `None` for in-memory storage.
-    pub data_dir: Option<PathBuf>,
-    /// Limit per shard.
-    pub tail_bytes_max: u64,
-    /// Pays for request heads, bodies and answers.
-    pub memory: contract::memory::Budget,
-    pub limits: Limits,
-}
-
-impl About {
-    /// Returns -1 until the id is known.
-    pub fn node_id(&self) -> i32 {
-        self.node_id.get().copied().unwrap_or(-1)
-    }
-}
 
 /// Builds the response.
 pub async fn node(pages: &Pages) -> NodeAnswer {
@@ -50,7 +24,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
-        node_id: about.node_id(),
+        node_id: pages.node_id.get().copied().unwrap_or(-1),
         cluster_id: about.cluster_id.clone(),
         started_at_ms: about.started_at_ms,
         uptime_ms: about.started.elapsed().as_millis() as u64,

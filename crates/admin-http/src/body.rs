@@ -8,6 +8,7 @@ use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use contract::memory::{Budget, Charge};
 use ops::admin::AdminError;
+use serde::de::DeserializeOwned;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
@@ -27,6 +28,12 @@ pub const NO_MEMORY: &str =
 pub async fn read(memory: &Budget, body: Body) -> Result<Bytes, AdminError> {
     let paid = tokio::time::timeout(WAIT_MAX, collect(memory, body)).await.map_err(|_| incomplete())??;
     Ok(Bytes::from_owner(paid))
+}
+
+/// Parses a JSON body. An empty body stands for `{}`.
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+    let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
+    parsed.map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
 }
 
 fn incomplete() -> AdminError {

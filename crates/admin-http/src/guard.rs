@@ -7,7 +7,7 @@
 //!
 //! Owns: these checks, which run before every handler. Must not know: users and rights.
 
-use super::answer::{JSON_TYPE, Refused};
+use crate::answer::{JSON_TYPE, Refused};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, StatusCode};
 use std::net::IpAddr;

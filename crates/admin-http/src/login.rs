@@ -4,7 +4,7 @@
 //! A request without the header never acts as `guest`, because any web page can make a browser send such a request.
 //! Must not know: rights, or how a secret is verified. Source: RFC 7617 (Basic), RFC 6750 (Bearer).
 
-use super::listener::Client;
+use crate::listener::Client;
 use axum::extract::ConnectInfo;
 use axum::http::header;
 use axum::http::request::Parts;

@@ -14,6 +14,9 @@ contract::declare_settings! {
     bind: Option<SocketAddr> = "amqp.bind", Kind::AddressOrOff, "127.0.0.1:5672", Some(("amqp", "ADDR")),
         "Address of the first AMQP 0-9-1 listener, or off. If unset and the default port is taken, the node starts \
          without AMQP.";
+    management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
+        "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
+         if the port is in use. off = disabled.";
     heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
         "Heartbeat interval offered to AMQP clients, in whole seconds. The client's choice wins. 0 = none.";
 }

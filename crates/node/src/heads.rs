@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// One head with its type erased. Connections still run on the concrete type, without dynamic dispatch.
+#[derive(Clone, Copy)]
 pub struct Row {
     pub protocol: &'static Protocol,
     pub coordinators: fn(&Values) -> Vec<Box<dyn Coordinator>>,

@@ -1,8 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The operator's side of a node: administration, metrics and health.
+//! The operator's side of a node, without a transport: administration, metrics and health.
 //!
-//! Owns: every administrative operation (`admin/`), the means to describe an API (`api/`), the counters with their
-//! names, and readiness. Must not know: sockets, HTTP, wire formats, files. `node` supplies those.
+//! | module | owns |
+//! |---|---|
+//! | [`admin`] | every administrative operation, with its rights check, its bounds and the shapes of its answers |
+//! | [`api`] | the description of an endpoint, and the OpenAPI document that such descriptions yield |
+//! | [`metrics`], [`histogram`] | the counters that all protocols share, with their names |
+//! | [`health`] | the node's phase |
+//! | [`text`] | the texts that operators type and read: times, sizes, query strings |
+//!
+//! `admin-http` serves these parts. That crate supplies the running node as an [`admin::host::Host`], and the words of
+//! each protocol as [`admin::dialect`]s. `cli` reads the same shapes from `/v1`.
+//!
+//! Must not know: sockets, HTTP libraries, wire formats, files, or any particular protocol.
 
 pub mod admin;
 pub mod api;

@@ -1,20 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The table of the protocols that this binary serves. `docs/internals/adding-a-protocol.md` explains how to add one.
 //!
-//! Settings, listeners, coordinators, metrics and start lines all derive from this table.
+//! Settings, listeners, coordinators, start lines, dialects, endpoints and metrics all derive from this table.
 
+use admin_http::Plug;
+use admin_http::heads::{amqp, kafka, rocketmq};
 use node::heads::{Heads, Row};
 use node::net::grpc::WithGrpc;
 
+/// One row for each head: the head's wire, and the head's administration.
 #[rustfmt::skip]
-pub const HEADS: Heads = Heads(&[
-    Row::of::<head_kafka::Kafka>(),
-    Row::of::<head_amqp::Amqp>(),
-    Row::of::<WithGrpc<head_rocketmq::RocketMq>>(),
-    Row::of::<head_mqtt::Mqtt>(),
+const TABLE: &[(Row, Plug)] = &[
+    (Row::of::<head_kafka::Kafka>(), kafka::PLUG),
+    (Row::of::<head_amqp::Amqp>(), amqp::PLUG),
+    (Row::of::<WithGrpc<head_rocketmq::RocketMq>>(), rocketmq::PLUG),
+    (Row::of::<head_mqtt::Mqtt>(), Plug::NONE),
     #[cfg(debug_assertions)]
-    Row { serve: node::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() },
-]);
+    (Row { serve: node::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() }, Plug::NONE),
+];
+
+/// The first column, for `node`, which knows no HTTP.
+pub const HEADS: Heads = Heads(
+    &const {
+        let (mut rows, mut at) = ([TABLE[0].0; TABLE.len()], 0);
+        while at < TABLE.len() {
+            rows[at] = TABLE[at].0;
+            at += 1;
+        }
+        rows
+    },
+);
+
+/// Returns the second column, for `admin-http`.
+pub fn plugs() -> Vec<Plug> {
+    TABLE.iter().map(|(_, plug)| *plug).collect()
+}
 
 #[cfg(test)]
 mod tests {
@@ -61,7 +81,8 @@ mod tests {
             assert!(unit.listeners_of(name).next().is_some(), "the systemd unit does not serve {name}");
             assert!(container.listeners_of(name).next().is_some(), "the container does not serve {name}");
         }
-        let http = [container.settings.http_bind].into_iter().chain(container.settings.amqp_management_bind);
+        let further = plugs().into_iter().filter_map(|plug| plug.http_address(&container.values));
+        let http = further.chain([container.settings.http_bind]);
         let mut bound = BTreeSet::new();
         for address in container.listeners.iter().map(|listener| listener.bind).chain(http) {
             assert!(address.ip().is_unspecified(), "{address} is unreachable from outside the container");

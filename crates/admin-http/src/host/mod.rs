@@ -1,20 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Connects `ops::admin` to the running node.
 //!
-//! Owns: the node's [`Host`], and the choice of dialects: AMQP's words for queues, Kafka's words for topics.
-//! Must not know: who calls, or what the caller may do.
+//! Owns: the node's [`Host`], with its locks and its time limit.
+//! Must not know: who calls, what the caller may do, or which head brought a dialect.
 
-mod amqp;
-mod kafka;
+pub mod dialects;
 mod nodes;
-mod rocketmq;
-mod rocketmq_census;
-
-pub use kafka::KafkaDialect;
-pub use rocketmq::RocketMqDialect;
 
 use contract::view::ConnectionView;
-use head_amqp::stored_policies::PolicyCache;
+use dialects::Dialects;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx};
@@ -39,23 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A node has exactly one host, because the host holds the locks.
 pub struct NodeHost {
     node: Arc<Node>,
-    kafka: KafkaDialect,
-    rocketmq: Arc<RocketMqDialect>,
-    policies: PolicyCache,
+    dialects: Dialects,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
 }
 
 impl NodeHost {
-    pub fn new(node: Arc<Node>, kafka: KafkaDialect, rocketmq: Arc<RocketMqDialect>) -> NodeHost {
-        NodeHost {
-            node,
-            kafka,
-            rocketmq,
-            policies: PolicyCache::default(),
-            policies_lock: Mutex::new(()),
-            registry_lock: Mutex::new(()),
-        }
+    pub fn new(node: Arc<Node>, dialects: Dialects) -> NodeHost {
+        NodeHost { node, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()) }
     }
 }
 
@@ -132,15 +117,14 @@ impl Host for NodeHost {
     }
 
     fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect> {
-        let policies = self.policies.of(namespace, |cause| tracing::warn!(cause, "skipping an unreadable policy"));
-        Arc::new(amqp::AmqpDialect { policies })
+        (self.dialects.queues)(namespace)
     }
 
     fn log_dialect(&self) -> &dyn LogDialect {
-        &self.kafka
+        &*self.dialects.logs
     }
 
     fn group_dialects(&self) -> Vec<&dyn GroupDialect> {
-        vec![&self.kafka, &*self.rocketmq]
+        self.dialects.of_groups()
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Owns: the query parameters, each with its description and its reader. Must not know: the operations.
 
-use crate::Pages;
+use crate::pages::Pages;
 use axum::http::Uri;
 use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -118,7 +118,7 @@ impl<'a> Call<'a> {
 
     /// Parses the body. An empty body stands for `{}`.
     pub fn body<T: DeserializeOwned>(&self) -> Result<T> {
-        crate::parse_body(&self.body)
+        crate::body::parse(&self.body)
     }
 
     pub fn text(&self, name: &str) -> Option<&str> {

@@ -3,8 +3,7 @@
 
 use super::call::*;
 use super::table::{Endpoint, Text, endpoints};
-use crate::management::definitions;
-use crate::{about, metrics_text, readyz};
+use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
@@ -24,17 +23,18 @@ use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::api::document;
-use ops::api::shapes::{Document, Imported, NodeAnswer};
+use ops::api::shapes::{Document, NodeAnswer};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
     alive: GET "/healthz", Ignored, [] -> Text = Ok(Text("alive\n".into_response()));
     /// Answers 200 while the node serves clients, else 503 with the node's phase.
-    ready: GET "/readyz", Ignored, [] -> Text = Ok(Text(readyz(call.pages)));
+    ready: GET "/readyz", Ignored, [] -> Text = Ok(Text(health::readyz(call.pages)));
     /// Returns the metrics in the text format of Prometheus.
-    metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics_text(call.pages).await));
+    metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call.pages).await));
     /// Returns this document.
-    openapi: GET "/v1/openapi.json", Required, [] -> Document = Ok(Document(openapi()));
+    openapi: GET "/v1/openapi.json", Required, [] -> Document =
+        Ok(Document(document(VERSION, call.pages.operations.iter().copied())));
     /// Describes the node: identity, listeners, disk and memory.
     node: GET "/v1/node", Required, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
@@ -238,15 +238,4 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Deletes a policy and updates existing objects.
     delete_policy: DELETE "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] =
         call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await;
-
-    /// Exports the definitions in RabbitMQ's format. The export of one namespace has no users.
-    export_definitions: GET "/v1/definitions", Required, [ANY_NAMESPACE] -> Document =
-        definitions::export(call.admin()?, call.any_namespace()).await.map(Document);
-    /// Imports definitions in RabbitMQ's format.
-    import_definitions: POST "/v1/definitions", Required, [ANY_NAMESPACE] (document: Document) -> Imported =
-        definitions::import(call.admin()?, call.any_namespace(), &document.0).await;
 };
-
-fn openapi() -> serde_json::Value {
-    document(crate::VERSION, ENDPOINTS.iter().map(|endpoint| &endpoint.operation))
-}

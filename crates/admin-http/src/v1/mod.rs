@@ -1,36 +1,59 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Polylog's own HTTP API: `/v1`, the health checks and `/metrics`.
 //!
-//! `endpoints.rs` is the table of operations and `call.rs` reads their parameters. This file runs one row of the table.
+//! `endpoints.rs` is the node's table of operations, and a head's plug may bring another table. `call.rs` reads the
+//! parameters of an operation. This file finds and runs one row.
 //!
 //! Must not know: rights, or how an operation works. Both belong to `ops::admin`.
 
-mod call;
+pub mod call;
 mod endpoints;
 mod former_paths;
 pub mod table;
 
 pub use endpoints::ENDPOINTS;
 
-use super::answer::Refused;
-use super::{Pages, login};
-use axum::extract::Request;
+use crate::answer::Refused;
+use crate::pages::Pages;
+use crate::{body, login};
+use axum::Router;
+use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
 use call::Call;
 use ops::admin::{Result, Right};
+use ops::api::Operation;
 use ops::api::operation::{Content, Login};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use table::Endpoint;
 
-/// Returns every endpoint that the router serves. The OpenAPI document leaves out the former paths.
-pub fn served() -> impl Iterator<Item = &'static Endpoint> {
-    ENDPOINTS.iter().chain(former_paths::ENDPOINTS)
+/// Returns the router of the documented `endpoints` and of the former paths.
+///
+/// # Panics
+/// Two endpoints have the same method and path.
+pub fn router(endpoints: Vec<&'static Endpoint>) -> Router<Arc<Pages>> {
+    let mut by_path = BTreeMap::<_, Vec<&Endpoint>>::new();
+    for endpoint in endpoints.into_iter().chain(former_paths::ENDPOINTS) {
+        let Operation { method, path, .. } = endpoint.operation;
+        let at_path = by_path.entry(path).or_default();
+        assert!(at_path.iter().all(|other| other.operation.method != method), "two endpoints serve {method} {path}");
+        at_path.push(endpoint);
+    }
+    let mut router = Router::new();
+    for (path, at_path) in by_path {
+        let serve = move |State(pages): State<Arc<Pages>>, request: Request| async move {
+            serve(&pages, &at_path, request).await
+        };
+        router = router.route(path, any(serve));
+    }
+    router
 }
 
-/// Answers a request whose path matched the template `path`.
-pub async fn serve(pages: &Pages, path: &'static str, request: Request) -> Response {
+/// Answers a request with one of the endpoints of its path.
+async fn serve(pages: &Pages, at_path: &[&Endpoint], request: Request) -> Response {
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    let at_path: Vec<&Endpoint> = served().filter(|endpoint| endpoint.operation.path == path).collect();
     let Some(endpoint) = at_path.iter().find(|endpoint| endpoint.operation.method == method) else {
         let allowed = at_path.iter().map(|endpoint| endpoint.operation.method).collect::<Vec<_>>().join(", ");
         let refused = Refused::new(StatusCode::METHOD_NOT_ALLOWED, format!("this path accepts {allowed}"));
@@ -53,9 +76,20 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
     admin.require(Right::Manage)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
-        Content::Text | Content::Json(_) => super::body::read(&pages.about.memory, body).await?,
+        Content::Text | Content::Json(_) => body::read(&pages.about.memory, body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
     let _turn = pages.turn().await?;
     (endpoint.run)(&call).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "two endpoints serve GET /healthz")]
+    fn a_plug_cannot_shadow_an_endpoint() {
+        drop(router(ENDPOINTS.iter().chain(&ENDPOINTS[..1]).collect()));
+    }
 }

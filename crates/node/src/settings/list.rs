@@ -79,9 +79,6 @@ contract::declare_settings! {
 
     http_bind: SocketAddr = "http.bind", Kind::Address, "127.0.0.1:7070", Some(("http", "ADDR")),
         "Address of the HTTP server. Only health checks and, from loopback, /metrics need no login.";
-    amqp_management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
-        "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
-         if the port is in use. off = disabled.";
 
     node_id: Option<u64> = "node.id", Kind::CountOrAuto { min: 0, max: 65_535 }, "auto", Some(("node-id", "N")),
         "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";

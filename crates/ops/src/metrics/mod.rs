@@ -2,15 +2,14 @@
 //! The node's metrics.
 //!
 //! Owns: the counters, gauges and histograms; `text.rs` gives them names and units.
-//! Must not know: the code that updates them.
+//! Must not know: the code that updates them, or the metrics of any head.
 //!
 //! Hot paths do one relaxed atomic add per metric. Shard statistics and other sampled values ([`Levels`]) are collected
-//! at scrape time. A test keeps `docs/user/metrics.md` in step with the output.
+//! at scrape time. A test of `admin-http` keeps `docs/user/metrics.md` in step with the output.
 
 pub mod bucket;
+pub mod page;
 mod protocol;
-mod rabbitmq;
-pub mod rocketmq;
 mod text;
 pub mod tier;
 
@@ -227,7 +226,6 @@ pub struct Levels {
     pub machine: MachineLevels,
     pub limits: Limits,
     pub disk: Option<DiskLevels>,
-    pub groups: Option<GroupLevels>,
 }
 
 /// The configured memory limits, in bytes.
@@ -257,29 +255,6 @@ pub struct DiskLevels {
     pub used_bytes: u64,
     pub disk_bytes: u64,
     pub free_bytes: u64,
-}
-
-/// Consumer groups, as of `age_s` seconds ago.
-#[derive(Clone, Debug, Default)]
-pub struct GroupLevels {
-    /// The number of groups in each state, under Kafka's state names.
-    pub by_state: Vec<(String, u64)>,
-    pub lags: Vec<GroupLag>,
-    /// Group and topic pairs omitted from `lags` because of the series limit or a long name.
-    pub left_out: u64,
-    /// The largest lag of any group on any topic, including omitted pairs.
-    pub lag_max_records: u64,
-    /// `None` if this part of the count failed.
-    pub rocketmq: Option<rocketmq::Census>,
-    pub age_s: u64,
-}
-
-/// How far a group is behind on a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupLag {
-    pub group: String,
-    pub topic: String,
-    pub records: u64,
 }
 
 impl Metrics {
@@ -312,7 +287,7 @@ impl Metrics {
         &self.made[what as usize]
     }
 
-    /// Renders the `/metrics` page.
+    /// Renders the node's own part of the `/metrics` page.
     ///
     /// # Errors
     /// None in practice: writing to a `String` cannot fail.

@@ -1,106 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Renders `/metrics`: every metric's name, unit and help text.
+//! The name, unit and help text of every metric that belongs to no head.
 //!
 //! Names follow Prometheus conventions: `polylog_<thing>_<unit>`, `_total` for counters, seconds and bytes.
-//! Protocol-specific metrics carry the protocol's name. Clients choose the names of groups and topics, so the
-//! number of series with such labels is capped.
-//!
 //! Every scrape lists every family, even without samples, so the set of names never depends on traffic.
 
 use super::bucket::RequestKind;
-use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, Metrics};
-use super::{rabbitmq, rocketmq};
+use super::page::{Measure, Page, Samples, labelled, one, render};
+use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, Levels, Metrics};
 use crate::admin::cluster::{NodeWord, ShardWord};
 use kernel::shard::ShardFigures;
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::exemplar::Exemplar;
-use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Renders the whole page.
 pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
-    let mut registry = Registry::with_prefix("polylog");
-    registry.register_collector(Box::new(Scrape { metrics: metrics.clone(), levels: levels.clone() }));
-    let mut text = String::new();
-    prometheus_text::encode(&mut text, &registry)?;
-    rabbitmq::write(&mut text, &metrics, &levels)?;
-    rocketmq::write(&mut text, levels.groups.and_then(|groups| groups.rocketmq).as_ref())?;
-    Ok(text)
+    let scrape = Scrape { metrics, levels };
+    render(move |page| scrape.write(page))
 }
 
 /// The data for one scrape.
-#[derive(Debug)]
 struct Scrape {
     metrics: Arc<Metrics>,
     levels: Levels,
-}
-
-type Label = (&'static str, String);
-type Samples<T> = Vec<(Vec<Label>, T)>;
-
-/// Encodes metric families in sequence.
-struct Page<'a, 'b> {
-    encoder: &'a mut DescriptorEncoder<'b>,
-}
-
-/// A metric's unit.
-#[derive(Clone, Copy)]
-enum Measure {
-    Count,
-    Bytes,
-    Seconds,
-}
-
-impl Measure {
-    fn unit(self) -> Option<Unit> {
-        match self {
-            Measure::Count => None,
-            Measure::Bytes => Some(Unit::Bytes),
-            Measure::Seconds => Some(Unit::Seconds),
-        }
-    }
-}
-
-impl Page<'_, '_> {
-    fn levels(&mut self, name: &str, of: Measure, help: &str, samples: Samples<u64>) -> fmt::Result {
-        let unit = of.unit();
-        let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?;
-        for (labels, value) in samples {
-            metric.encode_family(&labels)?.encode_gauge(&value)?;
-        }
-        Ok(())
-    }
-
-    fn counts(&mut self, name: &str, of: Measure, help: &str, samples: Samples<u64>) -> fmt::Result {
-        let unit = of.unit();
-        let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Counter)?;
-        for (labels, value) in samples {
-            metric.encode_family(&labels)?.encode_counter(&value, None::<&Exemplar<NoLabelSet, u64>>)?;
-        }
-        Ok(())
-    }
-
-    fn durations(&mut self, name: &str, help: &str, samples: Samples<&Histogram>) -> fmt::Result {
-        let unit = Measure::Seconds.unit();
-        let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Histogram)?;
-        for (labels, histogram) in samples {
-            let (sum, count, buckets) = histogram.read();
-            metric.encode_family(&labels)?.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
-        }
-        Ok(())
-    }
-}
-
-fn one<T>(value: T) -> Samples<T> {
-    vec![(Vec::new(), value)]
-}
-
-fn labelled<T>(name: &'static str, values: impl IntoIterator<Item = (impl ToString, T)>) -> Samples<T> {
-    values.into_iter().map(|(label, value)| (vec![(name, label.to_string())], value)).collect()
 }
 
 /// Counts how often each of `words` occurs in `found`.
@@ -108,15 +29,15 @@ fn tally(name: &'static str, words: &[&str], found: impl Iterator<Item = &'stati
     labelled(name, words.iter().map(|word| (word, found.clone().filter(|other| other == word).count() as u64)))
 }
 
-impl Collector for Scrape {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let page = &mut Page { encoder: &mut encoder };
+type ShardFigure = fn(&ShardFigures) -> u64;
+
+impl Scrape {
+    fn write(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         self.node(page)?;
         self.cluster(page)?;
         self.connections(page)?;
         self.requests(page)?;
         self.forwarding(page)?;
-        self.groups(page)?;
         self.memory(page)?;
         self.log(page)?;
         self.bucket(page)?;
@@ -124,11 +45,7 @@ impl Collector for Scrape {
         self.tier(page)?;
         self.shards(page)
     }
-}
 
-type ShardFigure = fn(&ShardFigures) -> u64;
-
-impl Scrape {
     fn node(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let version = vec![(vec![("version", self.levels.version.to_owned())], 1)];
         page.levels("build_info", Measure::Count, "Always 1; the version is the label", version)?;
@@ -230,31 +147,6 @@ impl Scrape {
         let bytes = levels().flat_map(|all| [("waiting", all.waiting_bytes), ("in_flight", all.in_flight_bytes)]);
         let help = "Commands that wait for an owner, and unanswered records at other nodes";
         page.levels("forward_backlog", Measure::Bytes, help, labelled("state", bytes))
-    }
-
-    fn groups(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let none = GroupLevels::default();
-        let groups = self.levels.groups.as_ref();
-        let states = labelled("state", groups.unwrap_or(&none).by_state.clone());
-        page.levels("kafka_groups", Measure::Count, "Consumer groups, by state", states)?;
-        let lags = groups
-            .unwrap_or(&none)
-            .lags
-            .iter()
-            .map(|lag| (vec![("group", lag.group.clone()), ("topic", lag.topic.clone())], lag.records));
-        page.levels(
-            "kafka_group_lag",
-            Measure::Count,
-            "Records that a group has not committed yet, by topic",
-            lags.collect(),
-        )?;
-        let level = |figure: fn(&GroupLevels) -> u64| groups.map_or_else(Vec::new, |groups| one(figure(groups)));
-        let help = "The largest lag of any group on any topic, including omitted series";
-        page.levels("kafka_group_lag_largest", Measure::Count, help, level(|groups| groups.lag_max_records))?;
-        let help = "Lag series omitted because of metrics.group_lag_series_max or a long name";
-        page.levels("kafka_group_lag_left_out", Measure::Count, help, level(|groups| groups.left_out))?;
-        let help = "Age of the group metrics";
-        page.levels("kafka_group_lag_age", Measure::Seconds, help, level(|groups| groups.age_s))
     }
 
     fn memory(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -494,16 +386,9 @@ impl Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::bucket::{BucketMetrics, Prices};
-    use crate::metrics::{BackgroundKind, CloseReason, DiskLevels, GroupLag};
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::path::{Path, PathBuf};
+    use crate::metrics::{BackgroundKind, CloseReason};
 
-    const BEGIN: &str = "<!-- figures: made by the tests of ops -->\n";
-    const END: &str = "<!-- end of figures -->";
-
-    /// A page on which every family has a sample.
-    fn full() -> String {
+    fn example() -> String {
         let metrics = Arc::new(Metrics::default());
         let kafka = metrics.protocol("kafka");
         kafka.received.add(10);
@@ -511,81 +396,17 @@ mod tests {
         kafka.ended.add(1);
         metrics.closed(CloseReason::Fault);
         metrics.wal_flush.add_us(120);
-        metrics.bucket.set(Arc::new(BucketMetrics::new(String::new(), Prices::default(), Instant::now()))).unwrap();
         metrics.made(BackgroundKind::Checkpoint).put_bytes.add(5);
         kafka.count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
         kafka.count(contract::Served { api: "Produce", error_code: 3, count: 1, took_us: 900 });
-        let groups = GroupLevels {
-            by_state: vec![("Stable".into(), 1)],
-            lags: vec![GroupLag { group: "a \"group\"".into(), topic: "t".into(), records: 7 }],
-            rocketmq: Some(rocketmq::tests::census(1)),
-            ..GroupLevels::default()
-        };
         let figures = ShardFigures { tail_bytes: 7, appended_bytes: 99, ..ShardFigures::default() };
-        let levels = Levels {
-            forward: Some(Default::default()),
-            version: "1.2.3",
-            shards: [(0, figures), (1, ShardFigures::default())].into(),
-            resident_bytes: Some(1),
-            disk: Some(DiskLevels::default()),
-            groups: Some(groups),
-            ..Levels::default()
-        };
-        metrics.text(levels).unwrap()
-    }
-
-    /// A parsed metric family.
-    #[derive(Debug, Default)]
-    struct Family {
-        kind: String,
-        labels: BTreeSet<String>,
-        help: String,
-        has_samples: bool,
-    }
-
-    /// Parses a page into its families, by name.
-    fn families(text: &str) -> BTreeMap<String, Family> {
-        let mut families: BTreeMap<String, Family> = BTreeMap::new();
-        let mut kinds = BTreeMap::new();
-        for line in text.lines() {
-            if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
-                kinds.insert(name.to_owned(), kind.to_owned());
-            } else if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {
-                families.entry(name.to_owned()).or_default().help = help.to_owned();
-            } else if !line.starts_with('#') {
-                let (series, _) = line.rsplit_once(' ').unwrap();
-                let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-                let family = families
-                    .iter_mut()
-                    .filter(|(family, _)| name.starts_with(family.as_str()))
-                    .max_by_key(|(family, _)| family.len())
-                    .unwrap_or_else(|| panic!("{name} has no HELP"));
-                family.1.has_samples = true;
-                for label in labels.split("=\"").filter_map(|part| part.rsplit(['{', ',', '"']).next()) {
-                    if !label.is_empty() && label != "}" && label != "le" {
-                        family.1.labels.insert(label.to_owned());
-                    }
-                }
-            }
-        }
-        for (name, kind) in kinds {
-            families.get_mut(&name).unwrap_or_else(|| panic!("{name} has no HELP")).kind = kind;
-        }
-        families
-    }
-
-    /// A family's name with the suffix that its samples carry.
-    fn sample_name(name: &str, kind: &str) -> String {
-        if kind == "counter" && !name.ends_with("_total") { format!("{name}_total") } else { name.to_owned() }
-    }
-
-    fn repository(path: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+        let shards = [(0, figures), (1, ShardFigures::default())].into();
+        metrics.text(Levels { version: "1.2.3", shards, ..Levels::default() }).unwrap()
     }
 
     #[test]
     fn names_carry_units_and_counters_end_in_total() {
-        let text = full();
+        let text = example();
         for line in [
             "polylog_build_info{version=\"1.2.3\"} 1",
             "polylog_connections 2",
@@ -600,142 +421,8 @@ mod tests {
             "polylog_appended_bytes_total{shard=\"0\"} 99",
             "polylog_requests_total{protocol=\"kafka\",api=\"Produce\",error_code=\"3\"} 1",
             "polylog_request_duration_seconds_count{protocol=\"kafka\",api=\"Produce\"} 2",
-            "polylog_kafka_group_lag{group=\"a \\\"group\\\"\",topic=\"t\"} 7",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
         }
-    }
-
-    /// `UPDATE_EXPECT=1 cargo test -p ops` regenerates the table.
-    #[test]
-    fn every_figure_is_documented() {
-        let mut table = String::from("| name | kind | labels | meaning |\n|---|---|---|---|\n");
-        for (name, told) in families(&full()) {
-            assert!(told.has_samples, "the test's page has no sample of {name}");
-            assert!(!told.help.is_empty() && !told.kind.is_empty(), "{name}: {told:?}");
-            let labels: Vec<String> = told.labels.iter().map(|label| format!("`{label}`")).collect();
-            let (name, help) = (sample_name(&name, &told.kind), told.help.trim_end_matches('.'));
-            table.push_str(&format!("| `{name}` | {} | {} | {help} |\n", told.kind, labels.join(", ")));
-        }
-        let file = repository("docs/user/metrics.md");
-        let page = std::fs::read_to_string(&file).unwrap();
-        let (before, rest) = page.split_once(BEGIN).expect("the page says where the table begins");
-        let (found, after) = rest.split_once(END).expect("the page says where the table ends");
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            std::fs::write(&file, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
-        } else {
-            assert!(
-                found == table,
-                "docs/user/metrics.md is not up to date; if that is meant, run with UPDATE_EXPECT=1:\n{table}"
-            );
-        }
-    }
-
-    /// The PromQL functions and keywords that the dashboard may use.
-    const WORDS: [&str; 9] = ["by", "histogram_quantile", "label_values", "max", "min", "rate", "sum", "time", "topk"];
-    /// Labels added by the scraper or by histograms.
-    const SCRAPED: [&str; 3] = ["instance", "job", "le"];
-
-    /// The identifiers in an expression, outside quotes and brackets.
-    fn names_in(expression: &str) -> Vec<String> {
-        let mut names = Vec::new();
-        let mut name = String::new();
-        let (mut quoted, mut in_brackets) = (false, false);
-        for letter in expression.chars().chain([' ']) {
-            match letter {
-                '"' => quoted = !quoted,
-                '[' => in_brackets = true,
-                ']' => in_brackets = false,
-                _ => {}
-            }
-            if (letter.is_ascii_alphanumeric() || letter == '_') && !quoted && !in_brackets {
-                name.push(letter);
-                continue;
-            }
-            let done = std::mem::take(&mut name);
-            if done.starts_with(|first: char| first.is_ascii_alphabetic()) {
-                names.push(done);
-            }
-        }
-        names
-    }
-
-    /// Recursively collects the string values of `keys`.
-    fn texts<'a>(value: &'a serde_json::Value, keys: &[&str], found: &mut Vec<&'a str>) {
-        match value {
-            serde_json::Value::Object(fields) => {
-                for (key, value) in fields {
-                    match value {
-                        serde_json::Value::String(text) if keys.contains(&key.as_str()) => found.push(text),
-                        value => texts(value, keys, found),
-                    }
-                }
-            }
-            serde_json::Value::Array(values) => values.iter().for_each(|value| texts(value, keys, found)),
-            _ => {}
-        }
-    }
-
-    fn dashboard() -> serde_json::Value {
-        serde_json::from_str(&std::fs::read_to_string(repository("deploy/grafana/polylog.json")).unwrap()).unwrap()
-    }
-
-    #[test]
-    fn the_dashboard_queries_exactly_the_exported_metrics() {
-        let page = full();
-        let lines = page.lines().filter(|line| !line.starts_with('#'));
-        let series: BTreeSet<&str> = lines.filter_map(|line| line.split(['{', ' ']).next()).collect();
-        let mut known: BTreeSet<String> = series.iter().map(|name| (*name).to_owned()).collect();
-        for family in families(&page).into_values() {
-            known.extend(family.labels);
-        }
-        known.extend(WORDS.iter().chain(&SCRAPED).map(|word| (*word).to_owned()));
-
-        let dashboard = dashboard();
-        let mut expressions = Vec::new();
-        texts(&dashboard["panels"], &["expr"], &mut expressions);
-        assert!(expressions.len() > 50, "{}", expressions.len());
-        texts(&dashboard["templating"], &["definition"], &mut expressions);
-        let mut used = BTreeSet::new();
-        for expression in &expressions {
-            let names = names_in(expression);
-            assert!(names.iter().any(|name| series.contains(name.as_str())), "no figure in {expression}");
-            for name in names {
-                assert!(known.contains(&name), "{name} in {expression} is no figure, label or word that is known");
-                used.insert(name);
-            }
-        }
-        // Every exported metric must appear on a panel.
-        for name in families(&page).into_keys().filter(|name| name.starts_with("polylog_")) {
-            let is_used = used.iter().any(|used| used.starts_with(name.as_str()));
-            assert!(
-                is_used || name == "polylog_scrapes_total" || name == "polylog_tail_batches",
-                "{name} is on no panel"
-            );
-        }
-    }
-
-    #[test]
-    fn panels_have_unique_ids_and_do_not_overlap() {
-        let dashboard = dashboard();
-        let mut numbers = BTreeSet::new();
-        let mut cells = BTreeSet::new();
-        for panel in dashboard["panels"].as_array().unwrap() {
-            assert!(numbers.insert(panel["id"].as_u64().unwrap()), "{}", panel["title"]);
-            let place = |side: &str| panel["gridPos"][side].as_u64().unwrap();
-            assert!(place("x") + place("w") <= 24, "{}", panel["title"]);
-            for x in place("x")..place("x") + place("w") {
-                for y in place("y")..place("y") + place("h") {
-                    assert!(cells.insert((x, y)), "{} lies on another panel", panel["title"]);
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn families_do_not_depend_on_what_has_happened() {
-        let fresh = Arc::new(Metrics::default()).text(Levels::default()).unwrap();
-        let fresh: Vec<String> = families(&fresh).into_keys().collect();
-        assert_eq!(fresh, families(&full()).into_keys().collect::<Vec<_>>());
     }
 }

@@ -12,7 +12,8 @@ mod report;
 mod stop;
 mod threads;
 
-use admin_http::{About, Pages};
+use crate::heads;
+use admin_http::{About, Server};
 use contract::NodeInfo;
 use contract::memory::Budget;
 use listeners::Listening;
@@ -39,8 +40,7 @@ use ops::{Health, Metrics};
 use report::Report;
 use s3::Store;
 use secrets::operator_token;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 use stop::Signals;
 use threads::Threads;
@@ -64,7 +64,6 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let memory = Budget::new(limits.session_bytes_max as usize);
     let mut info = NodeInfo { memory: memory.clone(), ..node_info(settings, &storage, &runtime) };
     let about = About {
-        node_id: OnceLock::new(),
         cluster_id: storage.cluster_id.clone(),
         started_at_ms: parts.clock.now().wall_ms,
         started,
@@ -73,8 +72,10 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         data_dir: storage.mode().uses_directory().then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
+        series_max: settings.metrics_group_lag_series_max as usize,
     };
-    let (pages, http) = start_http(settings, &parts, about)?;
+    let server = Server::new(heads::plugs(), &loaded.values, parts.health.clone(), parts.metrics.clone(), about);
+    let http = server.listen(settings.http_bind, &loaded.values)?;
 
     let tiering = tiering::Plan::of(settings, &storage)?;
     let logins = match storage.bucket() {
@@ -103,12 +104,12 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     } else {
         runtime.block_on(first_users::create(&node, settings))?;
     }
-    let node_id = *pages.about.node_id.get_or_init(|| info.node_id);
-    pages.attach(&node, &loaded.values);
+    let node_id = info.node_id;
+    server.attach(&node, &loaded.values, &info)?;
 
     let shared = listeners::share(&node, settings, info, limits, open_files_max);
     listeners::accept(loaded, sockets, &shared)?;
-    let _ = pages.listeners.set(protocols.iter().flat_map(Listening::shapes).collect());
+    server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {
         node_id,
@@ -197,18 +198,6 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
         volume::start(runtime, dir, info.volume.clone());
     }
     info
-}
-
-fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<Pages>, SocketAddr), String> {
-    let lag_series_max = settings.metrics_group_lag_series_max as usize;
-    let pages = Arc::new(Pages::new(parts.health.clone(), parts.metrics.clone(), about, lag_series_max));
-    let http_address = admin_http::start(settings.http_bind, pages.clone())?;
-    if let Some(address) = settings.amqp_management_bind
-        && let Err(why) = admin_http::start(address, pages.clone())
-    {
-        tracing::warn!("{why}; the RabbitMQ management API is still available at {http_address}");
-    }
-    Ok((pages, http_address))
 }
 
 /// Starts the periodic tasks, and carries out the effects that the shards queued during recovery.

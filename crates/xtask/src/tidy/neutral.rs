@@ -1,23 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The kernel and the crates below it name no protocol, neither in an identifier nor in a literal.
+//! Code that all protocols share names no protocol. Comments may cite a protocol as a source.
 //!
-//! The rule covers tests too. Comments may cite a protocol as a source.
+//! - The kernel and the crates below it name none in an identifier or a literal. The rule covers their tests too.
+//! - The shared crates above the kernel name none in an identifier. Their messages and their tests may name one.
 
-use super::source::without_comments;
+use super::source::{code_only, without_comments, without_tests};
 use super::{Findings, Text};
 
 const NEUTRAL: &[&str] = &["crates/model/", "crates/storage/", "crates/kernel/"];
+const SHARED: &[&str] =
+    &["crates/contract/src/", "crates/ops/src/", "crates/node/src/", "crates/admin-http/src/", "crates/polylog/src/"];
+/// The places in shared crates where heads plug in: the table, each head's folder, and the list of stored numbers.
+const PLUGS: &[&str] =
+    &["crates/polylog/src/heads.rs", "crates/admin-http/src/heads/", "crates/contract/src/numbers.rs"];
 /// The check ignores case and also finds these names inside longer words.
 const PROTOCOLS: &[&str] = &["kafka", "amq", "rabbit", "mqtt", "rocket"];
 
-/// Reports each line of neutral code that names a protocol.
+/// Reports each line of neutral or shared code that names a protocol.
 pub fn check(texts: &[Text]) -> Findings {
-    let is_neutral = |path: &str| path.ends_with(".rs") && NEUTRAL.iter().any(|folder| path.starts_with(folder));
     let mut findings = Vec::new();
-    for Text { path, text } in texts.iter().filter(|text| is_neutral(&text.path)) {
-        for (number, line) in (1..).zip(without_comments(text).to_lowercase().lines()) {
+    for Text { path, text } in texts.iter().filter(|text| text.path.ends_with(".rs")) {
+        let is_in = |places: &[&str]| places.iter().any(|place| path.starts_with(place));
+        let (code, advice) = if is_in(NEUTRAL) {
+            (without_comments(text), "let the head state a property")
+        } else if is_in(SHARED) && !is_in(PLUGS) && !path.ends_with("/tests.rs") {
+            (without_tests(&code_only(text)), "let the head's row bring this part")
+        } else {
+            continue;
+        };
+        for (number, line) in (1..).zip(code.to_lowercase().lines()) {
             if let Some(name) = PROTOCOLS.iter().find(|name| line.contains(*name)) {
-                findings.push(format!("{path}:{number}: `{name}` names a protocol; let the head state a property"));
+                findings.push(format!("{path}:{number}: `{name}` names a protocol; {advice}"));
             }
         }
     }
@@ -35,6 +48,15 @@ mod tests {
         let findings = check(&[made_up("crates/kernel/src/a.rs", text)]);
         let lines: Vec<_> = findings.iter().filter_map(|finding| finding.split(':').nth(1)).collect();
         assert_eq!(lines, ["2", "3", "4"]);
-        assert_eq!(check(&[made_up("crates/node/src/a.rs", text)]), Findings::new());
+        assert_eq!(check(&[made_up("crates/cli/src/a.rs", text)]), Findings::new());
+    }
+
+    #[test]
+    fn shared_code_names_a_protocol_only_in_literals_tests_and_plugs() {
+        let text = "let a = \"Kafka\";\n#[cfg(test)]\nmod tests {\n use head_mqtt;\n}\nstruct Pages { rocketmq: u8 }\n";
+        let findings = check(&[made_up("crates/admin-http/src/pages.rs", text)]);
+        let lines: Vec<_> = findings.iter().filter_map(|finding| finding.split(':').nth(1)).collect();
+        assert_eq!(lines, ["6"]);
+        assert_eq!(check(&[made_up("crates/admin-http/src/heads/rocketmq/mod.rs", text)]), Findings::new());
     }
 }

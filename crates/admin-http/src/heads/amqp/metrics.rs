@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Exports metrics under the names of RabbitMQ's Prometheus plugin, so existing dashboards and alerts keep working.
 //!
-//! Owns: the mapping to RabbitMQ's names. Only metrics with the same meaning are mapped; `text.rs` has the full set.
+//! Owns: the mapping to RabbitMQ's names. Only metrics of equal meaning are mapped; `ops::metrics` has the full set.
 //! Must not know: how values are collected.
 //!
 //! Source: the output of RabbitMQ 4's plugin, and the queries of its Grafana dashboards.
 
-use super::{Levels, Metrics};
+use crate::exporter::{Exporter, Scrape};
 use kernel::shard::ShardFigures;
+use ops::admin::host::Pending;
+use ops::metrics::{Levels, Metrics};
 use std::fmt::{self, Write};
 
 /// The RabbitMQ version that the AMQP head reports.
@@ -15,8 +17,16 @@ const VERSION: &str = "4.0.5";
 
 type Figure = fn(&ShardFigures) -> u64;
 
-/// Appends the RabbitMQ metrics to `out`.
-pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Result {
+pub struct RabbitMqExporter;
+
+impl Exporter for RabbitMqExporter {
+    fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
+        Box::pin(async { text(scrape.metrics, scrape.levels) })
+    }
+}
+
+pub fn text(metrics: &Metrics, levels: &Levels) -> Result<String, fmt::Error> {
+    let mut out = String::new();
     let sum = |figure: Figure| levels.shards.values().map(figure).sum::<u64>();
     let amqp = metrics.protocol("amqp");
     let mut one = |name: &str, kind: &str, labels: &str, value: u64| {
@@ -89,5 +99,5 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
     for (name, value) in counts.map(|(name, figure)| (name, sum(figure))).into_iter().chain(of_sessions) {
         one(&format!("global_messages_{name}_total"), "counter", "{protocol=\"amqp091\"}", value)?;
     }
-    Ok(())
+    Ok(out)
 }

@@ -129,9 +129,9 @@ impl Census {
     }
 }
 
-/// Appends the RocketMQ metrics to `out`.
-pub(super) fn write(out: &mut String, census: Option<&Census>) -> fmt::Result {
-    let mut samples = Vec::new();
+/// Lists every family. Without a census, the families have no samples.
+pub fn text(census: Option<&Census>) -> Result<String, fmt::Error> {
+    let (mut out, mut samples) = (String::new(), Vec::new());
     if let Some(census) = census {
         let node = format!(r#"cluster="{}",broker="{}""#, census.cluster, census.broker);
         census.topic_samples(&node, &mut samples);
@@ -143,11 +143,11 @@ pub(super) fn write(out: &mut String, census: Option<&Census>) -> fmt::Result {
             writeln!(out, "rocketmq_{name}{{{labels}}} {value}")?;
         }
     }
-    Ok(())
+    Ok(out)
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
 
     /// A census with a sample for every family.
@@ -166,9 +166,9 @@ pub(super) mod tests {
     #[test]
     fn rates_follow_the_offsets_of_plain_topics_and_are_never_negative() {
         for (earlier, rates) in [(census(5), ["5", "2.5"]), (census(99), ["0", "0"]), (Census::default(), ["0", "0"])] {
-            let (mut later, mut text) = (census(30), String::new());
+            let mut later = census(30);
             later.compare(&earlier, Duration::from_secs(10));
-            write(&mut text, Some(&later)).unwrap();
+            let text = text(Some(&later)).unwrap();
             let totals = text.lines().filter(|line| line.starts_with("rocketmq_broker_"));
             assert_eq!(totals.filter_map(|line| line.rsplit(' ').next()).collect::<Vec<_>>(), rates);
         }

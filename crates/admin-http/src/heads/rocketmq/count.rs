@@ -4,18 +4,61 @@
 //! Owns: the choice of series. A topic counts if RocketMQ created the topic or a RocketMQ group reads the topic.
 //! Must not know: the names of the metrics.
 
+use super::census::{self, Census, Flow, Reader, Role};
+use super::runner::Runner;
+use crate::exporter::{COUNT_TIME_MAX, Cache, Counted, Exporter, Scrape};
 use head_rocketmq::clients::Selection;
 use head_rocketmq::progress::{self, Position};
 use head_rocketmq::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use head_rocketmq::{Broker, Error};
-use ops::metrics::rocketmq::{Census, Flow, Reader, Role};
+use kernel::Ctx;
+use kernel::auth::Principal;
+use model::{HolderId, NamespaceId};
+use ops::admin::host::{Host, Pending};
 use std::collections::BTreeMap;
+use std::fmt;
+use tokio::time::timeout;
 
 /// Positions by group, and then by queue.
 type Readers = BTreeMap<String, BTreeMap<u32, Position>>;
 
+pub struct CensusExporter {
+    runner: Runner,
+    /// A failed count stores `None`, because no metric could tell the age of the previous census.
+    cache: Cache<Option<Census>>,
+}
+
+impl CensusExporter {
+    pub fn new(runner: Runner) -> CensusExporter {
+        CensusExporter { runner, cache: Cache::default() }
+    }
+
+    /// Counts the default namespace, and derives the rates from the previous census.
+    async fn census(&self, host: &dyn Host, series_max: usize) -> Option<Census> {
+        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
+        let counting = self.runner.run(host, &ctx, move |broker| count(broker, series_max));
+        let mut census = timeout(COUNT_TIME_MAX, counting).await.ok()?.ok()?;
+        if let Some(Counted { figures, age }) = self.cache.latest()
+            && let Some(earlier) = &*figures
+        {
+            census.compare(earlier, age);
+        }
+        Some(census)
+    }
+}
+
+impl Exporter for CensusExporter {
+    fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
+        Box::pin(async {
+            let Some(host) = scrape.host else { return census::text(None) };
+            let counted = self.cache.refresh(async { Some(self.census(&**host, scrape.series_max).await) }).await;
+            census::text(counted.as_ref().and_then(|counted| Option::as_ref(&counted.figures)))
+        })
+    }
+}
+
 /// Counts at most `series_max` topics, and as many pairs of group and topic.
-pub async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
+async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
     let mut by_topic = BTreeMap::<String, Readers>::new();
     for ((group, topic), queues) in broker.positions(None, None).await? {
         by_topic.entry(topic).or_default().insert(group, queues);

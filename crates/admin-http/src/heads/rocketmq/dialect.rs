@@ -1,29 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 //! RocketMQ's consumer groups, for administration.
 //!
-//! Owns: running the head's operations without a connection, and the translation into administration's shapes.
+//! Owns: the translation into administration's shapes.
 //! Must not know: rights, which the head checks as it does for a client.
 
-use super::{TIMEOUT, rocketmq_census};
-use contract::settings::Values;
-use contract::{Head, NodeInfo};
+use super::runner::{Outcome, Runner};
+use contract::Head;
 use head_rocketmq::clients::{Client, Consumer, Selection, Style};
-use head_rocketmq::tasks::Tasks;
 use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use head_rocketmq::{Broker, Error, RocketMq, progress};
-use kernel::Ctx;
-use kernel::auth::{Action, Principal};
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::lease::LedgerFigures;
-use model::{HolderId, NamespaceId};
-use node::Node;
-use node::shards::asker::ShardClient;
 use ops::admin::dialect::{Commits, GroupDialect};
 use ops::admin::groups::{GroupAnswer, GroupSummary, LeaseShape, MemberShape, Resent, Unfinished};
-use ops::admin::host::{Link, Pending};
+use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
-use ops::metrics::rocketmq::Census;
-use secrets::random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -32,50 +24,22 @@ const PROTOCOL: &str = RocketMq::PROTOCOL.name;
 /// A group's answer lists at most this many leases.
 const LEASES_MAX: u32 = 100;
 
-type Outcome<T> = std::result::Result<T, Error>;
-
 pub struct RocketMqDialect {
-    node: Arc<Node>,
-    head: RocketMq,
+    runner: Runner,
     /// Two resends at once would copy the same dead letters.
     resending: Mutex<()>,
 }
 
 impl RocketMqDialect {
-    pub fn new(node: Arc<Node>, values: &Values) -> RocketMqDialect {
-        RocketMqDialect { node, head: RocketMq::new(values, &NodeInfo::default()), resending: Mutex::new(()) }
+    pub fn new(runner: Runner) -> RocketMqDialect {
+        RocketMqDialect { runner, resending: Mutex::new(()) }
     }
 
-    /// Counts the default namespace for `/metrics`.
-    pub async fn census(&self, series_max: usize) -> Result<Census> {
-        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
-        self.run(&ctx, |broker| rocketmq_census::count(broker, series_max)).await
-    }
-
-    /// Drives one task to its end. The task may wait only for replies.
-    async fn run<T, F>(&self, ctx: &Ctx, start: impl FnOnce(Broker) -> F) -> Result<T>
+    async fn run<T, F>(&self, scope: &Scope, start: impl FnOnce(Broker) -> F) -> Result<T>
     where
         F: Future<Output = Outcome<T>> + Send + 'static,
     {
-        let mut tasks = Tasks::new(self.head.0.clone(), random::seed(), self.node.clock.now());
-        tasks.spawn(Arc::new(ctx.clone()), start);
-        loop {
-            tasks.observe(self.node.clock.now(), &self.node.catalog.load_full());
-            if let Some((_, outcome)) = tasks.poll_done() {
-                return outcome.map_err(translate);
-            }
-            let submissions: Vec<_> = std::iter::from_fn(|| tasks.poll_command(|| None)).collect();
-            if submissions.is_empty() {
-                return Err(AdminError::wrong_reply());
-            }
-            let runs: Vec<_> = submissions.chunk_by(|one, other| Arc::ptr_eq(&one.ctx, &other.ctx)).collect();
-            for run in runs {
-                let mut link = ShardClient::join_in(&self.node, run[0].ctx.principal.clone(), ctx.namespace, TIMEOUT);
-                let commands: Vec<_> = run.iter().map(|one| (one.shard, one.command.clone())).collect();
-                let replies = Link::ask(&mut link, &commands).await?;
-                run.iter().zip(replies).for_each(|(one, reply)| tasks.handle_reply(one.ticket, reply));
-            }
-        }
+        self.runner.run(&*scope.host, &scope.ctx, start).await
     }
 }
 
@@ -85,18 +49,18 @@ impl GroupDialect for RocketMqDialect {
     }
 
     fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>> {
-        Box::pin(self.run(&scope.ctx, list))
+        Box::pin(self.run(scope, list))
     }
 
     fn group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<GroupAnswer>> {
-        Box::pin(self.run(&scope.ctx, move |broker| describe(broker, id.to_owned())))
+        Box::pin(self.run(scope, move |broker| describe(broker, id.to_owned())))
     }
 
     fn commits<'a>(&'a self, scope: &'a Scope, ids: &'a [&'a str]) -> Pending<'a, Result<Vec<Result<Commits>>>> {
         Box::pin(async move {
             let mut all = Vec::with_capacity(ids.len());
             for &id in ids {
-                all.push(self.run(&scope.ctx, move |broker| commits(broker, id.to_owned())).await);
+                all.push(self.run(scope, move |broker| commits(broker, id.to_owned())).await);
             }
             Ok(all)
         })
@@ -112,7 +76,7 @@ impl GroupDialect for RocketMqDialect {
         for (topic, queue, offset) in offsets {
             by_topic.entry(topic.name.clone()).or_default().push((*queue, *offset));
         }
-        Box::pin(self.run(&scope.ctx, |broker| async move {
+        Box::pin(self.run(scope, |broker| async move {
             broker.group(&id).await?;
             for (topic, offsets) in by_topic {
                 broker.reset(&id, &broker.topic(&topic, Action::Read)?, &offsets).await?;
@@ -124,7 +88,7 @@ impl GroupDialect for RocketMqDialect {
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {
         Box::pin(async move {
             let (_turn, id) = (self.resending.lock().await, id.to_owned());
-            let done = self.run(&scope.ctx, move |broker| async move { broker.resend(&id, count_max).await }).await?;
+            let done = self.run(scope, move |broker| async move { broker.resend(&id, count_max).await }).await?;
             Ok(Resent { resent: done.resent, skipped: done.skipped, remaining: done.remaining })
         })
     }
@@ -135,7 +99,7 @@ impl GroupDialect for RocketMqDialect {
             if !members.is_empty() {
                 return Err(AdminError::conflict("the group is in use: stop its members first"));
             }
-            self.run(&scope.ctx, |broker| async move { broker.delete_group(&group_id, true).await }).await
+            self.run(scope, |broker| async move { broker.delete_group(&group_id, true).await }).await
         })
     }
 }
@@ -240,22 +204,4 @@ async fn commits(broker: Broker, id: String) -> Outcome<Commits> {
         }
     }
     Ok(commits)
-}
-
-fn translate(error: Error) -> AdminError {
-    let text = error.to_string();
-    match error {
-        Error::NoTopic(name) => AdminError::not_found("topic", &name),
-        Error::NoGroup(name) => AdminError::not_found("group", &name),
-        Error::Denied(_) => AdminError::forbidden(text),
-        Error::NoMessage | Error::Offline(_) => AdminError::conflict(text),
-        Error::IllegalTopic(_)
-        | Error::IllegalGroup(_)
-        | Error::IllegalMessage(_)
-        | Error::IllegalDelay(_)
-        | Error::IllegalFilter(_)
-        | Error::Invalid(_)
-        | Error::TooLarge { .. } => AdminError::invalid(text),
-        Error::Busy | Error::StorageFull | Error::Failed(_) => AdminError::unavailable(text),
-    }
 }

@@ -99,6 +99,18 @@ fn the_document_is_whole_described_and_strict_and_only_three_operations_need_no_
 }
 
 #[test]
+fn the_node_exports_exactly_the_documented_metrics() {
+    let dir = TestDir::new();
+    let (_, page) = Node::start(&dir.data()).get("/metrics");
+    let exported = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    let (_, table) = include_str!("../../../../../docs/user/metrics.md").split_once("## All metrics").unwrap();
+    let documented = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let mut exported: Vec<_> = exported.collect();
+    exported.sort();
+    assert_eq!(exported, documented.collect::<Vec<_>>());
+}
+
+#[test]
 fn the_node_endpoint_reports_identity_and_storage() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]);

@@ -54,7 +54,7 @@ fn row(request: &Request<'_>, exchange: &Exchange) -> Value {
     if exchange.received > 0 {
         let subject = Subject::Exchange { vhost: exchange.namespace.clone(), name: exchange.name.clone() };
         let counters = [("publish_in", exchange.received), ("publish_out", exchange.routed)];
-        row["message_stats"] = request.pages.rates.with_rates(subject, &counters, Instant::now());
+        row["message_stats"] = request.rates.with_rates(subject, &counters, Instant::now());
     }
     if exchange.name.is_empty() {
         row["user_who_performed_action"] = "rmq-internal".into();

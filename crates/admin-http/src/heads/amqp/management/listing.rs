@@ -212,7 +212,7 @@ mod tests {
         let named: Vec<_> = rows.into_iter().map(|row| (row["name"].as_str().unwrap().to_owned(), row)).collect();
         tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
             let response = Listing::new(query)?.list_named(&named, Value::clone).await?;
-            crate::parse_body(&crate::body::read(&Default::default(), response.into_body()).await?)
+            crate::body::parse(&crate::body::read(&Default::default(), response.into_body()).await?)
         })
     }
 

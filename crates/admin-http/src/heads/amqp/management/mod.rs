@@ -23,21 +23,24 @@ mod rates;
 mod users;
 mod vhosts;
 
-pub use rates::Rates;
-
-use super::answer::{JSON_TYPE, serialized};
-use super::{Pages, parse_body};
+use crate::answer::{JSON_TYPE, serialized};
+use crate::pages::Pages;
+use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
 use body::Body;
 use listing::Listing;
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, ErrorKind, Result, Right, Saved};
 use ops::text::query;
+use rates::Rates;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 struct Request<'a> {
     pages: &'a Pages,
+    rates: &'a Rates,
     admin: &'a Admin,
     verb: &'a str,
     headers: &'a HeaderMap,
@@ -47,24 +50,29 @@ struct Request<'a> {
 
 type Answer = Result<Response>;
 
-/// Handles a request under `/api/`.
-pub async fn serve(pages: &Pages, request: axum::extract::Request) -> Response {
-    run(pages, request).await.unwrap_or_else(refusal)
+/// Serves every path below `/api/`.
+pub fn router(pages: Arc<Pages>) -> Router {
+    let rates = Arc::new(Rates::default());
+    let serve = move |request: axum::extract::Request| async move {
+        run(&pages, &rates, request).await.unwrap_or_else(refusal)
+    };
+    Router::new().route("/api/{*path}", any(serve))
 }
 
-async fn run(pages: &Pages, request: axum::extract::Request) -> Answer {
+async fn run(pages: &Pages, rates: &Rates, request: axum::extract::Request) -> Answer {
     let (head, body) = request.into_parts();
     let admin = pages.log_in(&head).await?;
     admin.require(Right::Manage)?;
-    let body = super::body::read(&pages.about.memory, body).await?;
+    let body = crate::body::read(&pages.about.memory, body).await?;
     let _turn = pages.turn().await?;
-    let body = Value::Object(parse_body(&body)?);
+    let body = Value::Object(crate::body::parse(&body)?);
     let listing = Listing::new(head.uri.query().unwrap_or_default())?;
     let path = head.uri.path().trim_start_matches("/api/").trim_end_matches('/');
     let names: Vec<String> = path.split('/').map(query::path_name).collect::<Result<_>>()?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let request = Request {
         pages,
+        rates,
         admin: &admin,
         verb: head.method.as_str(),
         headers: &head.headers,

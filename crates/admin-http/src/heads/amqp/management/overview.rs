@@ -56,7 +56,7 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
         "queue_totals": queue_totals(&totals),
         "churn_rates": churn(request),
         "contexts": [{ "node": node, "description": "RabbitMQ Management", "path": "/" }],
-        "message_stats": request.pages.rates.message_stats(subject, &totals.traffic, Instant::now()),
+        "message_stats": request.rates.message_stats(subject, &totals.traffic, Instant::now()),
     }))
 }
 
@@ -81,5 +81,5 @@ pub fn churn(request: &Request<'_>) -> Value {
         ("queue_created", queues(|churn| churn.created)),
         ("queue_deleted", queues(|churn| churn.deleted)),
     ];
-    request.pages.rates.with_rates(Subject::Churn, &counters, Instant::now())
+    request.rates.with_rates(Subject::Churn, &counters, Instant::now())
 }

@@ -79,7 +79,7 @@ fn row(request: &Request<'_>, queue: &Queue) -> Value {
     }
     if let Some(traffic) = &queue.traffic {
         let subject = Subject::Queue { vhost: queue.namespace.clone(), name: queue.name.clone() };
-        state["message_stats"] = request.pages.rates.message_stats(subject, traffic, Instant::now());
+        state["message_stats"] = request.rates.message_stats(subject, traffic, Instant::now());
     }
     merged(definition(queue), state)
 }

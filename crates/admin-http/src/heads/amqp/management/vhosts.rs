@@ -41,7 +41,7 @@ async fn row(request: &Request<'_>, vhost: &Namespace) -> Result<Value> {
     match request.admin.totals(Some(&vhost.name)).await {
         Ok(totals) if totals.queues > 0 => {
             let subject = Subject::Vhost(vhost.name.clone());
-            row["message_stats"] = request.pages.rates.message_stats(subject, &totals.traffic, Instant::now());
+            row["message_stats"] = request.rates.message_stats(subject, &totals.traffic, Instant::now());
             Ok(merged(row, queue_totals(&totals)))
         }
         Err(error) if error.kind == ErrorKind::Unavailable => Err(error),

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The way in which a head adds metrics to `/metrics`.
+//!
+//! Owns: the trait, and the cache for figures that are costly to count. Must not know: any metric.
+
+use ops::Metrics;
+use ops::admin::host::{Host, Pending};
+use ops::metrics::Levels;
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// A count that takes longer is abandoned, so that the scraper still gets the other metrics.
+pub const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
+const CACHE_AGE_MAX: Duration = Duration::from_secs(5);
+
+pub trait Exporter: Send + Sync {
+    /// Returns whole families in the text format of Prometheus. Every scrape lists every family, even without samples.
+    fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>>;
+}
+
+/// The sources of one scrape.
+pub struct Scrape<'a> {
+    pub metrics: &'a Metrics,
+    pub levels: &'a Levels,
+    /// Set only on the recovered node that owns the default namespace. A sum over all nodes then counts an object once.
+    pub host: Option<&'a Arc<dyn Host>>,
+    /// A family whose labels clients choose has at most this many series.
+    pub series_max: usize,
+}
+
+/// The result of a count, with its age.
+pub struct Counted<T> {
+    pub figures: Arc<T>,
+    pub age: Duration,
+}
+
+/// Lets one scrape at a time count, at most once in `CACHE_AGE_MAX`. Other scrapes get the previous figures.
+pub struct Cache<T> {
+    last: parking_lot::Mutex<Option<(Instant, Arc<T>)>>,
+    /// The start of the latest count, successful or not.
+    tried: Mutex<Option<Instant>>,
+}
+
+impl<T> Default for Cache<T> {
+    fn default() -> Cache<T> {
+        Cache { last: Default::default(), tried: Mutex::default() }
+    }
+}
+
+impl<T> Cache<T> {
+    /// Awaits `count` if a count is due, and returns the latest figures. A count that yields `None` changes nothing.
+    pub async fn refresh(&self, count: impl Future<Output = Option<T>>) -> Option<Counted<T>> {
+        if let Ok(mut tried) = self.tried.try_lock()
+            && tried.is_none_or(|at| at.elapsed() >= CACHE_AGE_MAX)
+        {
+            *tried = Some(Instant::now());
+            if let Some(figures) = count.await {
+                *self.last.lock() = Some((Instant::now(), Arc::new(figures)));
+            }
+        }
+        self.latest()
+    }
+
+    /// Returns `None` until a count has succeeded.
+    pub fn latest(&self) -> Option<Counted<T>> {
+        self.last.lock().as_ref().map(|(at, figures)| Counted { figures: figures.clone(), age: at.elapsed() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_count_runs_only_when_due_and_a_failed_count_keeps_the_previous_figures() {
+        let cache = Cache::default();
+        let refresh = async |count: Option<u32>| cache.refresh(async { count }).await.map(|counted| *counted.figures);
+        assert_eq!((refresh(Some(1)).await, refresh(Some(2)).await), (Some(1), Some(1)));
+        for (count, expected) in [(None, 1), (Some(3), 3)] {
+            *cache.tried.lock().await = None;
+            assert_eq!(refresh(count).await, Some(expected));
+        }
+    }
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The states and the lag of Kafka's consumer groups on `/metrics`.
+//!
+//! Counting asks the coordinator about every group, so scrapes share a cached count and report its age.
+//!
+//! Owns: the names of these metrics and the bound on their series. Must not know: how lag is counted.
+
+use crate::exporter::{COUNT_TIME_MAX, Cache, Counted, Exporter, Scrape};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use ops::admin::Admin;
+use ops::admin::groups::Lags;
+use ops::admin::host::Pending;
+use ops::metrics::page::{Measure, Samples, labelled, one, render};
+use std::fmt;
+use tokio::time::timeout;
+
+/// A group with a longer id gets no series, because a scraper stores every label.
+const LABEL_BYTES_MAX: usize = 255;
+
+#[derive(Default)]
+pub struct LagExporter(Cache<Groups>);
+
+impl Exporter for LagExporter {
+    fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
+        Box::pin(async {
+            let Some(host) = scrape.host else { return text(None) };
+            let count = async {
+                let admin = Admin::operator(host.clone());
+                let lags = timeout(COUNT_TIME_MAX, admin.lags(DEFAULT_NAMESPACE)).await.ok()?.ok()?;
+                Some(Groups::of(lags, scrape.series_max))
+            };
+            text(self.0.refresh(count).await)
+        })
+    }
+}
+
+/// One count, within the bound on series.
+struct Groups {
+    states: Samples<u64>,
+    /// Records by group and topic.
+    lags: Samples<u64>,
+    /// Pairs of group and topic that `lags` omits because of the bound or a long name.
+    left_out: u64,
+    /// The largest lag of any group on any topic, including omitted pairs.
+    largest_lag: u64,
+}
+
+impl Groups {
+    fn of(lags: Lags, series_max: usize) -> Groups {
+        let shown = lags.records.iter().filter(|((group, _), _)| group.len() <= LABEL_BYTES_MAX).take(series_max);
+        let shown: Samples<u64> = shown
+            .map(|((group, topic), &records)| {
+                (vec![("group", group.to_string()), ("topic", topic.to_string())], records)
+            })
+            .collect();
+        Groups {
+            states: labelled("state", lags.states),
+            left_out: (lags.records.len() - shown.len()) as u64 + lags.incomplete,
+            largest_lag: lags.records.values().copied().max().unwrap_or(0),
+            lags: shown,
+        }
+    }
+}
+
+fn text(counted: Option<Counted<Groups>>) -> Result<String, fmt::Error> {
+    render(move |page| {
+        let mut family = |name: &str, of: Measure, help: &str, samples: fn(&Counted<Groups>) -> Samples<u64>| {
+            page.levels(name, of, help, counted.as_ref().map(samples).unwrap_or_default())
+        };
+        let help = "Consumer groups, by state";
+        family("kafka_groups", Measure::Count, help, |counted| counted.figures.states.clone())?;
+        let help = "Records that a group has not committed yet, by topic";
+        family("kafka_group_lag", Measure::Count, help, |counted| counted.figures.lags.clone())?;
+        let help = "The largest lag of any group on any topic, including omitted series";
+        family("kafka_group_lag_largest", Measure::Count, help, |counted| one(counted.figures.largest_lag))?;
+        let help = "Lag series omitted because of metrics.group_lag_series_max or a long name";
+        family("kafka_group_lag_left_out", Measure::Count, help, |counted| one(counted.figures.left_out))?;
+        family("kafka_group_lag_age", Measure::Seconds, "Age of the group metrics", |counted| {
+            one(counted.age.as_secs())
+        })
+    })
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    /// A page with a sample for every family.
+    pub fn example() -> Result<String, fmt::Error> {
+        let records = [(("a \"group\"".into(), "t".into()), 7), (("b".into(), "t".into()), 9)].into();
+        let lags = Lags { states: [("Stable".into(), 2)].into(), records, incomplete: 0 };
+        text(Some(Counted { figures: Groups::of(lags, 1).into(), age: Duration::ZERO }))
+    }
+
+    #[test]
+    fn labels_are_escaped_and_omitted_series_still_count() {
+        let text = example().unwrap();
+        for line in [
+            r#"polylog_kafka_group_lag{group="a \"group\"",topic="t"} 7"#,
+            "polylog_kafka_group_lag_left_out 1",
+            "polylog_kafka_group_lag_largest 9",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
+        }
+    }
+}

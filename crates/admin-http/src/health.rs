@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `/readyz` tells a load balancer whether to send clients to this node.
+
+use crate::about;
+use crate::pages::Pages;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use node::settings::StorageMode;
+use ops::health::Phase;
+
+pub fn readyz(pages: &Pages) -> Response {
+    let phase = pages.health.phase();
+    if phase == Phase::Ready && about::is_disk_full(pages) {
+        // The status stays 200, because a load balancer must still send the consumers that free the disk.
+        return format!("degraded: {}\n", about::DISK_FULL).into_response();
+    }
+    if phase == Phase::Ready
+        && let Some(trouble) = pages.metrics.bucket.get().and_then(|bucket| bucket.trouble(std::time::Instant::now()))
+    {
+        // A tiered node acknowledges from its disk, and goes on without the bucket.
+        return match pages.about.storage {
+            StorageMode::Tiered => format!("degraded: {trouble}\n").into_response(),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
+        };
+    }
+    if phase == Phase::Ready
+        && let Some(trouble) = pages.node.get().and_then(|node| node.trouble().or_else(|| node.peers.get()?.trouble()))
+    {
+        // The node still serves the other shards.
+        return format!("degraded: {trouble}\n").into_response();
+    }
+    let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, format!("{phase}\n")).into_response()
+}

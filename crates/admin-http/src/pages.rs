@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state that all HTTP handlers share, and the two gates before an operation: the login and the turn.
+//!
+//! The listener opens before recovery, so that `/readyz` can report progress. Some fields are therefore set later.
+
+use crate::exporter::Exporter;
+use crate::login;
+use axum::http::request::Parts;
+use node::Node;
+use node::settings::StorageMode;
+use node::shards::disk_usage::DiskUsage;
+use ops::admin::host::Host;
+use ops::admin::{Admin, AdminError};
+use ops::api::Operation;
+use ops::api::shapes::ListenerShape;
+use ops::metrics::Limits;
+use ops::{Health, Metrics};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
+const TURNS_MAX: usize = 4;
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Facts that are fixed at startup.
+pub struct About {
+    pub cluster_id: String,
+    pub started_at_ms: u64,
+    pub started: Instant,
+    pub storage: StorageMode,
+    /// `None` for in-memory storage.
+    pub data_dir: Option<PathBuf>,
+    /// Limit per shard.
+    pub tail_bytes_max: u64,
+    /// Pays for request heads, bodies and answers.
+    pub memory: contract::memory::Budget,
+    pub limits: Limits,
+    /// A family of metrics whose labels clients choose has at most this many series.
+    pub series_max: usize,
+}
+
+pub struct Pages {
+    pub health: Arc<Health>,
+    pub metrics: Arc<Metrics>,
+    pub about: About,
+    pub disk: DiskUsage,
+    /// The operations of the OpenAPI document.
+    pub operations: Vec<&'static Operation>,
+    pub exporters: Vec<Box<dyn Exporter>>,
+    /// Set once recovery is over, like `node_id` and `host`.
+    pub node: OnceLock<Arc<Node>>,
+    pub node_id: OnceLock<i32>,
+    pub host: OnceLock<Arc<dyn Host>>,
+    /// Set once clients can connect.
+    pub listeners: OnceLock<Vec<ListenerShape>>,
+    turns: Semaphore,
+}
+
+impl Pages {
+    pub fn new(
+        health: Arc<Health>,
+        metrics: Arc<Metrics>,
+        about: About,
+        operations: Vec<&'static Operation>,
+        exporters: Vec<Box<dyn Exporter>>,
+    ) -> Pages {
+        Pages {
+            health,
+            metrics,
+            disk: DiskUsage::new(about.data_dir.clone()),
+            about,
+            operations,
+            exporters,
+            node: OnceLock::new(),
+            node_id: OnceLock::new(),
+            host: OnceLock::new(),
+            listeners: OnceLock::new(),
+            turns: Semaphore::new(TURNS_MAX),
+        }
+    }
+
+    /// Verifies the request's credentials.
+    pub async fn log_in(&self, head: &Parts) -> Result<Admin, AdminError> {
+        let Some((node, host)) = self.node.get().zip(self.host.get()) else {
+            return Err(AdminError::unavailable(self.health.phase().to_string()));
+        };
+        login::log_in(node, host.clone(), head).await
+    }
+
+    /// Waits until an operation may run. The operation holds the permit.
+    pub async fn turn(&self) -> Result<SemaphorePermit<'_>, AdminError> {
+        match tokio::time::timeout(TURN_WAIT_MAX, self.turns.acquire()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(AdminError::unavailable("too many requests are running; try again later")),
+        }
+    }
+}

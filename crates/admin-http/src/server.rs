@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Joins the node's endpoints and the heads' plugs into one router, and serves that router on every HTTP address.
+//!
+//! Owns: the router and the bound on requests. Must not know: which heads exist, rights, or how an operation works.
+
+use crate::answer::Refused;
+use crate::host::NodeHost;
+use crate::host::dialects::Dialects;
+use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
+use crate::pages::{About, Pages};
+use crate::plug::Plug;
+use crate::{body, guard, v1};
+use axum::Router;
+use axum::body::HttpBody;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+use contract::NodeInfo;
+use contract::settings::Values;
+use node::Node;
+use node::net::accept;
+use ops::api::shapes::ListenerShape;
+use ops::{Health, Metrics};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Further requests get 503, except health checks, which therefore always find a connection.
+const REQUESTS_MAX: usize = CONNECTIONS_MAX - 32;
+
+/// A node's HTTP server. The start of a node calls `new`, `listen`, `attach` and `show_listeners`, in this order.
+pub struct Server {
+    plugs: Vec<Plug>,
+    pages: Arc<Pages>,
+    /// All addresses share the routes with their state, and the permits for requests.
+    routes: Router,
+    requests: Arc<Semaphore>,
+}
+
+impl Server {
+    /// # Panics
+    /// Two plugs claim the same method and path, which is a bug.
+    pub fn new(plugs: Vec<Plug>, values: &Values, health: Arc<Health>, metrics: Arc<Metrics>, about: About) -> Server {
+        let endpoints: Vec<_> = v1::ENDPOINTS.iter().chain(plugs.iter().flat_map(|plug| plug.endpoints)).collect();
+        let operations = endpoints.iter().map(|endpoint| &endpoint.operation).collect();
+        let exporters = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
+        let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
+        let mut routes = v1::router(endpoints).route("/", get(front)).with_state(pages.clone());
+        for api in plugs.iter().filter_map(|plug| plug.foreign_api) {
+            routes = routes.merge((api.router)(pages.clone()));
+        }
+        let unknown =
+            || async { Refused::new(StatusCode::NOT_FOUND, "unknown path; /v1/openapi.json lists all paths") };
+        Server { plugs, pages, routes: routes.fallback(unknown), requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+    }
+
+    /// Serves on `address` and on the plugs' further addresses until the runtime stops. Returns the bound `address`.
+    ///
+    /// # Errors
+    /// `address` cannot be bound. A further address that cannot be bound causes only a warning.
+    pub fn listen(&self, address: SocketAddr, values: &Values) -> Result<SocketAddr, String> {
+        let bound = self.serve(address)?;
+        for (api, further) in self.plugs.iter().filter_map(|plug| plug.foreign_api.zip(plug.http_address(values))) {
+            if let Err(why) = self.serve(further) {
+                tracing::warn!("{why}; {} is still available at {bound}", api.title);
+            }
+        }
+        Ok(bound)
+    }
+
+    /// Opens administration after recovery, and finishes interrupted policy changes in the background.
+    ///
+    /// # Errors
+    /// The plugs do not bring exactly one dialect of queues and one dialect of logs.
+    pub fn attach(&self, node: &Arc<Node>, values: &Values, info: &NodeInfo) -> Result<(), String> {
+        let dialects = Dialects::sort(self.plugs.iter().flat_map(|plug| (plug.dialects)(values, info)))?;
+        self.pages.node_id.get_or_init(|| info.node_id);
+        self.pages.node.get_or_init(|| node.clone());
+        let host = self.pages.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), dialects))).clone();
+        node.runtime.spawn(async move {
+            for (vhost, error) in ops::admin::policies::resume(&host).await {
+                tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");
+            }
+        });
+        Ok(())
+    }
+
+    /// Reports the listeners of the protocols, once clients can connect.
+    pub fn show_listeners(&self, listeners: Vec<ListenerShape>) {
+        self.pages.listeners.get_or_init(|| listeners);
+    }
+
+    fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
+        let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
+        let listener = accept::listen(address).map_err(wrong)?;
+        let bound = listener.local_addr().map_err(wrong)?;
+        let is_loopback = bound.ip().to_canonical().is_loopback();
+        if !is_loopback {
+            tracing::warn!(
+                address = %bound,
+                "HTTP is not bound to a loopback address: passwords and tokens cross the network in clear text"
+            );
+        }
+        let listener = BoundedListener::new(listener, self.pages.metrics.clone(), self.pages.about.memory.clone());
+        let guard = move |request: Request, next: Next| async move {
+            guard::check(request.method(), request.headers(), is_loopback)?;
+            Ok::<_, Refused>(next.run(request).await)
+        };
+        let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
+        let router = self.routes.clone().layer(middleware::from_fn(guard)).layer(admit);
+        let service = router.into_make_service_with_connect_info::<Client>();
+        tokio::spawn(async move {
+            if let Err(error) = axum::serve(listener, service).await {
+                tracing::error!(%error, "the HTTP server stopped");
+            }
+        });
+        Ok(bound)
+    }
+}
+
+/// Runs one request within the bounds on requests and connections.
+async fn admit(
+    State((pages, requests)): State<(Arc<Pages>, Arc<Semaphore>)>,
+    ConnectInfo(client): ConnectInfo<Client>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let has_credentials = request.headers().contains_key(header::AUTHORIZATION);
+    let refusal_time = pages.node.get().filter(|_| has_credentials).map(|node| node.logins.refusal_time());
+    let permit = requests.try_acquire();
+    let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
+    // The answer to a change may carry settled messages, and operators need the metrics most when memory is full.
+    let may_refuse_answer = request.method().is_safe() && request.uri().path() != "/metrics";
+    let mut response = if is_admitted {
+        client.serve(next.run(request)).await
+    } else {
+        Refused::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests are waiting; try again later").into_response()
+    };
+    if client.pay_for_buffer(response.body().size_hint().lower() as usize, may_refuse_answer).is_err() {
+        response = Refused::new(StatusCode::SERVICE_UNAVAILABLE, body::NO_MEMORY).into_response();
+    }
+    // A failed login waits without its permit, so that wrong tokens cannot crowd out other requests.
+    drop(permit);
+    // A full login queue answers 503, and only to a secret that failed the quick check.
+    let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE);
+    if let Some(time) = refusal_time.filter(|_| is_admitted && is_refused) {
+        tokio::time::sleep_until(time).await;
+    }
+    if client.is_listener_full() {
+        // A client that keeps sending requests is never idle long enough for eviction.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+async fn front(State(pages): State<Arc<Pages>>) -> Html<String> {
+    let links: Vec<String> = pages
+        .operations
+        .iter()
+        .filter(|operation| operation.method == "GET" && !operation.path.contains('{'))
+        .map(|operation| format!("<a href=\"{0}\">{0}</a>", operation.path))
+        .collect();
+    Html(format!(
+        "<!doctype html><title>Polylog</title><h1>Polylog {}</h1><p>{}</p><p>{}</p>\n",
+        crate::VERSION,
+        escaped(&pages.health.phase().to_string()),
+        links.join(" "),
+    ))
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
