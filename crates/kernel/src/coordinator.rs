@@ -63,6 +63,11 @@ pub trait Coordinator: Any + Send {
     fn acted(&mut self, _now: Now, _results: Vec<Acted>) -> Decision {
         Decision::default()
     }
+    /// False for a note that only a newer version writes. A start refuses such a note, which `apply` would misread.
+    /// A coordinator with several kinds of notes overrides this method, and begins each key with the kind.
+    fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {
+        true
+    }
     /// Folds one note. Must not fail, read a clock or use randomness.
     fn apply(&mut self, note: &Note);
     /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not

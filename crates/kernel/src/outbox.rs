@@ -165,6 +165,10 @@ impl Coordinator for Outbox {
         self.backlogs.values().filter_map(|backlog| backlog.probe_us).min()
     }
 
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        Key::decode(key).is_some()
+    }
+
     fn apply(&mut self, note: &Note) {
         match (Key::decode(&note.key), &note.value) {
             (Some(Key::Transfer(link, number)), transfer) => self.set_transfer(link, number, transfer.as_ref()),

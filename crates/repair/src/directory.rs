@@ -4,13 +4,14 @@
 //! Owns: the lock, the identity (read or inferred), the list of shards.
 //! Must not know: file contents.
 
-use super::{CannotRun, Finding};
+use super::{CannotRun, Coordinators, Finding};
 use bytes::Bytes;
+use kernel::segments::checkpoint::LoadedCheckpoints;
 use kernel::segments::segment_index;
-use kernel::shard::OpenError;
-use model::ShardId;
+use kernel::shard::{OpenError, check_known};
 use model::limits::PAGE_BYTES;
 use model::storage::{BlobKind, BlobName, Blobs};
+use model::{Lsn, ShardId};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage::disk::real::{DirLock, DirLockError, RealDisk};
@@ -143,6 +144,21 @@ pub fn lent_to(blobs: &mut dyn Blobs, files: &[(BlobName, u64)], listed: &BTreeS
     let live = files.iter().filter(|(name, _)| listed.contains(&name.number));
     let indexes = live.filter_map(|(name, length)| segment_index::load(blobs, *name, *length).ok());
     indexes.flat_map(|index| index.slots).map(|lent| lent.slot).collect()
+}
+
+/// Stops a tool at a kind of state that only a newer version knows, as a start would stop.
+pub fn refuse_newer<'a>(
+    shard: ShardId,
+    checkpoints: &LoadedCheckpoints,
+    frames: impl Iterator<Item = (Lsn, &'a Bytes)>,
+    coordinators: Coordinators,
+) -> Result<(), CannotRun> {
+    match check_known(shard, checkpoints, frames, &coordinators()) {
+        Err(ref error @ OpenError::Newer { ref name, .. }) => {
+            Err(CannotRun(format!("{name} was {}", place_of(error).1)))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The byte position and description of an open error.

@@ -12,8 +12,8 @@
 //! 5. runs against partition offsets
 
 use super::batches;
-use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
-use super::{CannotRun, Finding, count};
+use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
+use super::{CannotRun, Coordinators, Finding, count};
 use kernel::Catalog;
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint;
@@ -67,7 +67,7 @@ pub struct CheckedCounts {
 }
 
 /// Checks a data directory.
-pub fn run(path: &Path) -> Result<FsckReport, CannotRun> {
+pub fn run(path: &Path, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
     let directory = Directory::open(path)?;
     let mut report = FsckReport { directory: path.display().to_string(), ..FsckReport::default() };
     directory.findings.iter().for_each(|finding| report.add(finding.clone()));
@@ -79,12 +79,17 @@ pub fn run(path: &Path) -> Result<FsckReport, CannotRun> {
     }
     for shard in directory.shards() {
         report.looked_at.shards += 1;
-        check_shard(&directory, shard, &mut report)?;
+        check_shard(&directory, shard, coordinators, &mut report)?;
     }
     Ok(report)
 }
 
-fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -> Result<(), CannotRun> {
+fn check_shard(
+    directory: &Directory,
+    shard: ShardId,
+    coordinators: Coordinators,
+    report: &mut FsckReport,
+) -> Result<(), CannotRun> {
     let mut disk = directory.disk()?;
     let loaded = load_checkpoints(&mut disk, shard, report)?;
     let mut blobs = LocalBlobs::new(directory.disk()?);
@@ -120,6 +125,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
         return check_segments(&mut disk, shard, None, report);
     };
     let frames = log.iter().flat_map(|log| &log.frames);
+    refuse_newer(shard, &loaded, frames.clone().map(|frame| (frame.lsn, &frame.body)), coordinators)?;
     let frames = frames.map(|frame| (FileName::WalSlot { shard, slot: frame.slot }, frame.lsn, &frame.body));
     let state = fold(&loaded, frames, shard, report);
     check_segments(&mut disk, shard, Some((&loaded, &state)), report)

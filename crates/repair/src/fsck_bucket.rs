@@ -5,9 +5,9 @@
 //! Invariant: the deletes of a running owner never count as damage.
 
 use super::bucket_disk::BucketDisk;
-use super::directory::blobs_of;
+use super::directory::{blobs_of, refuse_newer};
 use super::fsck::{FsckReport, check_segments, fold, load_checkpoints};
-use super::{CannotRun, Finding};
+use super::{CannotRun, Coordinators, Finding};
 use kernel::segments::checkpoint::LoadedCheckpoints;
 use model::storage::{BlobKind, WalOpened};
 use model::{ShardEpoch, ShardId};
@@ -24,13 +24,13 @@ const UNOPENED: &str = "the shard will not open";
 ///
 /// # Errors
 /// The store fails, a tiered node holds the log, or a running owner makes the findings doubtful.
-pub fn run(store: &Store) -> Result<FsckReport, CannotRun> {
+pub fn run(store: &Store, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
     let identity = store.connect(Purpose::Read).map_err(|error| CannotRun(error.to_string()))?;
     let mut report = FsckReport { directory: store.to_string(), ..FsckReport::default() };
     for shard in (0..identity.shard_count).map(ShardId) {
         let mut disk = BucketDisk::new(store.blobs(PATIENCE_US));
         let (damage_before, checkpoints) = (report.damage_count(), blobs_of(&mut disk, shard, BlobKind::Checkpoint)?);
-        check_shard(store, identity.cluster_id, &mut disk, shard, &mut report)?;
+        check_shard(store, identity.cluster_id, &mut disk, shard, coordinators, &mut report)?;
         disk.check()?;
         // An owner deletes a needed object only after a new checkpoint.
         if report.damage_count() > damage_before && blobs_of(&mut disk, shard, BlobKind::Checkpoint)? != checkpoints {
@@ -46,6 +46,7 @@ fn check_shard(
     cluster_id: [u8; 16],
     disk: &mut BucketDisk,
     shard: ShardId,
+    coordinators: Coordinators,
     report: &mut FsckReport,
 ) -> Result<(), CannotRun> {
     report.looked_at.shards += 1;
@@ -60,6 +61,7 @@ fn check_shard(
             Vec::new()
         }
     };
+    refuse_newer(shard, &loaded, frames.iter().map(|(lsn, body)| (*lsn, body)), coordinators)?;
     report.looked_at.frames += frames.len() as u64;
     report.looked_at.bytes += frames.iter().map(|(_, body)| body.len() as u64).sum::<u64>();
     let state = fold(&loaded, frames.iter().map(|(lsn, body)| (names::wals(shard), *lsn, body)), shard, report);

@@ -19,6 +19,9 @@ mod tests;
 
 use std::fmt;
 
+/// Makes the coordinators of all heads for one shard.
+pub type Coordinators = fn() -> Vec<Box<dyn kernel::coordinator::Coordinator>>;
+
 /// An error that prevented a tool from running (exit code 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CannotRun(pub String);

@@ -7,7 +7,7 @@
 //! Exit codes: 0 restored, 1 restored with damage, 2 could not run.
 
 use super::fsck::{self, FsckReport};
-use super::{CannotRun, count};
+use super::{CannotRun, Coordinators, count};
 use kernel::segments::segment_index;
 use ops::text::bytes;
 use ops::text::moment::write_rfc3339;
@@ -26,8 +26,15 @@ pub struct RestoreReport {
 }
 
 /// Restores into an empty directory, and checks the result as `fsck` does. Writes nothing to the bucket.
-pub fn run(store: &Store, target: &Path, is_detached: bool) -> Result<RestoreReport, CannotRun> {
+pub fn run(
+    store: &Store,
+    target: &Path,
+    is_detached: bool,
+    coordinators: Coordinators,
+) -> Result<RestoreReport, CannotRun> {
     let cannot = |why: &dyn Display| CannotRun(format!("cannot restore into {}: {why}", target.display()));
+    // The new directory gets this version's identity, which must not cover a newer version's data.
+    store.find_identity().map_err(|error| cannot(&error))?;
     let lock = DirLock::take(target).map_err(|error| cannot(&error))?;
     let mut entries = std::fs::read_dir(target).map_err(|error| cannot(&error))?;
     // A new volume has `lost+found`.
@@ -43,7 +50,7 @@ pub fn run(store: &Store, target: &Path, is_detached: bool) -> Result<RestoreRep
     let restored = store.run(&mut Restore::new(Box::new(disk), options), Restore::poll_done);
     let restored = restored.map_err(|error| cannot(&format!("{store}: {error}")))?;
     drop(lock);
-    Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check: fsck::run(target)? })
+    Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check: fsck::run(target, coordinators)? })
 }
 
 impl RestoreReport {

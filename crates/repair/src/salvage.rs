@@ -22,9 +22,9 @@
 //! incomplete directory.
 
 use super::batches::{self, IntactBatch};
-use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
+use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
 use super::fsck::partition_name;
-use super::{CannotRun, Finding, count, thousands};
+use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
 use kernel::auth::facts::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
@@ -37,9 +37,9 @@ use kernel::format::v1::entry::{Append, Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, hosted_of};
 use kernel::format::v1::segment::{SHARED, salvage_index};
 use kernel::log::hosted::{Hosted, HostedRow};
-use kernel::segments::checkpoint::load;
+use kernel::segments::checkpoint::{LoadedCheckpoints, load};
 use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
-use kernel::shard::{Loaded, SHARED_BYTES_MIN, ShardConfig};
+use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
@@ -58,6 +58,7 @@ use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::read_for_salvage;
 use storage::local::wal::slot::{self, SlotPage};
 use storage::local::wal::survey::{SurveyRequest, survey};
+use storage::tiered::stub::WithStubs;
 
 /// Skip this many ids, because some assigned ids may have left no trace.
 const IDS_LEFT_OUT: u64 = 1_000_000;
@@ -88,9 +89,6 @@ pub struct LostRange {
     pub from: Offset,
     pub to: Offset,
 }
-
-/// Makes the coordinators of all heads for one shard.
-pub type Coordinators = fn() -> Vec<Box<dyn Coordinator>>;
 
 /// Copies the intact data of `source` into `target`, which must be missing or empty.
 pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<SalvageReport, CannotRun> {
@@ -162,6 +160,7 @@ impl ShardSalvage {
         coordinators: Coordinators,
         report: &mut SalvageReport,
     ) -> Result<ShardSalvage, CannotRun> {
+        refuse_newer_segments(directory, shard)?;
         let mut disk = directory.disk()?;
         let mut one = ShardSalvage {
             coordinators,
@@ -193,6 +192,7 @@ impl ShardSalvage {
         let mut certain: BTreeSet<u64> = BTreeSet::new();
         let mut certain_highest = 0;
         if let Ok(loaded) = load(&mut LocalBlobs::new(directory.disk()?), self.shard) {
+            refuse_newer(self.shard, &loaded, std::iter::empty(), self.coordinators)?;
             (objects, self.lsn, self.epoch) = (loaded.objects, loaded.lsn, loaded.epoch);
             self.lsn_reached = self.lsn;
             self.listed.extend(loaded.segments);
@@ -395,15 +395,12 @@ impl ShardSalvage {
                 "their contents are unknown; records are listed as lost only where later frames reveal a gap";
             report.findings.push(Finding::damage(&lost.place.name, lost.place.at, what, consequence));
         }
+        let frames = found.frames.iter().map(|(lsn, body)| (*lsn, body));
+        refuse_newer(shard, &LoadedCheckpoints::default(), frames, self.coordinators)?;
         for (frame, body) in &found.frames {
             for record in Entries::of(body) {
                 let record = match record {
                     Ok(record) => record,
-                    Err(FormatError::Newer { feature }) => {
-                        return Err(CannotRun(format!(
-                            "{dir} was written by a newer version: this version does not support {feature}"
-                        )));
-                    }
                     Err(error) => {
                         let consequence = "the rest of the frame is lost";
                         report.findings.push(Finding::damage(
@@ -555,11 +552,6 @@ impl ShardSalvage {
         let is_listed = self.listed.contains(&name.number);
         let index = match segment_index::load(&mut LocalBlobs::new(directory.disk()?), name, length) {
             Ok(index) => index,
-            Err(kernel::shard::OpenError::Newer { feature, .. }) => {
-                return Err(CannotRun(format!(
-                    "{name} was written by a newer version: this version does not support {feature}"
-                )));
-            }
             Err(error) => {
                 let (at, why) = place_of(&error);
                 let mut read = |file, at, bytes| read_block(disk, file, at, bytes).ok();
@@ -1039,13 +1031,26 @@ fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
     Ok(())
 }
 
+/// Reads the index of every segment and stub, so that a newer format stops the salvage before its first write.
+fn refuse_newer_segments(directory: &Directory, shard: ShardId) -> Result<(), CannotRun> {
+    let files = blobs_of(&mut WithStubs::new(directory.disk()?), shard, BlobKind::Segment);
+    let mut blobs = LocalBlobs::new(WithStubs::new(directory.disk()?));
+    // The salvage itself reports a damaged stub, or an unreadable folder.
+    for (name, length) in files.unwrap_or_default() {
+        if let Err(error @ OpenError::Newer { .. }) = segment_index::load(&mut blobs, name, length) {
+            return Err(CannotRun(format!("{name} was {}", place_of(&error).1)));
+        }
+    }
+    Ok(())
+}
+
 /// Prefers the head's real coordinator, which knows the notes to drop when the WAL deletes a topic.
 fn machine(which: u8, coordinators: Coordinators) -> Box<dyn Coordinator> {
     let known = coordinators().into_iter().find(|machine| machine.which() == which);
     known.unwrap_or_else(|| Box::new(NoteKeeper { which, notes: BTreeMap::new() }))
 }
 
-/// Preserves the notes of a coordinator that this build lacks.
+/// Preserves the notes of a coordinator that belongs to no head.
 struct NoteKeeper {
     which: u8,
     notes: BTreeMap<Bytes, Bytes>,

@@ -441,7 +441,7 @@ fn contents(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 /// Salvages a directory. Checks that the result is clean and lacks exactly the records reported as lost.
 fn salvaged(dir: &TestDir) -> (salvage::SalvageReport, u64) {
     let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
-    let checked = fsck::run(&dir.out()).unwrap();
+    let checked = fsck::run(&dir.out(), coordinators).unwrap();
     assert_eq!(checked.damage_count(), 0, "{}", checked.to_text());
     let all = contents(&dir.out());
     let mut lost = 0;
@@ -473,7 +473,7 @@ fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
 fn a_whole_directory_is_clean_and_salvage_loses_nothing() {
     for shard_count in [1, 2] {
         let dir = filled(shard_count);
-        let report = fsck::run(&dir.data()).unwrap();
+        let report = fsck::run(&dir.data(), coordinators).unwrap();
         assert_eq!((report.exit_code(), report.looked_at.shards), (0, u64::from(shard_count)), "{}", report.to_text());
         assert_eq!(report.looked_at.partitions, 4);
         assert_eq!(report.looked_at.batches, 4 * END / PER_BATCH);
@@ -494,7 +494,7 @@ fn a_salvaged_directory_goes_on_where_the_old_one_ended() {
     broker.checkpoint();
     drop(broker);
     assert_eq!(contents(&dir.out()).len() as u64, 4 * END + PER_BATCH);
-    assert_eq!(fsck::run(&dir.out()).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0);
 }
 
 #[test]
@@ -515,7 +515,7 @@ fn committed_offsets_are_inspected_and_salvaged() {
     let committed = broker.committed("billing");
     assert_eq!(committed.len(), 3);
     drop(broker);
-    let checked = fsck::run(&dir.data()).unwrap();
+    let checked = fsck::run(&dir.data(), coordinators).unwrap();
     assert_eq!(checked.exit_code(), 0, "{}", checked.to_text());
     let newest = blob_files(&dir, BlobKind::Checkpoint).pop().unwrap();
     let shown = inspect::run(&newest).unwrap().to_text();
@@ -523,7 +523,7 @@ fn committed_offsets_are_inspected_and_salvaged() {
     assert!(shown.contains("partition 0 committed 900"), "{shown}");
     let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     assert_eq!(report.exit_code(), 0, "{}", report.to_text());
-    assert_eq!(fsck::run(&dir.out()).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0);
     assert_eq!(Broker::open(&dir.out(), 1).unwrap().committed("billing"), committed);
 }
 
@@ -536,7 +536,7 @@ fn a_rotten_record_costs_its_batch_and_nothing_else() {
     let bytes = std::fs::read(&segments[0]).unwrap();
     let at = bytes.windows(needle.len()).position(|window| window == needle).unwrap() as u64;
     flip(&segments[0], at + 3, 2);
-    let report = fsck::run(&dir.data()).unwrap();
+    let report = fsck::run(&dir.data(), coordinators).unwrap();
     assert_eq!(report.exit_code(), 1);
     let text = report.to_text();
     assert!(text.contains("damage: seg/00/") && text.contains("orders/1 offsets"), "{text}");
@@ -558,7 +558,7 @@ fn a_batch_whose_outer_header_rots_is_mended() {
     for byte in 0..21 {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], batch_at + byte, 4);
-        assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1, "byte {byte}");
+        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1, "byte {byte}");
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {byte}: {}", report.to_text());
     }
@@ -576,7 +576,7 @@ fn a_lost_or_unreadable_segment_costs_its_records() {
             1 => std::fs::write(file, &std::fs::read(file).unwrap()[..length as usize - 40]).unwrap(),
             _ => std::fs::write(file, b"").unwrap(),
         }
-        assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1);
+        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
         assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
         let (report, lost) = salvaged(&dir);
         // The WAL may still supply records of the second segment.
@@ -593,7 +593,7 @@ fn a_flip_in_a_segment_outside_its_records_costs_nothing() {
     for at in [0, 33, 60, length - 1, length - 40, length - 64, length - 70, length - 120, length - 150] {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], at, 5);
-        assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1, "byte {at}");
+        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1, "byte {at}");
         assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {at}: {}", report.to_text());
@@ -629,7 +629,7 @@ fn a_rotten_log_costs_its_frame_and_nothing_else() {
     });
     let (file, at) = found.unwrap();
     flip(&file, at as u64, 0);
-    let report = fsck::run(&dir.data()).unwrap();
+    let report = fsck::run(&dir.data(), coordinators).unwrap();
     assert!(report.to_text().contains("damage: wal/00/"), "{}", report.to_text());
     assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
     let (report, lost) = salvaged(&dir);
@@ -646,7 +646,7 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
         for at in [0, 40, 70, 100, 200, length / 2, length - 70, length - 1] {
             let dir = dir.copy();
             flip(&dir.data().join(file.strip_prefix(dir_of(file)).unwrap()), at.min(length - 1), 1);
-            let checked = fsck::run(&dir.data()).unwrap();
+            let checked = fsck::run(&dir.data(), coordinators).unwrap();
             assert_ne!(checked.findings.len(), 0, "{} byte {at}", file.display());
             let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
             // Every record is saved, possibly under a placeholder topic name.
@@ -654,7 +654,7 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
             let mut broker = Broker::open(&dir.out(), 1).unwrap();
             broker.checkpoint();
             drop(broker);
-            assert_eq!(fsck::run(&dir.out()).unwrap().exit_code(), 0, "{}", report.to_text());
+            assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0, "{}", report.to_text());
         }
     }
 }
@@ -668,7 +668,7 @@ fn dir_of(file: &Path) -> PathBuf {
 fn a_lost_identity_is_inferred_from_the_other_files() {
     let dir = filled(2);
     std::fs::remove_file(dir.data().join("identity")).unwrap();
-    assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1);
+    assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
     let (report, lost) = salvaged(&dir);
     assert_eq!(lost, 0, "{}", report.to_text());
     let identity = identity::read(&mut RealDisk::open(&dir.out()).unwrap()).unwrap().unwrap();
@@ -695,7 +695,7 @@ fn a_flip_anywhere_is_found_or_harmless() {
         let at = random(length.min(100_000));
         flip(file, at, random(8) as u32);
         let place = format!("round {round}: {} byte {at}", file.display());
-        let checked = fsck::run(&copy.data()).unwrap();
+        let checked = fsck::run(&copy.data(), coordinators).unwrap();
         assert!(inspect::run(file).is_ok());
         if checked.exit_code() == 0 {
             assert_eq!(contents(&copy.copy().data()), whole, "{place}: not found by fsck");
@@ -766,18 +766,18 @@ fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
 fn a_directory_in_use_is_left_alone() {
     let dir = filled(1);
     let lock = DirLock::take(&dir.data()).unwrap();
-    assert!(fsck::run(&dir.data()).unwrap_err().0.contains("stop the broker first"));
+    assert!(fsck::run(&dir.data(), coordinators).unwrap_err().0.contains("stop the broker first"));
     assert!(salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err().0.contains("stop the broker first"));
     drop(lock);
     let before: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
-    fsck::run(&dir.data()).unwrap();
+    fsck::run(&dir.data(), coordinators).unwrap();
     salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
     let after: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
     assert!(before == after, "nothing is changed");
     let refused = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err();
     assert!(refused.0.contains("is not an empty directory"), "{refused}");
-    assert!(fsck::run(&dir.0).unwrap_err().0.contains("is not a data directory"));
-    assert!(fsck::run(&dir.0.join("nothing")).unwrap_err().0.contains("is not a directory"));
+    assert!(fsck::run(&dir.0, coordinators).unwrap_err().0.contains("is not a data directory"));
+    assert!(fsck::run(&dir.0.join("nothing"), coordinators).unwrap_err().0.contains("is not a directory"));
 }
 
 #[test]
@@ -857,7 +857,7 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     broker.checkpoint();
     drop(broker);
 
-    assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 0);
     let file = &blob_files(&dir, BlobKind::Segment)[0];
     let inspected = inspect::run(file).unwrap().to_text();
     assert!(inspected.contains("(shared: run 4)"), "{inspected}");
@@ -875,7 +875,7 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     assert_eq!(broker.drain("c"), values(5..40));
 
     flip(file, 6_000, 0);
-    let report = fsck::run(&dir.data()).unwrap().to_text();
+    let report = fsck::run(&dir.data(), coordinators).unwrap().to_text();
     assert_eq!(report.matches("cannot be read; nothing else is affected").count(), 3, "{report}");
     assert!(queues.iter().all(|queue| report.contains(&format!("queue {queue} offsets "))), "{report}");
     flip(file, 6_000, 0);

@@ -75,6 +75,8 @@ impl Store {
     }
 
     fn join(&self, shard_count: u32) -> Result<Identity, ConnectError> {
+        // The probe writes objects, and a newer version's bucket must stay untouched.
+        self.find_identity()?;
         if let Some(finding) = self.probe()? {
             return Err(self.refused(&format!(
                 "the store breaks conditional puts: {finding}. Two nodes could own one shard and lose records. Use \

@@ -419,6 +419,10 @@ impl Coordinator for Groups {
         self.bytes_max = self.stored.bytes.saturating_add((bytes / COPIES) as usize);
     }
 
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        notes::is_known(key, value)
+    }
+
     fn apply(&mut self, note: &Note) {
         self.asleep.extend(self.stored.apply(note));
     }

@@ -23,7 +23,7 @@
 //! `since` and `committed` are wall-clock milliseconds. For a group without members, `since` is when it became empty. A
 //! member's metadata belongs to the chosen protocol.
 //!
-//! `stored.rs` preserves unreadable notes, such as those of a later version.
+//! A start refuses the notes of a later version, and `stored.rs` preserves other unreadable notes.
 
 use crate::wire::{Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -166,6 +166,12 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
     }
     let note = T::read(reader, format(version))?;
     if encode(&note) == value { Ok(note) } else { Err(Malformed::Length) }
+}
+
+/// False if the key's kind or the value's version comes from a later version.
+pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
+    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC)))
+        && value.is_none_or(|value| value.starts_with(&VERSION.to_be_bytes()))
 }
 
 /// Describes a note for humans.

@@ -281,6 +281,10 @@ impl Coordinator for Sessions {
         self.room_bytes = bytes as usize;
     }
 
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        matches!(key.first(), Some(notes::SESSION..=notes::PURGE))
+    }
+
     fn apply(&mut self, note: &Note) {
         self.store.set(Table::Durable, &note.key, note.value.as_deref());
     }

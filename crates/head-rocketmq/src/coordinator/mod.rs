@@ -232,6 +232,10 @@ impl Coordinator for Registry {
         self.finish(now)
     }
 
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        notes::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
+    }
+
     fn apply(&mut self, note: &Note) {
         self.index_half(note);
         self.notes.apply(note);

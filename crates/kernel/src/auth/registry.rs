@@ -341,6 +341,10 @@ impl Coordinator for Registry {
         Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, answer.into())] }
     }
 
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        FactKey::decode(key).is_some_and(|key| value.is_none_or(|value| Fact::decode(&key, value).is_some()))
+    }
+
     fn apply(&mut self, note: &Note) {
         let Some(key) = FactKey::decode(&note.key) else { return };
         let fact = note.value.as_ref().and_then(|value| Fact::decode(&key, value));

@@ -42,6 +42,11 @@ impl Loaded {
         loader.poll_loaded().expect("every operation was answered")
     }
 
+    /// The chain of checkpoints, with their objects.
+    pub fn checkpoints(&self) -> &LoadedCheckpoints {
+        &self.checkpoints
+    }
+
     /// The first frame to replay. Pass it to the WAL's `open`.
     pub fn wal_from(&self) -> Lsn {
         self.checkpoints.lsn.next()

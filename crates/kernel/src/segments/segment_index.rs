@@ -109,11 +109,13 @@ fn decode((name, length, part): (BlobName, u64, Part), bytes: &[u8]) -> Result<O
     decoded.map_err(|error| error.named(name))
 }
 
-/// The first position after the head that [`load`] reads, given the segment's last 64 bytes. `None` if those bytes are
-/// damaged.
-pub fn start_of_index(name: BlobName, length: u64, trailer: &[u8]) -> Option<u64> {
-    let (footer_at, _) = Trailer::decode(trailer, name, length).ok()?.footer();
-    Some(footer_at.min(length.saturating_sub(TAIL_BYTES)))
+/// The first position after the head that [`load`] reads, given the segment's last 64 bytes.
+///
+/// # Errors
+/// Those bytes are damaged, or a newer version wrote them.
+pub fn start_of_index(name: BlobName, length: u64, trailer: &[u8]) -> Result<u64, String> {
+    let (footer_at, _) = Trailer::decode(trailer, name, length).map_err(|error| error.to_string())?.footer();
+    Ok(footer_at.min(length.saturating_sub(TAIL_BYTES)))
 }
 
 enum Footer {

@@ -27,7 +27,7 @@ pub use crate::config::{DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, Shar
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};
-pub use crate::journal::{Loaded, Loader};
+pub use crate::journal::{Loaded, Loader, check_known};
 
 use crate::auth::Access;
 use crate::backpressure::{Parked, Refusal};

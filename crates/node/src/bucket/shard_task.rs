@@ -17,7 +17,7 @@ use crate::shards::mailbox::{Mail, ShardMailbox};
 use crate::shards::storage::OpenErrorText;
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
-use kernel::shard::{Loaded, Loader, OpenError, ShardConfig};
+use kernel::shard::{Loaded, Loader, OpenError, ShardConfig, check_known};
 use kernel::{Effect, Shard};
 use model::storage::WalOpened;
 use model::{NodeId, ShardId};
@@ -209,8 +209,11 @@ impl ShardTask<'_> {
         let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else { return Ok(()) };
         let (id, epoch, frames, segments) = (self.config.shard, log.epoch, log.frames.len(), loaded.segments());
         let (coordinators, clock) = (self.node.heads.coordinators(&self.host.resources.values), self.node.clock);
-        let mut shard = block_in_place(|| Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now()))
-            .map_err(|error| End::Damaged(describe(&error)))?;
+        let open = || {
+            check_known(id, loaded.checkpoints(), log.frames.iter().map(|(lsn, body)| (*lsn, body)), &coordinators)?;
+            Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now())
+        };
+        let mut shard = block_in_place(open).map_err(|error| End::Damaged(describe(&error)))?;
         shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));
         self.cell.occupy(shard, self.effect_sender.clone());
         *self.cell.trouble.lock() = None;

@@ -5,9 +5,10 @@
 //! Must not know: sockets, threads.
 //!
 //! ```text
-//! lock -> identity (created if missing) -> for each shard: checkpoint -> WAL from there -> replay
-//!      -> mark the identity as complete -> hello to every shard
+//! lock -> identity (created if missing) -> for each shard: read the checkpoint, and the WAL from there
+//!      -> for each shard: open the WAL, replay -> mark the identity as complete -> hello to every shard
 //! ```
+//! Invariant: a start reads all shards before its first write, so the refusal of a newer format changes nothing.
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
 use crate::bucket::affiliation;
@@ -18,7 +19,7 @@ use crate::settings::StorageMode;
 use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
-use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig};
+use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig, check_known};
 use model::ids::base64_url;
 use model::limits::BLOCK_BYTES;
 use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use storage::disk::real::{DirLock, RealDisk};
 use storage::identity::{self, Identity};
 use storage::local::blobs::LocalBlobs;
+use storage::local::wal::survey::Survey;
 use storage::local::wal::{LocalWal, SlotPreparation, WalOptions};
 use storage::memory::{MemoryStorage, MemoryWal};
 use storage::tiered::{self, stub::WithStubs};
@@ -141,6 +143,16 @@ impl AnyWal {
     }
 }
 
+/// A shard as a start has read it, before any write.
+struct ReadShard {
+    config: ShardConfig,
+    loaded: Loaded,
+    /// `None` for in-memory storage.
+    log: Option<(WalOptions, Survey)>,
+    checkpoint_us: u64,
+    log_us: u64,
+}
+
 /// The recovered shards and their WALs.
 pub struct Recovered {
     /// `None` for a shard in a bucket.
@@ -233,8 +245,9 @@ impl Storage {
         }
         let mut shards = Vec::new();
         let mut wals = Vec::new();
-        for config in self.shard_configs() {
-            let (opened, wal) = self.recover_shard(config, health, clock)?;
+        let all = self.shard_configs().into_iter().map(|config| self.read_shard(config, health, clock));
+        for read in all.collect::<Result<Vec<_>, _>>()? {
+            let (opened, wal) = self.recover_shard(read, health, clock)?;
             shards.push(opened);
             wals.push(wal);
         }
@@ -279,30 +292,51 @@ impl Storage {
         (0..self.shard_count).map(ShardId).map(config).collect()
     }
 
-    fn recover_shard(&self, config: ShardConfig, health: &Health, clock: Clock) -> Result<(Shard, AnyWal), String> {
+    fn read_shard(&self, config: ShardConfig, health: &Health, clock: Clock) -> Result<ReadShard, String> {
+        let shard = config.shard;
+        let failed = |error: OpenError| format!("cannot open shard {shard}: {}", OpenErrorText(&error));
+        let started_us = clock.mono_us();
+        health.starting(format!("shard {shard}: reading its checkpoint"));
+        let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_loading())).map_err(failed)?;
+        let loaded_us = clock.mono_us();
+        health.starting(format!("shard {shard}: reading its log"));
+        let mut log = None;
+        if let Medium::Local { identity, disk, .. } = &self.medium {
+            let options = WalOptions {
+                epoch_min: loaded.epoch(),
+                lent: loaded.lent_slots(),
+                nonce: random::seed(),
+                may_create: !identity.made,
+                ..self.wal_options(shard, identity)
+            };
+            let found = LocalWal::read(&mut disk.another(), &options, loaded.wal_from())
+                .map_err(|error| wal_failure(shard, &loaded, &error))?;
+            let frames = found.frames.iter().map(|frame| (frame.lsn, &frame.body));
+            let machines = self.settings.heads.coordinators(&self.settings.values);
+            check_known(shard, loaded.checkpoints(), frames, &machines).map_err(failed)?;
+            log = Some((options, found));
+        }
+        Ok(ReadShard {
+            config,
+            loaded,
+            log,
+            checkpoint_us: loaded_us - started_us,
+            log_us: clock.mono_us() - loaded_us,
+        })
+    }
+
+    fn recover_shard(&self, read: ReadShard, health: &Health, clock: Clock) -> Result<(Shard, AnyWal), String> {
+        let ReadShard { config, loaded, log, checkpoint_us, log_us } = read;
         let shard = config.shard;
         let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
         let started_us = clock.mono_us();
-        health.starting(format!("shard {shard}: reading its checkpoint"));
         if let Medium::Local { disk, .. } = &self.medium {
             let removed = LocalBlobs::new(disk.another()).clean_tmp(shard).map_err(|error| failed(&error))?;
             if removed > 0 {
                 tracing::info!(%shard, removed, "removed incomplete files from the previous run");
             }
         }
-        let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_loading()))
-            .map_err(|error| failed(&OpenErrorText(&error)))?;
-        let loaded_us = clock.mono_us();
-        health.starting(format!("shard {shard}: reading its log"));
-        let (wal, opened) = self.open_wal(shard, &loaded).map_err(|error| {
-            let passed_over = loaded.passed_over();
-            passed_over.map_or(error.clone(), |corrupt| {
-                format!(
-                    "{error}. The newest checkpoint is damaged ({corrupt}), and the WAL does not reach back to the \
-                     previous checkpoint"
-                )
-            })
-        })?;
+        let (wal, opened) = self.open_wal(shard, &loaded, log)?;
         if let Some((file, at)) = &opened.torn_at {
             tracing::info!(%shard, file, at, "discarded a torn write at the end of the WAL; no acknowledged data \
                 was lost");
@@ -324,32 +358,31 @@ impl Storage {
             runs,
             frames,
             log_bytes,
-            checkpoint_ms = (loaded_us - started_us) / 1000,
-            log_ms = (read_us - loaded_us) / 1000,
+            checkpoint_ms = checkpoint_us / 1000,
+            log_ms = (log_us + read_us - started_us) / 1000,
             fold_ms = (clock.mono_us() - read_us) / 1000,
             "shard recovered"
         );
         Ok((opened_shard, wal))
     }
 
-    fn open_wal(&self, shard: ShardId, loaded: &Loaded) -> Result<(AnyWal, WalOpened), String> {
-        let (from, epoch_min) = (loaded.wal_from(), loaded.epoch());
-        let failed = |error: &dyn std::fmt::Display| format!("cannot open the WAL of shard {shard}: {error}");
-        match &self.medium {
-            Medium::Memory(storage) => {
-                let (wal, opened) = MemoryWal::open(storage, shard, from, epoch_min).map_err(|error| failed(&error))?;
-                Ok((AnyWal::Memory(wal), opened))
+    fn open_wal(
+        &self,
+        shard: ShardId,
+        loaded: &Loaded,
+        log: Option<(WalOptions, Survey)>,
+    ) -> Result<(AnyWal, WalOpened), String> {
+        let from = loaded.wal_from();
+        match (&self.medium, log) {
+            (Medium::Memory(storage), _) => MemoryWal::open(storage, shard, from, loaded.epoch())
+                .map(|(wal, opened)| (AnyWal::Memory(wal), opened))
+                .map_err(|error| wal_failure(shard, loaded, &error)),
+            (Medium::Local { disk, .. }, Some((options, found))) => {
+                LocalWal::resume(disk.another(), options, from, found)
+                    .map(|(wal, opened)| (AnyWal::Local(Box::new(wal)), opened))
+                    .map_err(|error| wal_failure(shard, loaded, &error))
             }
-            Medium::Bucket { .. } => unreachable!("a shard's own task opens a log in a bucket"),
-            Medium::Local { identity, disk, .. } => {
-                let mut options = self.wal_options(shard, identity);
-                options.epoch_min = epoch_min;
-                options.lent = loaded.lent_slots();
-                options.nonce = random::seed();
-                options.may_create = !identity.made;
-                let (wal, opened) = LocalWal::open(disk.another(), options, from).map_err(|error| failed(&error))?;
-                Ok((AnyWal::Local(Box::new(wal)), opened))
-            }
+            _ => unreachable!("a local log has been read, and a shard's own task opens a log in a bucket"),
         }
     }
 
@@ -406,11 +439,25 @@ impl Storage {
     }
 }
 
+/// Names a damaged newest checkpoint too, because that damage makes a start ask for frames that the WAL has trimmed.
+fn wal_failure(shard: ShardId, loaded: &Loaded, error: &dyn std::fmt::Display) -> String {
+    let failure = format!("cannot open the WAL of shard {shard}: {error}");
+    match loaded.passed_over() {
+        Some(corrupt) => format!(
+            "{failure}. The newest checkpoint is damaged ({corrupt}), and the WAL does not reach back to the previous \
+             checkpoint"
+        ),
+        None => failure,
+    }
+}
+
 /// Refuses a tiered directory that would run without its bucket, or that a restore did not finish.
 fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), String> {
+    // The identity comes first, because a newer version may have changed the other files.
+    let identity = identity::read(disk).map_err(|error| error.to_string())?;
     if !tiered::is_tiered(disk).map_err(|error| error.to_string())? {
         Ok(())
-    } else if identity::read(disk) == Ok(None) {
+    } else if identity.is_none() {
         Err("the file `identity` is missing. After an interrupted restore, restore again into an empty directory"
             .into())
     } else if settings.mode != StorageMode::Tiered {

@@ -67,11 +67,12 @@ pub struct Format {
 
 impl Command {
     pub fn run(&self) -> Result<(), CommandError> {
+        let coordinators = || HEADS.coordinators(&settings::defaults(HEADS));
         match self {
             Command::Fsck { dir, format, flags } => {
                 let report = match dir.to_str().filter(|place| place.starts_with("s3://")) {
-                    Some(url) => fsck_bucket::run(&open_bucket(url, flags)?.0),
-                    None => fsck::run(dir),
+                    Some(url) => fsck_bucket::run(&open_bucket(url, flags)?.0, coordinators),
+                    None => fsck::run(dir, coordinators),
                 };
                 let report = report.map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
@@ -81,13 +82,12 @@ impl Command {
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
             Command::Salvage { dir, out, format } => {
-                let coordinators = || HEADS.coordinators(&settings::defaults(HEADS));
                 let report = salvage::run(dir, out, coordinators).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
             Command::Restore { url, detach, format, flags } => {
                 let (store, settings) = open_bucket(url, flags)?;
-                let report = restore::run(&store, &settings.data_dir, *detach).map_err(cannot_run)?;
+                let report = restore::run(&store, &settings.data_dir, *detach, coordinators).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
         }

@@ -164,6 +164,14 @@ impl Head {
     }
 }
 
+/// The format of an intact claim or log object, if only a newer version reads that format.
+/// Every format keeps the positions of the magic, the format and the first checksum.
+pub fn newer_format(bytes: &[u8]) -> Option<u16> {
+    let (fields, crc) = bytes.get(..HEAD_BYTES)?.split_at(CRC_AT);
+    let mut rest = fields.strip_prefix(CLAIM_MAGIC).or(fields.strip_prefix(LOG_MAGIC))?;
+    Some(rest.get_u16_le()).filter(|format| *format > FORMAT && crc == crc32c(fields).to_le_bytes())
+}
+
 fn begin(magic: &[u8; 4]) -> Vec<u8> {
     [magic.as_slice(), &FORMAT.to_le_bytes()].concat()
 }

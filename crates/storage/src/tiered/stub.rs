@@ -21,8 +21,8 @@ const HEADER_BYTES: u64 = 24;
 /// The size of a segment's head, and of its trailer.
 const EDGE_BYTES: u64 = 64;
 
-/// Finds the position of a segment's index from the segment's name, length and last 64 bytes. `None` means damage.
-pub type FindIndex = fn(BlobName, u64, &[u8]) -> Option<u64>;
+/// Finds the position of a segment's index from the segment's name, length and last 64 bytes.
+pub type FindIndex = fn(BlobName, u64, &[u8]) -> Result<u64, String>;
 
 /// Builds a stub. `read` returns the segment's bytes for a position and a length.
 pub(super) async fn build(
@@ -32,13 +32,8 @@ pub(super) async fn build(
     read: impl AsyncFn(u64, u64) -> Result<Bytes, StorageError>,
 ) -> Result<Vec<Bytes>, StorageError> {
     let at = length.saturating_sub(EDGE_BYTES);
-    let Some(index_at) = find_index(name, length, &read(at, length - at).await?) else {
-        return Err(StorageError::Corrupt(Corrupt {
-            name: name.to_string(),
-            at,
-            why: "the trailer is damaged".into(),
-        }));
-    };
+    let index_at = find_index(name, length, &read(at, length - at).await?)
+        .map_err(|why| StorageError::Corrupt(Corrupt { name: name.to_string(), at, why }))?;
     let mut parts = seal(vec![[&MAGIC[..], &length.to_le_bytes(), &index_at.to_le_bytes()].concat().into()]);
     parts.extend([read(0, EDGE_BYTES).await?, read(index_at, length - index_at).await?]);
     Ok(parts)

@@ -20,7 +20,7 @@ const AGE_US: u64 = 300 * SECOND;
 const LATENCY_US: u64 = 50_000;
 const SEGMENT_BYTES: u64 = 10_000;
 const BUDGET_BYTES: u64 = 50_000;
-const FIND_INDEX: stub::FindIndex = |_, length, _| Some(length - 100);
+const FIND_INDEX: stub::FindIndex = |_, length, _| Ok(length - 100);
 
 type Bucket = Rc<RefCell<MemoryStore>>;
 

@@ -6,7 +6,7 @@
 
 use super::terms::OwnerConfig;
 use crate::bucket::names;
-use crate::bucket::objects::{Claim, HEAD_BYTES, Head};
+use crate::bucket::objects::{Claim, HEAD_BYTES, Head, newer_format};
 use crate::bucket::retry::{Retrier, Settled, backoff_us};
 use crate::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreError};
 use bytes::Bytes;
@@ -184,7 +184,10 @@ impl Requests {
             (Request::List { .. }, Answer::Listed(keys)) => Found::Listed(keys),
             (Request::Get { .. }, Answer::Missing) => Found::Missing,
             (Request::Get { .. }, Answer::Object { bytes, .. }) => self.decode(job, &bytes).unwrap_or_else(|| {
-                Found::Damaged(format!("{key} is damaged, or comes from another cluster or a newer version"))
+                Found::Damaged(match newer_format(&bytes) {
+                    Some(format) => format!("{key} was written by a newer version: format {format} is not supported"),
+                    None => format!("{key} is damaged, or comes from another cluster or a newer version"),
+                })
             }),
             _ => Found::Unknown(StoreError::Unavailable(format!("the store's answer for {key} fits no such request"))),
         }

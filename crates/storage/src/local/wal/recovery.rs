@@ -27,6 +27,12 @@ impl<D: Disk> LocalWal<D> {
     /// Opens a shard's WAL and returns the frames from `from` on, all of them durable. Prepares only one slot;
     /// [`LocalWal::prepare_step`] prepares the rest.
     pub fn open(mut disk: D, options: WalOptions, from: Lsn) -> Result<(LocalWal<D>, WalOpened), WalOpenError> {
+        let found = LocalWal::read(&mut disk, &options, from)?;
+        LocalWal::resume(disk, options, from, found)
+    }
+
+    /// The first half of [`LocalWal::open`], which changes nothing.
+    pub fn read(disk: &mut D, options: &WalOptions, from: Lsn) -> Result<Survey, WalOpenError> {
         let question = SurveyRequest {
             shard: options.shard,
             cluster_id: options.cluster_id,
@@ -34,8 +40,17 @@ impl<D: Disk> LocalWal<D> {
             may_be_new: options.may_create,
             lent: &options.lent,
         };
-        let from = question.from;
-        let found = survey(&mut disk, question)?;
+        survey(disk, question)
+    }
+
+    /// The second half of [`LocalWal::open`]. `found` comes from [`LocalWal::read`] with the same arguments.
+    pub fn resume(
+        mut disk: D,
+        options: WalOptions,
+        from: Lsn,
+        found: Survey,
+    ) -> Result<(LocalWal<D>, WalOpened), WalOpenError> {
+        let from = from.max(Lsn(1));
         if !found.slots.is_empty() {
             // A visible name may not be durable, if the last run died before syncing the directory.
             let dir = DirName::Wal(options.shard);
