@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Gives each test a fresh bucket on a real S3 server, and a proxy that makes the server misbehave.
 
+pub mod memory;
 mod server;
 pub mod wire;
 
