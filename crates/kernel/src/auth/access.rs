@@ -192,7 +192,7 @@ impl Access {
     }
 
     /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
-    pub(crate) fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
+    pub fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
         self.trail.push(key.clone());
         match (key, fact) {
             (FactKey::Namespace(name), Some(Fact::Namespace(namespace))) => {

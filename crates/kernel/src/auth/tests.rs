@@ -4,7 +4,6 @@
 use super::Action::{Alter, AlterSettings, Create, Delete, Describe, DescribeSettings, Read, Write};
 use super::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
 use super::*;
-use std::hint::black_box;
 
 const HERE: NamespaceId = NamespaceId::DEFAULT;
 
@@ -160,37 +159,4 @@ fn malformed_rules_are_refused() {
     }
     assert!(allow(Delete, "t a").check().is_err());
     assert!(Rule { kind: Kind::Namespace, ..allow(Alter, "a") }.check().is_err());
-}
-
-/// `cargo test --release -p kernel --lib authorization_adds -- --ignored --nocapture`
-#[test]
-#[ignore = "a measurement that needs an optimized build and an idle machine"]
-#[allow(clippy::disallowed_methods, reason = "a measurement reads the clock")]
-fn authorization_adds_at_most_100_ns_to_a_request() {
-    const REQUESTS: usize = 1_000_000;
-    let names: Vec<String> = (0..1000).map(|number| format!("team-{number:03}.orders")).collect();
-    let literals: Vec<Rule> = names.iter().map(|name| allow(Write, name)).collect();
-    let prefixes: Vec<Rule> = names.iter().map(|name| allow(Write, &name.replace("orders", "*"))).collect();
-    let mixed = [&literals[..], &prefixes, &[Rule { user: EVERYONE.into(), ..deny(Write, "secret*") }]].concat();
-    let mut slowest_ns = 0f64;
-    for (title, who) in [
-        ("the expression .*", ann(".*", &[])),
-        ("the expression ^team-", ann("^team-", &[])),
-        ("a regular expression", ann(r"^team-\d+\.", &[])),
-        ("1,000 literal rules", ann("", &literals)),
-        ("1,000 prefix rules", ann("", &prefixes)),
-        ("2,000 rules and a denial for everyone", ann("", &mixed)),
-    ] {
-        // A publish asks twice: in the head, and again in the shard.
-        let request = |name: &String| (0..2).all(|_| may(black_box(&who), topic(black_box(name)), Write));
-        let run = |_| {
-            let start = std::time::Instant::now();
-            assert!(names.iter().cycle().take(REQUESTS).all(request));
-            start.elapsed().as_nanos() as f64 / REQUESTS as f64
-        };
-        let request_ns = (0..5).map(run).fold(f64::MAX, f64::min);
-        println!("{title}: {request_ns:.0} ns a request");
-        slowest_ns = slowest_ns.max(request_ns);
-    }
-    assert!(slowest_ns <= 100.0);
 }

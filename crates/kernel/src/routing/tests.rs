@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Routing tests: a naive reference model, text scripts and timings.
+//! Routing tests: a naive reference model, and text scripts.
 use super::*;
-use crate::tests::measured::{Started, resident_bytes};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::hint::black_box;
 use std::path::Path;
 
 const QUEUES: u64 = 6;
@@ -504,97 +502,6 @@ impl Script {
             _ => panic!("{line}"),
         }
     }
-}
-
-/// Measures routing time by binding count:
-/// `cargo test --release -p kernel routing_figures -- --ignored --nocapture`.
-#[test]
-#[ignore = "a measurement"]
-fn routing_figures() {
-    type Make = fn(usize) -> (String, &'static [(&'static str, i64)]);
-    let kinds: [(&str, Kind, Make); 6] = [
-        ("direct", Kind::Direct, |at| (format!("key-{at}"), &[])),
-        ("pattern, words", Kind::Pattern, |at| (format!("stock.{}.{at}.price", at % 50), &[])),
-        ("pattern, *", Kind::Pattern, |at| (format!("*.{}.{at}.*", at % 50), &[])),
-        ("pattern, #", Kind::Pattern, |at| (format!("#.{at}.price"), &[])),
-        ("headers, all", Kind::Headers, |at| (format!("{at}"), &[("number", 0), ("type", 1)])),
-        ("hash", Kind::Hash(HashOf::Key), |_| ("1".to_string(), &[])),
-    ];
-    for count in [1, 100, 10_000, 100_000] {
-        for (what, kind, make) in &kinds {
-            let count = if matches!(kind, Kind::Hash(_)) { count.min(hash::BINDINGS_MAX) } else { count };
-            let mut router = Router::default();
-            router.put_topic(topic(0), NamespaceId(0), &name(0), kind.clone(), None);
-            let memory_before = resident_bytes();
-            let started = Started::now();
-            // Each hash binding rebuilds the buckets, so binding dominates the run time for hash topics.
-            for at in 0..count {
-                let (key, pairs) = make(at);
-                let pairs = pairs
-                    .iter()
-                    .map(|(name, value)| (name.as_bytes(), Value::Int(if *value == 0 { at as i64 } else { *value })));
-                let arguments =
-                    Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::All, pairs), reader: None };
-                let destination = Destination::Queue(PartitionId(at as u64));
-                router.make(topic(0), destination, key.into_bytes().into(), arguments);
-            }
-            let bind_ns = started.elapsed().as_nanos() / count as u128;
-            let bytes = resident_bytes().saturating_sub(memory_before) / count as u64;
-            let keys: Vec<String> = (0..1_000)
-                .map(|number| number * 7_919 % count)
-                .map(|at| match *what {
-                    "direct" => format!("key-{at}"),
-                    "headers, all" => String::new(),
-                    _ => format!("stock.{}.{at}.price", at % 50),
-                })
-                .collect();
-            const ROUNDS: usize = 200;
-            let mut found = 0;
-            let mut route = |router: &mut dyn FnMut(&Message<'_>) -> usize| {
-                let started = Started::now();
-                for _ in 0..ROUNDS {
-                    for (number, key) in keys.iter().enumerate() {
-                        let at = number * 7_919 % count;
-                        let headers = [(&b"number"[..], Value::Int(at as i64)), (&b"type"[..], Value::Int(1))];
-                        let headers = if *what == "headers, all" { &headers[..] } else { &[] };
-                        let message = Message { keys: &[key.as_bytes()], headers, ..Message::default() };
-                        found += router(black_box(&message));
-                    }
-                }
-                started.elapsed().as_nanos() / (ROUNDS * keys.len()) as u128
-            };
-            let plain_ns =
-                route(&mut |message| router.route(topic(0), message).map_or(0, |routed| routed.queues.len()));
-            let mut destinations = Destinations::default();
-            let remembered_ns =
-                route(&mut |message| destinations.route(&router, topic(0), message).map_or(0, |set| set.queues.len()));
-            println!(
-                "{what:15} {count:7} bindings: {plain_ns:5} ns per route, {remembered_ns:4} cached, \
-                 {bind_ns:6} ns and {bytes:4} B per binding, {} queues each",
-                found / (2 * ROUNDS * keys.len()),
-            );
-        }
-        let mut router = Router::default();
-        router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Fanout, None);
-        for at in 0..count {
-            let destination = Destination::Queue(PartitionId(at as u64));
-            router.make(topic(0), destination, Arc::default(), Arguments::default());
-        }
-        let message = Message { keys: &[b"k"], ..Message::default() };
-        let (started, rounds) = (Started::now(), 2_000_000 / (count + 100));
-        let mut found = 0;
-        for _ in 0..rounds {
-            found += router.route(topic(0), black_box(&message)).map_or(0, |routed| routed.queues.len());
-        }
-        let ns = started.elapsed().as_nanos() / rounds as u128;
-        println!("fanout          {count:7} bindings: {ns:5} ns a route, {} queues each", found / rounds);
-    }
-    // The worst case for patterns.
-    let (router, key) = bombs(10_000);
-    let message = Message { keys: &[key.as_bytes()], ..Message::default() };
-    let started = Started::now();
-    assert!(router.route(topic(0), &message).is_err());
-    println!("10,000 bombs: refused after {} us", started.elapsed().as_micros());
 }
 
 /// Many similar patterns full of `#`, and a key that reaches nearly all of their nodes.

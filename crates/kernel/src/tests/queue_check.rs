@@ -1,21 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Checks random queue commands, completion orders, crashes and spills against sets of numbers. Also measures a million
-//! queues.
+//! Checks random queue commands, completion orders, crashes and spills against sets of numbers.
 //!
 //! After every step, the live shard is compared with a shard recovered from its storage.
 
-use super::measured::resident_bytes;
 use super::system::{Out, System};
-use crate::catalog::Catalog;
 use crate::command::{Command, Origin};
 use crate::config::ShardConfig;
-use crate::format::v1::entry::Entry;
 use crate::queue::{Consume, DeclareQueue, Delivery, Lease, Queue, QueueSettings, Route, Settle, SettleAction};
 use crate::queue_ledger::{ConsumerId, Settings};
 use crate::reply::Reply;
-use crate::state::State;
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
-use model::{Lsn, NamespaceId, Now, PartitionId, ShardId};
+use model::{Now, ShardId};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -271,20 +266,4 @@ proptest! {
         }
         check.finish();
     }
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_a_million_queues() {
-    const COUNT: u64 = 1_000_000;
-    let mut state = State::new(Catalog::default(), Vec::new());
-    let settings = settings();
-    let before = resident_bytes();
-    for number in 0..COUNT {
-        let name = format!("reply.queue.of.somebody.{number:08}").into();
-        let queue = Arc::new(Queue { id: PartitionId(number), name, settings: settings.clone(), owner: None });
-        state.apply(Lsn(number + 1), &Entry::QueuePut { namespace: NamespaceId::DEFAULT, queue });
-        state.touched.clear();
-    }
-    println!("{} B each of {COUNT} durable queues", (resident_bytes() - before) / COUNT);
 }

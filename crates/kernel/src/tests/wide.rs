@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Publishes to thousands of queues, and the memory of a subscriber.
+//! Publishes to thousands of queues.
 
 use super::client::{batch, binding, queue, route, routed_topic, send};
-use super::measured::resident_bytes;
 use super::system::{Out, System, ctx};
+use crate::Reply;
 use crate::command::Command;
-use crate::queue::{Bind, Consume, Lifetime, QueueError, QueueSettings, Route, Routed, Settle, SettleAction};
+use crate::queue::{Consume, Lifetime, QueueError, QueueSettings, Route, Routed};
 use crate::queue_ledger::{ConsumerId, Settings};
 use crate::shard::ShardConfig;
-use crate::{Effect, Reply};
 use model::{ShardId, Ticket};
 use std::sync::Arc;
 
@@ -117,36 +116,4 @@ fn a_queue_within_its_length_limit_reads_nothing_at_a_start() {
     assert!(!system.members[0].reads.is_empty());
     system.hold_blobs = false;
     assert_eq!(system.take_all("q"), ["b", "c"]);
-}
-
-/// Ends a drain without the checks, and acknowledges every delivery.
-fn acknowledge(system: &mut System) {
-    system.members[0].shard.finish(system.now);
-    while let Some(effect) = system.members[0].shard.poll_effect() {
-        if let Effect::Deliver { holder, deliveries } = effect {
-            let leases = deliveries.iter().map(|delivery| delivery.lease).collect();
-            post(system, holder.0, Command::Settle(Settle { leases, how: SettleAction::Ack }));
-        }
-    }
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn memory_of_a_subscriber() {
-    const COUNT: u64 = 50_000;
-    let mut system = bound(0, 0);
-    let mut measure = |what: &str, command: fn(&str) -> Command| {
-        let before = resident_bytes();
-        for number in 0..COUNT {
-            post(&mut system, number, command(&format!("device-{number}")));
-            acknowledge(&mut system);
-        }
-        println!("{what}: {} bytes", resident_bytes().saturating_sub(before) / COUNT);
-    };
-    measure("volatile queue", |name| queue(name, QueueSettings { life: Lifetime::Volatile, ..Default::default() }));
-    measure("binding", |name| {
-        Command::Bind(Bind { key: format!("to.{name}").as_bytes().into(), ..binding("r", name) })
-    });
-    measure("consumer", consume);
-    measure("left by an acknowledged record", |name| send(route("", name)));
 }

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Ledger tests: a naive reference model, replay equivalence, and memory use.
+//! Ledger tests: a naive reference model, and replay equivalence.
 
-mod figures;
 mod plain;
 
 use super::ledger::Release;

@@ -1,27 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Measurements to run by name in release mode. `docs/internals/measurements.md` has the command and the results.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a measurement reads the clock and the process's memory"
-)]
+//! Measures a whole shard without storage. `docs/internals/measurements.md` has the results.
 
-use super::measured::resident_bytes;
-use super::system::ctx;
-use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
-use crate::config::ShardConfig;
-use crate::format::v1::object::Object;
-use crate::segments::Work;
-use crate::shard::{Loaded, Shard};
-use crate::state::State;
-use crate::{Catalog, Effect, Reply};
+use crate::meters::resident_bytes;
 use bytes::Bytes;
+use kernel::auth::Principal;
+use kernel::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use kernel::queue::{Bind, BindTo, Consume, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueSettings};
+use kernel::queue::{Route, RoutedTopicSettings, Settle, SettleAction};
+use kernel::queue_ledger::ConsumerId;
+use kernel::routing::{Arguments, Kind};
+use kernel::segments::Work;
+use kernel::shard::{Loader, Shard, ShardConfig};
+use kernel::{Ctx, Effect, Reply};
 use model::batch::{Batch, NewRecord, Numbering, build};
 use model::storage::{BlobDone, BlobOp, WalDone, WalOp, WalOpened};
+use model::{HolderId, NamespaceId};
 use model::{Lsn, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, Ticket, TopicId};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A shard whose WAL and blobs complete everything immediately.
+/// A shard whose WAL, blobs and consumers complete everything immediately.
 struct Bench {
     shard: Shard,
     now: Now,
@@ -34,8 +32,11 @@ struct Bench {
 impl Bench {
     fn new(tail_bytes_max: u64) -> Bench {
         let config = ShardConfig { tail_bytes_max, ..ShardConfig::default() };
-        let mut blobs = super::system::TestBlobs::default();
-        let loaded = Loaded::load(&config, &mut blobs).expect("nothing to load");
+        let mut loader = Loader::new(&config);
+        while let Some((tag, _listing)) = loader.poll_op() {
+            loader.handle(tag, BlobDone::Listed(Ok(Vec::new())));
+        }
+        let loaded = loader.poll_loaded().expect("every listing was answered").expect("nothing to load");
         let epoch = ShardEpoch(1);
         let wal = WalOpened { epoch, frames: Vec::new(), next: Lsn(1), copied_forward: 0, torn_at: None };
         let shard = Shard::open(config, loaded, wal, Vec::new(), Now::default()).expect("an empty shard");
@@ -69,6 +70,12 @@ impl Bench {
                         let bad = matches!(reply, Reply::Published(Err(_)) | Reply::Read(Err(_)));
                         assert!(!bad, "{reply:?} {:?}", self.shard.figures());
                     }
+                    Effect::Deliver { holder, deliveries } => {
+                        let leases = deliveries.iter().map(|delivery| delivery.lease).collect();
+                        let settle = Command::Settle(Settle { leases, how: SettleAction::Ack });
+                        self.shard.submit(self.now, &ctx(holder.0), Ticket(0), settle);
+                        any = true;
+                    }
                     Effect::Wal(WalOp::Append { lsn, .. }) => durable = Some(lsn),
                     Effect::Work(work) => {
                         let started = Instant::now();
@@ -100,6 +107,10 @@ impl Bench {
         self.work += elsewhere;
         self.longest = self.longest.max(started.elapsed() - elsewhere);
     }
+}
+
+fn ctx(holder: u64) -> Ctx {
+    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) }
 }
 
 fn batch_of(value_bytes: usize, numbering: Numbering) -> Batch {
@@ -156,9 +167,7 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
     );
 }
 
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_appending() {
+pub fn appending() {
     let big = 4 << 30;
     appends("1 partition, 100 a drain", 1, 100, 100, false, big);
     appends("100 partitions, 100 a drain", 100, 100, 100, false, big);
@@ -171,9 +180,7 @@ fn figures_of_appending() {
     appends("10,000 partitions, 1 KB, 100 a drain, numbered, with spills", 10_000, 100, 1_000, true, 256 << 20);
 }
 
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_idle_partitions() {
+pub fn idle_partitions() {
     const PARTITIONS: u32 = 100_000;
     let mut bench = Bench::new(256 << 20);
     // The first topics leave freed memory that later topics reuse, so only later growth shows the cost of partitions.
@@ -192,91 +199,13 @@ fn figures_of_idle_partitions() {
         "{PARTITIONS} idle partitions of one topic: {} bytes each, catalog row included (a Partition is {} bytes); \
          longest drain of a checkpoint {} us",
         (sizes[7] - sizes[3]) / (4 * u64::from(PARTITIONS)),
-        size_of::<crate::log::partition::Partition>(),
+        size_of::<kernel::log::partition::Partition>(),
         bench.longest.as_micros(),
     );
     println!("sizes: an effect {}, a command {}", size_of::<Effect>(), size_of::<Command>());
 }
 
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_a_producer_on_each_partition() {
-    const PARTITIONS: u32 = 100_000;
-    let mut bench = Bench::new(1 << 30);
-    bench.declare(1, PARTITIONS);
-    let mut sizes = vec![resident_bytes()];
-    for producer in 1..=3 {
-        for partition in 0..PARTITIONS {
-            let numbering =
-                Numbering { producer_id: ProducerId(producer), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
-            let partition = PartitionId(u64::from(partition));
-            let publish = Publish {
-                partition,
-                leader_epoch: None,
-                batch: batch_of(10, numbering),
-                has_keys: false,
-                origin: Origin::VERBATIM,
-                feeds_queues: true,
-            };
-            bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Publish(publish));
-            if partition.0 % 100 == 99 {
-                bench.drain();
-            }
-        }
-        bench.shard.request_checkpoint(bench.now);
-        while !bench.shard.idle() {
-            bench.shard.handle_timeout(bench.now);
-            bench.drain();
-        }
-        sizes.push(resident_bytes());
-    }
-    let grown: Vec<u64> = sizes.windows(2).map(|pair| (pair[1] - pair[0]) / u64::from(PARTITIONS)).collect();
-    println!("bytes per partition added by the first, second and third producer, including spill state: {grown:?}");
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_decoding_state() {
-    const PARTITIONS: u32 = 100_000;
-    for numbered in [false, true] {
-        let mut bench = Bench::new(1 << 30);
-        bench.declare(1, PARTITIONS);
-        for partition in 0..PARTITIONS {
-            let numbering =
-                Numbering { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
-            let batch = batch_of(10, if numbered { numbering } else { Numbering::NONE });
-            let partition = PartitionId(u64::from(partition));
-            let publish = Publish {
-                partition,
-                leader_epoch: None,
-                batch,
-                has_keys: false,
-                origin: Origin::VERBATIM,
-                feeds_queues: true,
-            };
-            bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Publish(publish));
-        }
-        bench.drain();
-        let objects = bench.shard.journal().state().objects();
-        let bytes: usize = objects.iter().map(|(key, value)| key.key.len() + value.len()).sum();
-        let started = Instant::now();
-        let mut state = State::new(Catalog::default(), Vec::new());
-        for (key, value) in &objects {
-            state.load(Object::decode(key, value).expect("an object")).expect("it fits");
-        }
-        let took = started.elapsed();
-        println!(
-            "decode of {} objects (producers: {numbered}), {} bytes each: {} ns an object",
-            objects.len(),
-            bytes / objects.len(),
-            took.as_nanos() / objects.len() as u128,
-        );
-    }
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn figures_of_reading_the_tail() {
+pub fn reading_the_tail() {
     const COUNT: u64 = 100_000;
     let mut bench = Bench::new(4 << 30);
     bench.declare(1, 1);
@@ -322,4 +251,41 @@ fn figures_of_reading_the_tail() {
         took.as_nanos() / u128::from(COUNT),
         took.as_nanos() / reads
     );
+}
+
+/// The memory of an idle subscriber, part by part.
+pub fn subscribers() {
+    const COUNT: u64 = 50_000;
+    let mut bench = Bench::new(8 << 20);
+    let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
+    let topic =
+        DeclareRoutedTopic { id: TopicId([1; 16]), name: "r".into(), settings, by_policy: false, is_given: false };
+    bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::DeclareRoutedTopic(topic));
+    bench.drain();
+    let mut measure = |what: &str, command: fn(&str) -> Command| {
+        let before = resident_bytes();
+        for number in 0..COUNT {
+            bench.shard.submit(bench.now, &ctx(number), Ticket(0), command(&format!("device-{number}")));
+            bench.drain();
+        }
+        println!("{what}: {} bytes", resident_bytes().saturating_sub(before) / COUNT);
+    };
+    measure("volatile queue", |name| {
+        let settings = Some(Arc::new(QueueSettings { life: Lifetime::Volatile, ..QueueSettings::default() }));
+        Command::DeclareQueue(DeclareQueue { name: name.into(), settings, by_policy: false })
+    });
+    measure("binding", |name| {
+        let (destination, key) = (BindTo::Queue(name.into()), format!("to.{name}").as_bytes().into());
+        Command::Bind(Bind { source: "r".into(), destination, key, arguments: Arguments::default() })
+    });
+    measure("consumer", |name| {
+        let (queue, consumer, records_max, pool) = (name.into(), ConsumerId(1), Some(20), None);
+        let (priority, no_ack, exclusive, room_bytes) = (0, false, true, 1 << 16);
+        Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+    });
+    measure("left by an acknowledged record", |name| {
+        let origin = Origin::of_head(7);
+        let (keys, batch) = (vec![name.to_owned().into()], batch_of(10, origin.numbering()));
+        Command::Route(Box::new(Route::plain("".into(), keys, batch, origin)))
+    });
 }

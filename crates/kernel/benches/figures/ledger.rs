@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Ledger measurements: `cargo test --release -p kernel ledger_figures -- --ignored --nocapture`.
+//! Measures the ledger of a queue. `docs/internals/performance.md` has the results.
 
-use super::super::lane::{KeyStates, Lane};
-use super::super::*;
-use crate::tests::measured::{Started, resident_bytes};
+use crate::meters::{Started, resident_bytes};
+use kernel::queue_ledger::*;
 use model::{HolderId, Now};
 use std::sync::Arc;
 
@@ -36,11 +35,8 @@ fn attach(records_max: Option<u32>) -> Attach {
     }
 }
 
-#[test]
-#[ignore = "a measurement"]
-fn ledger_figures() {
-    let (ledger, lane, busy) = (size_of::<Ledger>(), size_of::<(u8, Lane)>(), size_of::<KeyStates>());
-    println!("a ledger {ledger} B, its first lane {lane} B, what only a busy lane has {busy} B");
+pub fn measure() {
+    println!("a ledger without its lanes: {} B", size_of::<Ledger>());
     let before = resident_bytes();
     let idle: Vec<Ledger> = (0..1_000_000)
         .map(|_| {
@@ -101,11 +97,10 @@ fn ledger_figures() {
     for key in (1..COUNT).step_by(2) {
         ledger.apply(&Outcome::Settled { lane: 0, why: SettleReason::Acked, ranges: vec![(key, key + 1)], bytes: 100 });
     }
-    let settled = ledger.lane(0).and_then(|lane| lane.busy.as_ref()).map_or(0, |busy| busy.settled.bytes());
     let mut encoded = Vec::new();
     ledger.encode(&mut encoded);
     println!(
-        "every second of {COUNT} acked: {settled} B, {} B in a checkpoint, {} ns an ack",
+        "every second of {COUNT} acked: {} B in a checkpoint, {} ns an ack",
         encoded.len(),
         started.elapsed().as_nanos() / u128::from(COUNT / 2),
     );
