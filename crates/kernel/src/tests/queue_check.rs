@@ -6,7 +6,7 @@
 use super::system::{Out, System};
 use crate::command::{Command, Origin};
 use crate::config::ShardConfig;
-use crate::queue::{Consume, DeclareQueue, Delivery, Lease, Queue, QueueSettings, Route, Settle, SettleAction};
+use crate::queue::{Consume, DeclareQueue, Delivery, Lease, QueueSettings, Route, Settle, SettleAction};
 use crate::queue_ledger::{ConsumerId, Settings};
 use crate::reply::Reply;
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
