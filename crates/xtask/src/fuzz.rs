@@ -4,7 +4,7 @@
 //! `fuzz/` is a separate workspace, because only it may require a nightly compiler and `cargo-fuzz`. This command
 //! installs `cargo-fuzz`. `cargo xtask test` skips fuzzing instead, since the installation takes minutes.
 
-use crate::missing::{Missing, Remedy};
+use crate::missing::Missing;
 use crate::process;
 use crate::programs;
 use crate::report::{Report, counted};
@@ -85,14 +85,10 @@ fn missing_tool(workspace: &Workspace) -> Option<Missing> {
         programs::with_installed(workspace, &mut cargo);
         process::answer(&mut cargo).is_ok()
     };
-    let (reason, remedy) = if !works(&["--version"]) {
-        ("there is no nightly toolchain", "rustup toolchain install nightly && cargo install --locked cargo-fuzz")
-    } else if !works(&["fuzz", "--version"]) {
-        ("cargo-fuzz is not installed", "cargo install --locked cargo-fuzz")
-    } else {
-        return None;
-    };
-    Some(Missing::optional(reason).mended_by(Remedy::Command(remedy)))
+    if !works(&["--version"]) {
+        return Some(Missing::optional("there is no nightly toolchain (rustup toolchain install nightly)"));
+    }
+    (!works(&["fuzz", "--version"])).then(|| Missing::optional("cargo-fuzz is not installed (cargo xtask fuzz)"))
 }
 
 /// The targets named in the fuzz workspace's manifest.

@@ -22,7 +22,6 @@
 use crate::missing::{Missing, SystemProgram};
 use crate::programs::Profile;
 use crate::report::{Report, counted};
-use crate::tidy::Text;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
 use crate::{conformance, process};
@@ -153,16 +152,15 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// Lists the blocks that [`step`] would not run, for tidy.
-pub fn untested_blocks(texts: &[Text]) -> Vec<String> {
-    let Some(page) = texts.iter().find(|text| text.path == PAGE) else {
+/// Lists the blocks that [`step`] would not run, for tidy. `texts` has each file's path and text.
+pub fn untested_blocks(texts: &[(&str, &str)]) -> Vec<String> {
+    let Some(page) = texts.iter().find(|(path, _)| *path == PAGE) else {
         return vec![format!("{PAGE}: missing")];
     };
-    let others = texts.iter().filter(|text| is_other_page(&text.path) && text.text.contains(TESTED));
+    let others = texts.iter().filter(|(path, text)| is_other_page(path) && text.contains(TESTED));
     let mut findings = Vec::new();
-    for page in std::iter::once(page).chain(others) {
-        let path = &page.path;
-        let blocks = blocks(&page.text);
+    for &(path, text) in std::iter::once(page).chain(others) {
+        let blocks = blocks(text);
         if blocks.is_empty() {
             findings.push(format!("{path}: no tested block"));
         }
@@ -253,13 +251,16 @@ fn prepare<'a>(workspace: &Workspace, path: &'a str, text: &str, report: &mut Re
     let python = need(ROCKETMQ_DEMO, &|| conformance::python_environment(workspace, "rocketmq", "grpc-python"));
     let minio = need(CLUSTER_DEMO, &|| MINIO.program(workspace));
     let programs = python.into_iter().chain(minio).collect();
-    let namespaces = report.needs(path, namespaces(workspace))?;
+    let found = NAMESPACE_PROGRAMS.map(|program| report.needs(path, program.find(workspace)));
+    if found.contains(&None) {
+        return None;
+    }
+    let namespaces = report.needs(path, namespaces())?;
     blocks[..block_count].iter().any(is_run).then_some(Prepared { path, block_count, programs, namespaces })
 }
 
 /// Finds arguments with which `unshare` runs a program in new namespaces.
-fn namespaces(workspace: &Workspace) -> Result<Vec<&'static str>, Missing> {
-    NAMESPACE_PROGRAMS.iter().try_for_each(|program| program.find(workspace).map(drop))?;
+fn namespaces() -> Result<Vec<&'static str>, Missing> {
     let fresh = ["--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
     let mut reason = String::new();
     for way in [&[][..], &["--user", "--map-root-user"]] {
@@ -396,7 +397,6 @@ fn gone(server: Option<Child>) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tidy::made_up;
 
     const PAGE_TEXT: &str = "\
 # Title
@@ -437,16 +437,16 @@ not run
 
     #[test]
     fn a_block_that_nothing_runs_is_found() {
-        assert_eq!(untested_blocks(&[made_up(PAGE, PAGE_TEXT)]).len(), 1);
+        assert_eq!(untested_blocks(&[(PAGE, PAGE_TEXT)]).len(), 1);
         assert_eq!(untested_blocks(&[]).len(), 1);
         let other = "<!-- tested: is this command -->\n```sh\ncargo xtask bench\n```\n";
-        assert_eq!(untested_blocks(&[made_up(PAGE, other)]).len(), 1);
+        assert_eq!(untested_blocks(&[(PAGE, other)]).len(), 1);
     }
 
     #[test]
     fn pages_with_tested_blocks_need_markers_on_all_shell_blocks() {
-        let readme = || made_up(PAGE, "<!-- tested: ends well -->\n```sh\ntrue\n```\n");
-        let other = |text: &str| untested_blocks(&[readme(), made_up("docs/user/a.md", text)]);
+        let readme = || (PAGE, "<!-- tested: ends well -->\n```sh\ntrue\n```\n");
+        let other = |text: &str| untested_blocks(&[readme(), ("docs/user/a.md", text)]);
         let tested = "<!-- tested: ends well -->\n```sh\ntrue\n```\n";
         assert!(other("```sh\nno block of it is run\n```\n").is_empty());
         assert!(other(&format!("{tested}```toml\na = 1\n```\n")).is_empty());

@@ -10,7 +10,7 @@
 
 mod cluster;
 
-use crate::missing::{Missing, Remedy, SystemProgram};
+use crate::missing::{Missing, SystemProgram};
 use crate::report::Report;
 use crate::workspace::Workspace;
 use crate::{checked, process};
@@ -114,8 +114,7 @@ fn builder() -> Result<&'static str, Missing> {
         }
     }
     if reasons.is_empty() {
-        let missing = Missing::optional("none of podman, docker and buildah is installed");
-        return Err(missing.mended_by(Remedy::Package("podman".to_owned())));
+        reasons.push("none of podman, docker and buildah is installed".to_string());
     }
     Err(Missing::optional(reasons.join("; ")))
 }

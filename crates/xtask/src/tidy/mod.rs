@@ -48,7 +48,9 @@ const CHECKS: &[(&str, Check)] = &[
     ("licences", |workspace, _| licences::check(&workspace.metadata)),
     ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
     ("links, and the index of pages", |_, texts| Ok(links::check(texts))),
-    ("readme blocks are run", |_, texts| Ok(readme::untested_blocks(texts))),
+    ("readme blocks are run", |_, texts| {
+        Ok(readme::untested_blocks(&Vec::from_iter(texts.iter().map(|text| (&*text.path, &*text.text)))))
+    }),
     ("no machine-specific paths", |_, texts| Ok(places::check(texts))),
 ];
 
