@@ -4,8 +4,9 @@
 //! A binding's address ends in its `properties_key`: the form-encoded routing key, then `~` and a hash if the binding
 //! has arguments. Some clients put that key into a path unchanged, and other clients encode the key again.
 
+use super::body::Body;
 use super::exchanges::stored_name;
-use super::{Answer, Body, Request, done, merged, not_found};
+use super::request::{Answer, Request, done, merged, not_found};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};

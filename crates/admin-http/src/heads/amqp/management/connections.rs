@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/connections`, `/api/channels` and `/api/consumers`. These paths show AMQP clients only.
 
-use super::{Answer, Request, done, not_found};
+use super::request::{Answer, Request, done, not_found};
 use ops::admin::connections::{Channel, Connection, Consumer};
 use ops::admin::listing::NameFilter;
 use ops::admin::{Query, Result};

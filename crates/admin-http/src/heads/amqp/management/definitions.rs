@@ -6,10 +6,9 @@
 //!
 //! Owns: the document's layout and the order of an import. `/v1/definitions` serves the same document.
 
-use super::{
-    Answer, Body, Request, bindings, done, exchanges, limits, merged, not_found, permissions, policies, queues, users,
-    vhosts,
-};
+use super::body::Body;
+use super::request::{Answer, Request, done, merged, not_found};
+use super::{bindings, exchanges, limits, permissions, policies, queues, users, vhosts};
 use crate::answer;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::limits::Limited;

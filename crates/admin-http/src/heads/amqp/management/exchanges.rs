@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/exchanges`.
 
+use super::body::Body;
 use super::rates::Subject;
-use super::{Answer, Body, Request, done, merged, not_found, saved};
+use super::request::{Answer, Request, done, merged, not_found, saved};
 use ops::admin::Result;
 use ops::admin::exchanges::{Exchange, NewExchange};
 use serde_json::{Value, json};

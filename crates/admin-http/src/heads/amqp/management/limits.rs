@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/vhost-limits` and `/api/user-limits`: RabbitMQ's view of the node's quotas.
 
+use super::body::Body;
 use super::body::missing;
-use super::{Answer, Body, Request, done, not_found};
+use super::request::{Answer, Request, done, not_found};
 use kernel::auth::quotas::Measure;
 use ops::admin::limits::{Limited, Limits, measure_name};
 use ops::admin::{AdminError, Query, Result};

@@ -7,7 +7,7 @@
 //! Owns: `sort`, `sort_reverse`, `columns`, `page`, `page_size`, `name` and `use_regex`. Other parameters are ignored,
 //! because tools send parameters that only shape RabbitMQ's graphs.
 
-use super::Answer;
+use super::request::Answer;
 use crate::answer;
 use axum::http::header;
 use axum::response::IntoResponse;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Publishing and getting single messages, and the aliveness test that does both.
 
+use super::body::Body;
 use super::body::missing;
 use super::exchanges::stored_name;
-use super::{Answer, Body, Request, not_found};
+use super::request::{Answer, Request, not_found};
 use crate::{answer, guard};
 use ops::admin::messages::{Encoding, Message, NewMessage, Settlement, Take};
 use ops::admin::queues::NewQueue;

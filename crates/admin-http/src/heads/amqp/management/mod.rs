@@ -20,35 +20,25 @@ mod permissions;
 mod policies;
 mod queues;
 mod rates;
+mod request;
 mod users;
 mod vhosts;
 
 use crate::answer::{JSON_TYPE, serialized};
 use crate::pages::Pages;
 use axum::Router;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::any;
 use body::Body;
 use listing::Listing;
 use ops::admin::policies::PolicyKind;
-use ops::admin::{Admin, AdminError, ErrorKind, Result, Right, Saved};
+use ops::admin::{AdminError, ErrorKind, Result, Right};
 use ops::text::query;
 use rates::Rates;
+use request::{Answer, Request};
 use serde_json::{Value, json};
 use std::sync::Arc;
-
-struct Request<'a> {
-    pages: &'a Pages,
-    rates: &'a Rates,
-    admin: &'a Admin,
-    verb: &'a str,
-    headers: &'a HeaderMap,
-    listing: Listing,
-    body: Body<'a>,
-}
-
-type Answer = Result<Response>;
 
 /// Serves every path below `/api/`.
 pub fn router(pages: Arc<Pages>) -> Router {
@@ -107,19 +97,6 @@ impl Request<'_> {
             _ => overview::serve(self, path).await,
         }
     }
-
-    fn node_name(&self) -> String {
-        let peers = self.pages.node.get().and_then(|node| node.peers.get());
-        peers.map_or_else(|| self.cluster_name(), |peers| self.member_name(peers.node_id().0))
-    }
-
-    fn member_name(&self, id: u32) -> String {
-        format!("polylog-{id}@{}", self.pages.about.cluster_id)
-    }
-
-    fn cluster_name(&self) -> String {
-        format!("polylog@{}", self.pages.about.cluster_id)
-    }
 }
 
 fn refusal(error: AdminError) -> Response {
@@ -134,24 +111,4 @@ fn refusal(error: AdminError) -> Response {
         ErrorKind::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable", &*error.text),
     };
     serialized(status, JSON_TYPE, &json!({ "error": word, "reason": reason }))
-}
-
-fn not_found() -> AdminError {
-    AdminError::new(ErrorKind::NotFound, "Not Found")
-}
-
-fn saved(saved: Saved) -> Response {
-    if saved.created { StatusCode::CREATED } else { StatusCode::NO_CONTENT }.into_response()
-}
-
-fn done((): ()) -> Response {
-    StatusCode::NO_CONTENT.into_response()
-}
-
-/// Joins the fields of two JSON objects.
-fn merged(mut row: Value, more: Value) -> Value {
-    if let (Value::Object(row), Value::Object(more)) = (&mut row, more) {
-        row.extend(more);
-    }
-    row
 }

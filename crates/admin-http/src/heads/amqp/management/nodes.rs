@@ -2,7 +2,7 @@
 //! `/api/nodes` and the health checks. Figures of the Erlang runtime have no counterpart here and are left out.
 
 use super::overview::churn;
-use super::{Answer, Request, merged, not_found};
+use super::request::{Answer, Request, merged, not_found};
 use crate::about::{self, DISK_FULL, is_disk_full};
 use crate::answer::{self, JSON_TYPE, serialized};
 use axum::http::StatusCode;

@@ -3,7 +3,7 @@
 
 use super::connections::AMQP;
 use super::rates::Subject;
-use super::{Answer, Request, not_found};
+use super::request::{Answer, Request, not_found};
 use crate::{about, answer};
 use kernel::shard::Churn;
 use ops::admin::queues::Totals;

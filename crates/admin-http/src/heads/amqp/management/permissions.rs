@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/permissions` and `/api/topic-permissions`, also below one vhost or one user.
 
-use super::{Answer, Body, Request, done, not_found, saved};
+use super::body::Body;
+use super::request::{Answer, Request, done, not_found, saved};
 use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::{AdminError, Query, Result};

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/policies` and `/api/operator-policies`.
 
-use super::{Answer, Body, Request, done, merged, not_found, saved};
+use super::body::Body;
+use super::request::{Answer, Request, done, merged, not_found, saved};
 use ops::admin::Result;
 use ops::admin::policies::{NewPolicy, Policy, PolicyKind};
 use serde_json::{Value, json};

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/queues`, including streams.
 
+use super::body::Body;
+use super::connections;
 use super::rates::Subject;
-use super::{Answer, Body, Request, connections, done, merged, not_found, saved};
+use super::request::{Answer, Request, done, merged, not_found, saved};
 use kernel::survey::QueueMeasure;
 use ops::admin::queues::{NewQueue, Queue};
 use ops::admin::{Query, Result};

@@ -3,8 +3,10 @@
 //!
 //! RabbitMQ cannot verify Polylog's hashes. An export therefore carries them in a field that RabbitMQ ignores.
 
+use super::body::Body;
 use super::body::missing;
-use super::{Answer, Body, Request, done, limits, merged, not_found, saved};
+use super::limits;
+use super::request::{Answer, Request, done, merged, not_found, saved};
 use model::base64;
 use ops::admin::users::{Secret, User};
 use ops::admin::{Admin, AdminError, ErrorKind, Query, Result, Right, Saved};

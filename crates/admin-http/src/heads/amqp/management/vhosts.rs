@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/vhosts`.
 
+use super::body::Body;
 use super::overview::queue_totals;
 use super::rates::Subject;
-use super::{Answer, Body, Request, done, merged, not_found, saved};
+use super::request::{Answer, Request, done, merged, not_found, saved};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::{ErrorKind, Page, Query, Result};
 use serde_json::{Value, json};
