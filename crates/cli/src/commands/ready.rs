@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(9);
 pub fn run(http: SocketAddr) -> Result<(), CommandError> {
     let address = Address::from(SocketAddr::new(here(http.ip().to_canonical()), http.port()));
     let answer = Http::plain(address.clone(), WAIT_MAX).ask(&Request::get("/readyz"), None).map_err(|error| {
-        CommandError::failed(format!("no response from {address}/readyz: {error}. Is the broker running?"))
+        CommandError::failed(format!("no response from {address}/readyz: {}. Is the broker running?", error.into_io()))
     })?;
     let phase = String::from_utf8_lossy(&answer.body);
     match answer.status {
