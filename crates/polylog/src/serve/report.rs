@@ -52,7 +52,8 @@ impl Report {
         let listeners: Vec<String> =
             endpoints.map(|endpoint| format!("{}://{}", endpoint.protocol.name, endpoint.address)).collect();
         let Report { cluster_id, shards, storage, http, start_ms, .. } = self;
-        tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage = storage.name(), shards, start_ms, "serving");
+        let storage = storage.name();
+        tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage, shards, start_ms, "serving");
     }
 
     fn print(&self, settings: &Settings) {
