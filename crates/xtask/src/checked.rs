@@ -28,8 +28,8 @@ const OPTIMISED_TESTS: [&str; 1] = ["specs"];
 pub struct TestProgram {
     /// The package's folder, where cargo would run the program.
     pub folder: PathBuf,
-    /// The name of a target in `tests/`, or `None` for unit tests.
-    pub integration: Option<String>,
+    /// The name of the library, the binary, or the folder in `tests/`.
+    pub target: String,
     pub program: PathBuf,
 }
 
@@ -84,7 +84,7 @@ fn stage(workspace: &Workspace, name: &str, targets: &[&str]) -> Result<Vec<Test
         return Err(format!("the build failed: see {}", workspace.log(name).display()));
     }
     let mut programs: Vec<TestProgram> = messages.into_iter().filter_map(test_program).collect();
-    programs.sort_by(|a, b| (&a.folder, &a.integration).cmp(&(&b.folder, &b.integration)));
+    programs.sort_by(|a, b| (&a.folder, &a.target).cmp(&(&b.folder, &b.target)));
     Ok(programs)
 }
 
@@ -103,10 +103,9 @@ pub fn compile(workspace: &Workspace, name: &str, command: &mut Command) -> proc
 /// Reads one of cargo's JSON messages.
 fn test_program(message: &str) -> Option<TestProgram> {
     let artifact: Value = serde_json::from_str(message).ok()?;
-    let target = &artifact["target"];
     (artifact["profile"]["test"] == true).then_some(TestProgram {
         folder: Path::new(artifact["manifest_path"].as_str()?).parent()?.to_owned(),
-        integration: target["name"].as_str().filter(|_| target["kind"][0] == "test").map(str::to_owned),
+        target: artifact["target"]["name"].as_str()?.to_owned(),
         program: artifact["executable"].as_str()?.into(),
     })
 }
@@ -134,19 +133,18 @@ mod tests {
 
     #[test]
     fn test_programs_are_found_among_cargos_messages() {
-        let message = |kind: &str, is_test: bool| {
+        let message = |is_test: bool| {
             let artifact = serde_json::json!({
                 "manifest_path": "/x/crates/polylog/Cargo.toml",
-                "target": {"name": "it", "kind": [kind]},
+                "target": {"name": "it"},
                 "profile": {"test": is_test},
                 "executable": "/x/it-1",
             });
             test_program(&artifact.to_string())
         };
-        let found = message("test", true).unwrap();
-        assert_eq!((found.package(), found.integration.as_deref()), ("polylog", Some("it")));
-        assert_eq!(message("lib", true).unwrap().integration, None);
-        assert_eq!(message("bin", false), None);
+        let found = message(true).unwrap();
+        assert_eq!((found.package(), found.target.as_str()), ("polylog", "it"));
+        assert_eq!(message(false), None);
         assert_eq!(test_program(r#"{"reason":"build-finished","success":true}"#), None);
     }
 }

@@ -20,9 +20,7 @@ pub fn command(test: &TestProgram) -> Command {
 }
 
 pub fn run(workspace: &Workspace, test: &TestProgram, command: &mut Command, whole: &mut Report) {
-    // A package may have a library and a binary, and each needs its own log.
-    let file = test.program.file_name().unwrap_or_default().to_string_lossy();
-    let name = format!("test {}", file.rsplit_once('-').map_or(&*file, |(target, _hash)| target));
+    let name = format!("test {} {}", test.package(), test.target);
     let (mut done, mut all) = (0, String::new());
     let kept = process::watch(command, &workspace.log(&name), |line| {
         match line.split_once(' ')? {
@@ -50,7 +48,9 @@ fn count(package: &str, output: &str, report: &mut Report) {
             speaker = name;
         } else if let Some(skip) = line.strip_prefix("skipped: ") {
             let (name, reason) = skip.split_once(", because ").unwrap_or((speaker, skip));
-            report.missing(name, Missing::optional(reason));
+            // A test that lacks a tool names the tool's variable. CI must not pass without that tool.
+            let missing = if reason.contains("POLYLOG_") { Missing::absent } else { Missing::optional };
+            report.missing(name, missing(reason));
             skipped += 1;
         } else if let Some((name, outcome)) = line.strip_prefix("test ").and_then(|test| test.split_once(" ... "))
             && outcome.starts_with("ignored")
@@ -117,5 +117,12 @@ test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; 
         ];
         assert_eq!(report.summary(), summary.join("\n"));
         assert_eq!(output_of(OUTPUT, "a::d"), "left is not right\n");
+    }
+
+    #[test]
+    fn ci_fails_when_a_test_skips_itself_for_lack_of_a_server() {
+        let mut report = Report::new(crate::missing::Policy::new(Some("true"), false));
+        count("s3", "skipped: a, because POLYLOG_MINIO names no S3 server\nskipped: b, because no route", &mut report);
+        assert_eq!(report.last_line(), "0 passed, 1 failed, 1 skipped");
     }
 }

@@ -66,34 +66,34 @@ pub fn pure(run: &Run, report: &mut Report) {
 pub fn unit(run: &Run, report: &mut Report) {
     let is_selected = |test: &TestProgram| !is_pure(test) && !is_it(test) && run.plan.has_part("unit", test.package());
     for test in tests(run.workspace, report).iter().filter(|test| is_selected(test)) {
-        libtest::run(run.workspace, test, &mut seeded(run, test), report);
+        libtest::run(run.workspace, test, &mut with_store(run, test, report), report);
     }
     report.check("no test hides in a docstring", no_doctests(run.workspace));
 }
 
 pub fn it(run: &Run, report: &mut Report) {
     for test in tests(run.workspace, report).iter().filter(|test| is_it(test)) {
-        let mut command = seeded(run, test);
+        let mut command = with_store(run, test, report);
         command.args(run.plan.parts("it").iter().map(|folder| format!("{}::", folder.replace('-', "_"))));
-        report.needs("the tests of buckets", MINIO.offer(run.workspace, &mut command));
         libtest::run(run.workspace, test, &mut command, report);
     }
 }
 
 /// `cargo xtask stores`: runs the tests of buckets against versitygw, and checks that the node refuses Garage.
 pub fn other_stores(workspace: &Workspace, whole: &mut Report) {
-    let sound = ["bucket", "tier", "cluster", "s3::", "--skip", "garage"];
-    for test in tests(workspace, whole).iter().filter(|test| is_it(test)) {
-        for (server, filters) in [(VERSITYGW, &sound[..]), (GARAGE, &["--ignored", "garage"])] {
-            let (mut command, mut report) = (libtest::command(test), Report::new(workspace.policy));
+    let sound = ["bucket", "tier", "cluster", "a_real_store", "--skip", "garage"];
+    for (server, filters) in [(VERSITYGW, &sound[..]), (GARAGE, &["--ignored", "garage"])] {
+        let mut report = Report::new(workspace.policy);
+        for test in tests(workspace, &mut report).iter().filter(|test| uses_store(test)) {
+            let mut command = libtest::command(test);
             if report.needs(server.name, server.offer(workspace, command.args(filters))).is_some() {
                 libtest::run(workspace, test, &mut command, &mut report);
-                if report.passed == 0 && report.clean() {
-                    report.fail(server.name, "no test was run");
-                }
             }
-            whole.absorb(report);
         }
+        if report.passed == 0 && report.clean() && !report.has_skips() {
+            report.fail(server.name, "no test was run");
+        }
+        whole.absorb(report);
     }
 }
 
@@ -112,13 +112,25 @@ fn seeded(run: &Run, test: &TestProgram) -> Command {
     command
 }
 
+fn with_store(run: &Run, test: &TestProgram, report: &mut Report) -> Command {
+    let mut command = seeded(run, test);
+    if uses_store(test) {
+        report.needs(&format!("{}: the tests of buckets", test.package()), MINIO.offer(run.workspace, &mut command));
+    }
+    command
+}
+
+fn uses_store(test: &TestProgram) -> bool {
+    is_it(test) || test.package() == "s3"
+}
+
 /// True if the tests cannot miss a deadline, because their crate has no clock.
 fn is_pure(test: &TestProgram) -> bool {
     test.folder.join("clippy.toml").exists() || PURE_WITHOUT_FENCE.contains(&test.package())
 }
 
 fn is_it(test: &TestProgram) -> bool {
-    test.package() == "polylog" && test.integration.is_some()
+    test.package() == "polylog" && test.target == "it"
 }
 
 /// Cargo compiles no program for the examples in docstrings, so no step would run them.
