@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use model::base64;
 use node::Node;
 use node::access::login_queue::Overloaded;
-use node::access::logins;
+use node::access::password_check;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind};
 use secrets::passwords;
@@ -53,6 +53,7 @@ fn bearer(node: &Node, peer: IpAddr, token: &str) -> Option<Arc<str>> {
 async fn basic(node: &Arc<Node>, peer: IpAddr, encoded: &str) -> Result<Option<Arc<str>>, Overloaded> {
     let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
     let Some((user, password)) = login.split_once(':') else { return Ok(None) };
-    let is_right = node.logins.admits(user, peer) && logins::check(node, peer, user, password.as_bytes()).await?;
+    let is_right =
+        node.logins.admits(user, peer) && password_check::check(node, peer, user, password.as_bytes()).await?;
     Ok(is_right.then(|| user.into()))
 }

@@ -3,7 +3,7 @@
 //! acknowledged data may be lost.
 //!
 //! Owns: the kinds of fault, their detection, the required broker behaviour.
-//! Must not know: fault injection (`fuse.rs`).
+//! Must not know: fault injection (`fuse/`).
 //!
 //! The rig waits for events: the file system reports each hit, and a failed broker exits. Cutting the power during a
 //! stalled fsync exposes early acknowledgements.

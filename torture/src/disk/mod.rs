@@ -6,7 +6,7 @@
 //!
 //! - `full.rs` repeatedly fills a 64 MB ext4 loop device.
 //! - `backlog.rs` fills disks of several sizes with large messages, and acknowledges half of the messages.
-//! - `faults.rs` injects seeded errors, torn writes, stalls and power losses through `fuse.rs`.
+//! - `faults.rs` injects seeded errors, torn writes, stalls and power losses through `fuse/`.
 //! - The control, also in `faults.rs`, ignores WAL fsyncs. It *must* lose records, which proves that the rig detects
 //!   loss.
 //!

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The clients that run across a rig's faults: senders, readers and committers on one topic, and optionally keepers
-//! (`keep.rs`).
+//! (`keep/`).
 //!
 //! Owns: the number of clients and their parameters.
 //! Must not know: which faults are injected.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The kill loop: `kill -9` under load, restart, and check that no acknowledged or observed data is missing.
 //!
-//! Owns: the rounds, the kill times, the verdict. The `checker` crate has the rules for records and commits; `keep.rs`
+//! Owns: the rounds, the kill times, the verdict. The `checker` crate has the rules for records and commits; `keep/`
 //! covers topics, settings and groups.
 //! Must not know: the broker's internals.
 //!

@@ -14,7 +14,7 @@ use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, NodeId, Now, ShardId};
 use node::Node;
-use node::access::logins;
+use node::access::changes;
 use node::net::views;
 use node::shards::asker::{NoReply, ShardClient};
 use ops::admin::Result;
@@ -70,7 +70,7 @@ impl Host for NodeHost {
     }
 
     fn change_registry(&self, seen: Vec<Change>, changes: Vec<Change>) -> Pending<'_, Result<Vec<Changed>>> {
-        Box::pin(async move { logins::change_access(&self.node, &seen, &changes).await })
+        Box::pin(async move { changes::change_access(&self.node, &seen, &changes).await })
     }
 
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {

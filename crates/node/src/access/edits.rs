@@ -3,7 +3,7 @@
 //!
 //! Must not know: the protocol of the request.
 
-use super::logins::change_access_as;
+use super::changes::change_access_as;
 use crate::node::Node;
 use contract::users::{self, Edit, EditError, EditUser};
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};

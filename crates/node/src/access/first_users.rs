@@ -4,7 +4,7 @@
 //! A new data directory gets one namespace and one administrator: `admin.user`, or else `guest` as in RabbitMQ.
 //! Invariant: a start never changes a user that exists.
 
-use super::logins::change_access;
+use super::changes::change_access;
 use crate::node::Node;
 use crate::settings::{ADMIN_PASSWORD, Settings};
 use contract::users::{ANONYMOUS, DEFAULT_EXCHANGE, GUEST};

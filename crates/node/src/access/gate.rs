@@ -9,7 +9,7 @@
 
 use super::connection_limits::{ConnectionPermit, LimitReached};
 use super::sasl::{self, ClientFirst, Scram, Verifier};
-use super::{edits, logins};
+use super::{edits, password_check};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
@@ -215,7 +215,7 @@ impl Gate {
         }
         self.checking = Some(Box::new((identity, purpose)));
         Some(Step::Later(Box::pin(async move {
-            match logins::check(&node, peer, &user, &password.0).await {
+            match password_check::check(&node, peer, &user, &password.0).await {
                 Ok(true) => Checked::RightPassword,
                 // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
                 Ok(false) | Err(_) => refuse_at(refusal_time).await,

@@ -1,28 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Verifies passwords and bearer tokens for every protocol that receives them.
+//! The node's rules of authentication, and the checks that need no waiting.
 //!
-//! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials, and the
-//! rules that keep `guest` and clients without credentials on loopback.
-//! Must not know: credential formats (`passwords.rs`), permissions.
+//! Owns: bearer tokens, the cache of successful logins, and the rules that keep `guest` and clients without credentials
+//! on loopback. Must not know: credential formats (`secrets`), permissions.
 //!
-//! Verification is slow by design, so it runs on blocking threads, in the order that `login_queue.rs` sets. A
-//! successful login is cached as a keyed hash of user, credentials and password; the key never leaves this process.
-//! Clients that reconnect therefore skip the slow hash. The cache has one entry for each user.
+//! A successful login is cached as a keyed hash of user, credentials and password; the key never leaves this process.
+//! Clients that reconnect therefore skip the slow hash of `password_check.rs`. The cache has one entry for each user.
 
 use crate::access::jwt::Issuer;
-use crate::access::login_queue::{LoginQueue, Overloaded};
-use crate::net::mailbox::ConnectionMail;
-use crate::node::Node;
+use crate::access::login_queue::LoginQueue;
 use crate::settings::{ListenerLogin, Settings};
-use crate::shards::asker::ShardClient;
-use contract::users::{self, ANONYMOUS, GUEST};
+use contract::users::{ANONYMOUS, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
-use kernel::auth::facts::{Account, Fact, FactKey};
-use kernel::auth::registry::{self, ACCESS, Change, Changed};
-use kernel::auth::{Access, Principal};
-use kernel::{Command, Reply};
-use model::{NamespaceId, ShardId};
-use ops::admin::AdminError;
+use kernel::auth::Access;
+use kernel::auth::facts::Account;
 use parking_lot::Mutex;
 use secrets::keys::{self, Keyring, MASTER_KEY_FILE};
 use secrets::{passwords, random};
@@ -32,9 +23,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// Timeout for a change to users or permissions.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node's means and rules of authentication.
 pub struct Logins {
@@ -47,7 +35,7 @@ pub struct Logins {
     failure_delay: Duration,
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
-    queue: LoginQueue,
+    pub(super) queue: LoginQueue,
 }
 
 impl Logins {
@@ -121,7 +109,7 @@ impl Logins {
         self.seal(name, &Account::default(), mechanism.as_bytes())[..passwords::SALT_BYTES].to_vec()
     }
 
-    fn seal(&self, name: &str, account: &Account, password: &[u8]) -> [u8; 32] {
+    pub(super) fn seal(&self, name: &str, account: &Account, password: &[u8]) -> [u8; 32] {
         let Ok(mut mac) = <Hmac<Sha256> as KeyInit>::new_from_slice(&self.key) else { return random::bytes() };
         let texts = account.credentials.iter().map(|credential| credential.as_bytes());
         for piece in [name.as_bytes()].into_iter().chain(texts).chain([password]) {
@@ -131,7 +119,7 @@ impl Logins {
         mac.finalize().into_bytes().into()
     }
 
-    fn remember(&self, access: &Access, name: &str, seal: [u8; 32]) {
+    pub(super) fn remember(&self, access: &Access, name: &str, seal: [u8; 32]) {
         let mut right = self.right.lock();
         // Deleted users leave before the map grows.
         if right.len() == right.capacity() {
@@ -139,87 +127,4 @@ impl Logins {
         }
         right.insert(Arc::from(name), seal);
     }
-}
-
-/// Verifies a user's password. An unknown user takes as long as a wrong password, so timing reveals no names.
-///
-/// # Errors
-/// Too many checks are waiting, from `peer` or in total.
-pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) -> Result<bool, Overloaded> {
-    let logins = &node.logins;
-    if node.catalog.load().access.user(name).is_some_and(|account| logins.is_known(name, account, password)) {
-        return Ok(true);
-    }
-    // An equal login ahead of this login fills the cache.
-    let _member = logins.queue.behind_equals(logins.seal(name, &Account::default(), password)).await?;
-    let account = node.catalog.load().access.user(name).cloned();
-    if account.as_ref().is_some_and(|account| logins.is_known(name, account, password)) {
-        return Ok(true);
-    }
-    let turn = logins.queue.thread(peer).await?;
-    let (checked, secret) = (account.clone(), password.to_vec());
-    let checking = node.runtime.spawn_blocking(move || {
-        let _turn = turn;
-        match &checked {
-            Some(account) => {
-                let is_right = passwords::check(&account.credentials, &secret);
-                let better =
-                    (is_right && passwords::is_old(&account.credentials)).then(|| passwords::credentials(&secret));
-                (is_right, better)
-            }
-            None => (passwords::check(&[], &secret), None),
-        }
-    });
-    let (Ok((true, better)), Some(account)) = (checking.await, account) else { return Ok(false) };
-    logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
-    if let Some(credentials) = better {
-        let seen = Account::clone(&account);
-        let mut account = seen.clone();
-        users::put_password(&mut account, &credentials);
-        logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
-        upgrade(node.clone(), name.into(), seen, account);
-    }
-    Ok(true)
-}
-
-/// Stores stronger credentials in the background. After a failure, a later uncached login retries.
-fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
-    let for_task = node.clone();
-    node.runtime.spawn(async move {
-        let [seen, change] = [seen, account].map(|account| (FactKey::User(name.clone()), Some(Fact::User(account))));
-        let outcome = change_access(&for_task, &[seen], &[change]).await;
-        // A concurrent login may have upgraded the credentials first.
-        let is_old = |account: &Arc<Account>| passwords::is_old(&account.credentials);
-        if let Err(why) = outcome
-            && for_task.catalog.load().access.user(&name).is_some_and(is_old)
-        {
-            tracing::warn!(user = %name, %why, "cannot upgrade a password hash");
-        }
-    });
-}
-
-/// Changes users and permissions as the system, provided that the facts in `seen` still hold. On success the changes
-/// are durable and visible to heads.
-///
-/// # Errors
-/// The registry or the log rejected the changes, or no reply came in time.
-pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
-    change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
-}
-
-/// Like [`change_access`], but the meta shard checks the caller's rights against the newest tables.
-pub(super) async fn change_access_as(
-    node: &Arc<Node>,
-    (caller, namespace): (Principal, NamespaceId),
-    seen: &[Change],
-    changes: &[Change],
-) -> Result<Vec<Changed>, AdminError> {
-    let mut asker = ShardClient::join_in(node, caller, namespace, TIMEOUT);
-    let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
-    let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
-        return Err(AdminError::wrong_reply());
-    };
-    let changed = registry::read_answer(&answer?).map_err(AdminError::invalid)?;
-    node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
-    Ok(changed)
 }

@@ -3,6 +3,7 @@
 //!
 //! Must not know: the wire format of a login.
 
+pub mod changes;
 pub mod connection_limits;
 mod edits;
 pub mod first_users;
@@ -11,4 +12,5 @@ pub mod jwks;
 mod jwt;
 pub mod login_queue;
 pub mod logins;
+pub mod password_check;
 mod sasl;

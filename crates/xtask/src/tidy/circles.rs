@@ -198,7 +198,7 @@ mod tests {
 
     const ROOT: &str = "crates/any/src/";
 
-    /// The circle when `b.rs` depends on `a.rs`, which has this code.
+    /// The circle when the module `b` depends on the module `a`, which has this code.
     fn circle_with(code: &str) -> Vec<String> {
         let files = [
             ("lib.rs", "mod a; mod b; pub use b::B as Renamed;"),

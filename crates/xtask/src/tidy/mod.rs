@@ -11,26 +11,20 @@ mod licences;
 mod links;
 mod names;
 mod neutral;
+mod paths;
 mod places;
 mod prose;
 mod reasons;
 mod source;
 mod spdx;
+mod text;
 mod unused;
+
+pub use text::{Findings, Text};
 
 use crate::readme;
 use crate::report::Report;
 use crate::workspace::Workspace;
-
-/// One line per violation.
-pub type Findings = Vec<String>;
-
-/// A text file of the project.
-pub struct Text {
-    /// Relative to the root, separated by `/`.
-    pub path: String,
-    pub text: String,
-}
 
 type Check = fn(&Workspace, &[Text]) -> Result<Findings, String>;
 
@@ -38,7 +32,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("dependencies between crates", |workspace, _| edges::between_crates(&workspace.metadata)),
     ("transitive dependencies of kernel and heads", |workspace, _| edges::reach(&workspace.metadata)),
     ("fence around kernel and heads", |_, texts| Ok(fence::check(texts))),
-    ("import circles in the kernel", |_, texts| Ok(circles::check(texts))),
+    ("import circles", |_, texts| Ok(circles::check(texts))),
     ("clippy fences", |_, texts| Ok(fence::clippy_files(texts))),
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
@@ -48,6 +42,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("licences", |workspace, _| licences::check(&workspace.metadata)),
     ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
     ("links, and the index of pages", |_, texts| Ok(links::check(texts))),
+    ("source paths in pages and comments", |workspace, texts| Ok(paths::check(&workspace.files()?, texts))),
     ("readme blocks are run", |_, texts| {
         Ok(readme::untested_blocks(&Vec::from_iter(texts.iter().map(|text| (&*text.path, &*text.text)))))
     }),

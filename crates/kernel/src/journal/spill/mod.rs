@@ -3,7 +3,7 @@
 //! C.
 //!
 //! Owns: when a spill is due, its steps, and what it frees.
-//! Must not know: segment and checkpoint layouts (`segments/work/` builds them in the background), or how blobs are
+//! Must not know: segment and checkpoint layouts (`segments/work` builds them in the background), or how blobs are
 //! stored.
 //!
 //! ```text

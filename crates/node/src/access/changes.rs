@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Sends changes of users and permissions to the meta shard, and tells all connections about the result.
+//!
+//! Must not know: what a change means, or who asked for the change.
+
+use crate::net::mailbox::ConnectionMail;
+use crate::node::Node;
+use crate::shards::asker::ShardClient;
+use kernel::auth::Principal;
+use kernel::auth::registry::{self, ACCESS, Change, Changed};
+use kernel::{Command, Reply};
+use model::{NamespaceId, ShardId};
+use ops::admin::AdminError;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Timeout for a change to users or permissions.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Changes users and permissions as the system, provided that the facts in `seen` still hold. On success the changes
+/// are durable and visible to heads.
+///
+/// # Errors
+/// The registry or the log rejected the changes, or no reply came in time.
+pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
+    change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
+}
+
+/// Like [`change_access`], but the meta shard checks the caller's rights against the newest tables.
+pub(super) async fn change_access_as(
+    node: &Arc<Node>,
+    (caller, namespace): (Principal, NamespaceId),
+    seen: &[Change],
+    changes: &[Change],
+) -> Result<Vec<Changed>, AdminError> {
+    let mut asker = ShardClient::join_in(node, caller, namespace, TIMEOUT);
+    let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
+    let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    let changed = registry::read_answer(&answer?).map_err(AdminError::invalid)?;
+    node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
+    Ok(changed)
+}
