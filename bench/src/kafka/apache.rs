@@ -96,7 +96,7 @@ impl ApacheKafka {
             File::open("/dev/urandom")?.read_exact(&mut id)?;
             let done = Command::new("java")
                 .args(["-cp", &classes, "kafka.tools.StorageTool", "format", "--standalone", "-t"])
-                .arg(model::ids::base64_url(&id))
+                .arg(model::base64::write_id(&id))
                 .arg("-c")
                 .arg(&settings)
                 .stdin(Stdio::null())

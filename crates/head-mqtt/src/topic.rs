@@ -138,7 +138,7 @@ fn queue(kind: &str, name: &str) -> Arc<str> {
     if name.len() <= READABLE_BYTES_MAX {
         return format!("{kind}/{name}").into();
     }
-    format!("{kind}-digest/{}", model::ids::base64_url(&Sha256::digest(name))).into()
+    format!("{kind}-digest/{}", model::base64::write_id(&Sha256::digest(name))).into()
 }
 
 /// Identifies a publisher for the No Local option, in eight bytes.

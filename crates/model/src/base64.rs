@@ -61,4 +61,11 @@ mod tests {
             assert_eq!(read_id(wrong), None, "{wrong}");
         }
     }
+
+    #[test]
+    fn sixteen_bytes_are_twenty_two_characters() {
+        assert_eq!(write_id(&[0; 16]), "AAAAAAAAAAAAAAAAAAAAAA");
+        assert_eq!(write_id(b"any carnal pleas"), "YW55IGNhcm5hbCBwbGVhcw");
+        assert_eq!(write_id(&[0xff, 0xfe]), "__4");
+    }
 }

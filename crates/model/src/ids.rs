@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Identifiers. Objects are identified by number rather than by name, and numbers are never reused.
 
+use crate::base64;
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
 
@@ -132,29 +133,12 @@ impl TopicId {
 
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&base64_url(&self.0))
+        f.write_str(&base64::write_id(&self.0))
     }
 }
 
 impl fmt::Debug for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
-    }
-}
-
-/// URL-safe base64 without padding: 16 bytes become the 22 characters of a cluster or topic id.
-pub fn base64_url(bytes: &[u8]) -> String {
-    crate::base64::write_id(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sixteen_bytes_are_twenty_two_characters() {
-        assert_eq!(base64_url(&[0; 16]), "AAAAAAAAAAAAAAAAAAAAAA");
-        assert_eq!(base64_url(b"any carnal pleas"), "YW55IGNhcm5hbCBwbGVhcw");
-        assert_eq!(base64_url(&[0xff, 0xfe]), "__4");
     }
 }

@@ -15,7 +15,7 @@ use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
 use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
-use model::ids::base64_url;
+use model::base64;
 use model::limits::PAGE_BYTES;
 use model::storage::{BlobKind, BlobName};
 use ops::text::bytes;
@@ -108,7 +108,7 @@ impl Source<'_> {
 fn identity(start: &[u8]) -> Inspected {
     match identity::decode(start) {
         Ok(identity) => {
-            let cluster_id = base64_url(&identity.cluster_id);
+            let cluster_id = base64::write_id(&identity.cluster_id);
             let state =
                 if identity.made { "made" } else { "initialization incomplete: the next start creates the WALs" };
             Inspected {
@@ -134,7 +134,7 @@ fn stub(start: &[u8]) -> Inspected {
 fn claim(start: Vec<u8>) -> Inspected {
     const KIND: &str = "claim on a bucket";
     let Some(claim) = Claim::decode(start.into()) else { return damaged(KIND, "the checksum is wrong".to_owned()) };
-    let (cluster_id, number) = (base64_url(&claim.cluster_id), claim.number);
+    let (cluster_id, number) = (base64::write_id(&claim.cluster_id), claim.number);
     let time = claim.backup.and_then(|backup| ops::text::moment::write_rfc3339(backup.taken_ms as i64));
     let text = format!("cluster {cluster_id}\nclaim {number}\nbackup: {}\n", time.as_deref().unwrap_or("none"));
     let json = json!({ "cluster_id": cluster_id, "number": number, "backup": time });
@@ -303,7 +303,7 @@ fn log_slot(source: &mut Source<'_>) -> std::io::Result<Inspected> {
     match &slot.page {
         SlotPage::Header(header, _) => {
             is_damaged = header.slot_bytes > slot.file_bytes;
-            let cluster_id = base64_url(&header.cluster_id);
+            let cluster_id = base64::write_id(&header.cluster_id);
             text.push_str(&format!(
                 "slot {} of shard {}, cluster {cluster_id}, {}\n",
                 header.slot,

@@ -4,7 +4,7 @@
 //! A prefix whose objects have all expired looks like a new prefix, and so does a misspelled prefix.
 //! Invariant: a directory that has served one cluster neither founds nor joins another cluster.
 
-use model::ids::base64_url;
+use model::base64;
 use s3::Store;
 use secrets::private_file;
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ pub fn check(dir: &Path, store: &Store) -> Result<(), String> {
         Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     };
     let found = store.find_identity().map_err(|error| error.to_string())?;
-    let finding = match found.map(|identity| base64_url(&identity.cluster_id)) {
+    let finding = match found.map(|identity| base64::write_id(&identity.cluster_id)) {
         Some(id) if id == own => return Ok(()),
         Some(id) => format!("holds the cluster {id}"),
         None => "holds no cluster".to_owned(),
@@ -39,6 +39,6 @@ pub fn remember(dir: &Path, cluster_id: &[u8; 16]) -> Result<(), String> {
     if path.exists() {
         return Ok(());
     }
-    private_file::write(&path, &base64_url(cluster_id), true)
+    private_file::write(&path, &base64::write_id(cluster_id), true)
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

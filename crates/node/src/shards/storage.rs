@@ -20,7 +20,7 @@ use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig, check_known};
-use model::ids::base64_url;
+use model::base64;
 use model::limits::BLOCK_BYTES;
 use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
@@ -168,7 +168,7 @@ impl Storage {
     pub fn open(settings: &StorageSettings) -> Result<Storage, String> {
         if settings.mode == StorageMode::Memory {
             return Ok(Storage {
-                cluster_id: base64_url(&random::bytes::<16>()),
+                cluster_id: base64::write_id(&random::bytes::<16>()),
                 settings: settings.clone(),
                 shard_count: settings.shards.unwrap_or(SHARDS_DEFAULT),
                 medium: Medium::Memory(MemoryStorage::new()),
@@ -183,7 +183,7 @@ impl Storage {
             .map_err(|error| format!("data directory {dir}: {error}"))?;
         check_shard_count(settings, &identity, &format!("data directory {dir}"))?;
         Ok(Storage {
-            cluster_id: base64_url(&identity.cluster_id),
+            cluster_id: base64::write_id(&identity.cluster_id),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             medium: Medium::Local { identity, disk, _lock: lock },
@@ -207,7 +207,7 @@ impl Storage {
         check_shard_count(settings, &identity, &format!("the cluster in {store}"))?;
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
-            cluster_id: base64_url(&identity.cluster_id),
+            cluster_id: base64::write_id(&identity.cluster_id),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             medium: Medium::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },

@@ -236,7 +236,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Res
         };
         let header = match slot::decode(bytes.get(..PAGE as usize).unwrap_or(&bytes)) {
             SlotPage::Header(header, _) if header.cluster_id != question.cluster_id => {
-                note(0, format!("it belongs to cluster {}", model::ids::base64_url(&header.cluster_id)));
+                note(0, format!("it belongs to cluster {}", model::base64::write_id(&header.cluster_id)));
                 continue;
             }
             SlotPage::Header(header, _) if header.shard == question.shard && header.slot == slot => Some(header),

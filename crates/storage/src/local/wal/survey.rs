@@ -494,7 +494,7 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Re
             }
             SlotPage::Header(header, _) => {
                 if header.cluster_id != question.cluster_id {
-                    let why = format!("it belongs to cluster {}", model::ids::base64_url(&header.cluster_id));
+                    let why = format!("it belongs to cluster {}", model::base64::write_id(&header.cluster_id));
                     return Err(WalOpenError::Foreign { name: file.to_string(), why });
                 }
                 if header.shard != question.shard || header.slot != slot {
