@@ -20,7 +20,7 @@ use axum::routing::get;
 use contract::NodeInfo;
 use contract::settings::Values;
 use node::Node;
-use node::net::accept;
+use node::net::listener::listen;
 use ops::api::shapes::ListenerShape;
 use ops::{Health, Metrics};
 use std::io;
@@ -95,7 +95,7 @@ impl Server {
 
     fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
         let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
-        let listener = accept::listen(address).map_err(wrong)?;
+        let listener = listen(address).map_err(wrong)?;
         let bound = listener.local_addr().map_err(wrong)?;
         let is_loopback = bound.ip().to_canonical().is_loopback();
         if !is_loopback {

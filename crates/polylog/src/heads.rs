@@ -5,35 +5,49 @@
 
 use admin_http::Plug;
 use admin_http::heads::{amqp, kafka, rocketmq};
-use node::heads::{Heads, Row};
+use contract::Head;
+use node::heads::{Description, Heads};
+use node::net::accept::{self, Serve};
 use node::net::grpc::WithGrpc;
 
-/// One row for each head: the head's wire, and the head's administration.
 #[rustfmt::skip]
-const TABLE: &[(Row, Plug)] = &[
-    (Row::of::<head_kafka::Kafka>(), kafka::PLUG),
-    (Row::of::<head_amqp::Amqp>(), amqp::PLUG),
-    (Row::of::<WithGrpc<head_rocketmq::RocketMq>>(), rocketmq::PLUG),
-    (Row::of::<head_mqtt::Mqtt>(), Plug::NONE),
+pub const TABLE: &[Row] = &[
+    row::<head_kafka::Kafka>(kafka::PLUG),
+    row::<head_amqp::Amqp>(amqp::PLUG),
+    row::<WithGrpc<head_rocketmq::RocketMq>>(rocketmq::PLUG),
+    row::<head_mqtt::Mqtt>(Plug::NONE),
     #[cfg(debug_assertions)]
-    (Row { serve: node::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() }, Plug::NONE),
+    Row { serve: node::net::calls::serve::<head_line::Line>, ..row::<head_line::Line>(Plug::NONE) },
 ];
 
-/// The first column, for `node`, which knows no HTTP.
+/// Everything that one head brings.
+pub struct Row {
+    pub head: Description,
+    /// The head's wire.
+    pub serve: Serve,
+    /// The head's administration.
+    plug: Plug,
+}
+
+const fn row<H: Head>(plug: Plug) -> Row {
+    Row { head: Description::of::<H>(), serve: accept::serve::<H>, plug }
+}
+
+/// The table's column for `node`, which knows no HTTP.
 pub const HEADS: Heads = Heads(
     &const {
-        let (mut rows, mut at) = ([TABLE[0].0; TABLE.len()], 0);
+        let (mut heads, mut at) = ([TABLE[0].head; TABLE.len()], 0);
         while at < TABLE.len() {
-            rows[at] = TABLE[at].0;
+            heads[at] = TABLE[at].head;
             at += 1;
         }
-        rows
+        heads
     },
 );
 
-/// Returns the second column, for `admin-http`.
+/// Returns the table's column for `admin-http`.
 pub fn plugs() -> Vec<Plug> {
-    TABLE.iter().map(|(_, plug)| *plug).collect()
+    TABLE.iter().map(|row| row.plug).collect()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::net::request_memory::RequestMemory;
 use crate::net::tls::{Offer, Tls};
 use crate::node::Node;
 use contract::memory::Charge;
+use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
 use ops::metrics::CloseReason;
 use secrets::random;
@@ -24,13 +25,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// Backoff after `accept` fails for lack of file descriptors or memory.
 const ERROR_BACKOFF: Duration = Duration::from_millis(20);
-/// Length of the listen queue.
-const BACKLOG: i32 = 1024;
 /// The memory of an idle connection beside its driver: the task, the socket's registration, the mailbox, table entries.
 const CONNECTION_BYTES: usize = 2048;
 const TLS_BYTES: usize = 8192;
@@ -55,8 +54,17 @@ pub struct Accepted<S: Session> {
     pub counted: AdmissionGuard,
 }
 
+/// Configures a head and starts to accept clients on its listeners. An error says why a listener is unsuitable.
+pub type Serve = fn(&Values, Vec<Bound>, &Arc<Shared>) -> Result<(), String>;
+
+/// The [`Serve`] of a head that speaks a stream of bytes. Connections run on the concrete type, without dynamic dispatch.
+pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Shared>) -> Result<(), String> {
+    spawn(&H::new(values, &shared.info), listeners, shared);
+    Ok(())
+}
+
 /// Serves the stream layer of a head on each listener.
-pub fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
+pub(super) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
     let bounds = Bounds { output_bytes_max: head.unsent_bytes_max(), write_stall_us: shared.write_stall_us };
     for listener in listeners {
         let tls = listener.endpoint.tls.clone();
@@ -98,32 +106,6 @@ pub async fn run<H: Head, S: Session>(
             }
         }
     }
-}
-
-/// Returns an address at which local clients can reach `bound`.
-pub fn local_address(bound: SocketAddr) -> SocketAddr {
-    let ip = match bound.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::from([127, 0, 0, 1]),
-        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]),
-        ip => ip,
-    };
-    SocketAddr::new(ip, bound.port())
-}
-
-/// Binds and listens with `BACKLOG`. Fails if the address is in use. An IPv4-mapped address (`[::ffff:127.0.0.1]`)
-/// binds as IPv4.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
-    if address.is_ipv6() && !address.ip().is_unspecified() {
-        socket.set_only_v6(true)?;
-    }
-    // Lets a restarted node bind while its old connections are in TIME_WAIT.
-    socket.set_reuse_address(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    socket.set_nonblocking(true)?;
-    TcpListener::from_std(socket.into())
 }
 
 /// Applies the connection limits. `None` means that the node refused the client.

@@ -3,7 +3,7 @@
 //!
 //! Must not know: any particular protocol.
 
-use crate::net::{accept, tls};
+use crate::net::tls;
 use crate::settings::{Listener, ListenerLogin};
 use contract::{Head, Protocol};
 use model::nodes::Advertised;
@@ -13,6 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
+/// Length of the listen queue.
+const BACKLOG: i32 = 1024;
 /// A host may own a whole IPv6 prefix. Beyond this many local addresses, each connection configures its own head.
 const LOCAL_ADDRESSES_MAX: usize = 64;
 
@@ -45,7 +47,7 @@ impl Bound {
             }
             _ => format!("cannot listen on {bind} for {title} clients: {error}"),
         };
-        let socket = accept::listen(bind).map_err(failed)?;
+        let socket = listen(bind).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         let is_wildcard = address.ip().is_unspecified() && protocol.setting("advertise").is_some();
         let (host, port) = listener.advertise.clone().unzip();
@@ -109,6 +111,32 @@ impl<H: Head> Advertiser<H> {
         }
         head
     }
+}
+
+/// Returns an address at which local clients can reach `bound`.
+pub fn local_address(bound: SocketAddr) -> SocketAddr {
+    let ip = match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::from([127, 0, 0, 1]),
+        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]),
+        ip => ip,
+    };
+    SocketAddr::new(ip, bound.port())
+}
+
+/// Binds and listens with `BACKLOG`. Fails if the address is in use. An IPv4-mapped address (`[::ffff:127.0.0.1]`)
+/// binds as IPv4.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    if address.is_ipv6() && !address.ip().is_unspecified() {
+        socket.set_only_v6(true)?;
+    }
+    // Lets a restarted node bind while its old connections are in TIME_WAIT.
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    TcpListener::from_std(socket.into())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::link::{Bounds, FRAME_BYTES_MAX};
 use super::mesh::{Heard, Mesh, Wiring};
 use super::profile;
 use crate::bucket::host::{Claimant, Host, ShardEvent};
-use crate::net::accept;
+use crate::net::listener::listen;
 use crate::node::Node;
 use crate::process::machine;
 use crate::settings::{Loaded, Settings};
@@ -81,7 +81,7 @@ impl Peers {
     ) -> Result<Arc<Peers>, String> {
         let settings = &loaded.settings;
         let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
-        let listener = accept::listen(settings.cluster_bind).map_err(unbound)?;
+        let listener = listen(settings.cluster_bind).map_err(unbound)?;
         let credentials = Credentials::generate(cluster_id).map_err(|why| format!("cannot make a key: {why}"))?;
         let profile = Profile {
             incarnation: Incarnation { started_ms: node.clock.now().wall_ms, nonce: random::seed() },

@@ -348,10 +348,13 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::heads::Row;
+    use crate::heads::Description;
 
-    const HEADS: Heads =
-        Heads(&[Row::of::<head_kafka::Kafka>(), Row::of::<head_amqp::Amqp>(), Row::of::<head_rocketmq::RocketMq>()]);
+    const HEADS: Heads = Heads(&[
+        Description::of::<head_kafka::Kafka>(),
+        Description::of::<head_amqp::Amqp>(),
+        Description::of::<head_rocketmq::RocketMq>(),
+    ]);
 
     fn load_file(text: &str) -> Result<Loaded, String> {
         let sources = Sources { file: Some((Path::new("polylog.toml"), text)), ..Sources::default() };

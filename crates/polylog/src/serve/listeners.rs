@@ -3,6 +3,7 @@
 //!
 //! Owns: the limits that all listeners share.
 
+use crate::heads::TABLE;
 use contract::{NodeInfo, Protocol};
 use node::Node;
 use node::net::accept::Shared;
@@ -75,9 +76,9 @@ pub fn bind_all(loaded: &Loaded) -> Result<(Vec<Listening>, Vec<Vec<Bound>>), St
 
 /// Starts to serve the sockets from [`bind_all`].
 pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) -> Result<(), String> {
-    for (row, sockets) in loaded.heads.0.iter().zip(sockets) {
+    for (row, sockets) in TABLE.iter().zip(sockets) {
         // Registering makes the protocol's series appear before its first client.
-        shared.node.metrics.protocol(row.protocol.name);
+        shared.node.metrics.protocol(row.head.protocol.name);
         (row.serve)(&loaded.values, sockets, shared)?;
     }
     Ok(())

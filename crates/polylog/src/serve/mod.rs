@@ -23,7 +23,7 @@ use node::access::{first_users, jwks};
 use node::bucket::tiering::{self, Tiering};
 use node::budget;
 use node::heads::Heads;
-use node::net::accept;
+use node::net::listener::local_address;
 use node::net::loops::Loops;
 use node::process::clock::Clock;
 use node::process::failure::Failure;
@@ -90,7 +90,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node, &storage, settings);
     if storage.mode().uses_directory() {
-        operator_token::publish(&settings.data_dir, accept::local_address(http), &node.logins.operator_token);
+        operator_token::publish(&settings.data_dir, local_address(http), &node.logins.operator_token);
     }
 
     let (protocols, sockets) = listeners::bind_all(loaded)?;

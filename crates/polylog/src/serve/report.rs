@@ -4,8 +4,8 @@
 //! Each head supplies its own lines through `contract::Protocol`, and the crate `cli` supplies the first example.
 
 use super::listeners::Listening;
-use node::net::accept;
 use node::net::listener::Endpoint;
+use node::net::listener::local_address;
 use node::process::notify::Notify;
 use node::settings::{Settings, StorageMode};
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ impl Report {
         text.push_str("\nTry it with stock clients:\n\n");
         let with_examples = self.protocols.iter().filter(|listening| !listening.protocol.try_it.is_empty());
         for endpoint in with_examples.filter_map(|listening| listening.endpoints.first()) {
-            let address = accept::local_address(endpoint.address).to_string();
+            let address = local_address(endpoint.address).to_string();
             for command in endpoint.protocol.try_it {
                 text.push_str(&format!("  {}\n", command.replace("{address}", &address)));
             }
@@ -103,7 +103,7 @@ impl Report {
         let needs_no_quotes =
             |path: &String| path.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
         let program = program.filter(needs_no_quotes).unwrap_or_else(|| "polylog".to_owned());
-        let commands = cli::first_commands(&program, accept::local_address(endpoint.address));
+        let commands = cli::first_commands(&program, local_address(endpoint.address));
         format!("\nTry it in a second terminal:\n\n  {}\n", commands.join("\n  "))
     }
 
