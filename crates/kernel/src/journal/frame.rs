@@ -160,11 +160,18 @@ impl Journal {
     }
 
     pub(crate) fn log(&mut self, entry: Entry) -> Lsn {
+        debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");
         self.make_room(entry::put_bytes(&entry));
         let lsn = self.tail.next();
         entry::put(&mut self.frame.body, &entry);
         self.state.apply(lsn, &entry);
         lsn
+    }
+
+    /// False for a note that its own coordinator would take for the note of a newer version.
+    fn is_readable(&self, entry: &Entry) -> bool {
+        let Entry::Note { which, note } = entry else { return true };
+        self.state.coordinators.get(which).is_none_or(|hosted| hosted.machine.knows(&note.key, note.value.as_deref()))
     }
 
     /// Logs an entry that has already been applied to the state.
@@ -180,6 +187,7 @@ impl Journal {
         self.make_room(bytes);
         let lsn = self.tail.next();
         for entry in entries {
+            debug_assert!(self.is_readable(&entry), "the next start would refuse {entry:?}");
             entry::put(&mut self.frame.body, &entry);
             self.state.apply(lsn, &entry);
         }
