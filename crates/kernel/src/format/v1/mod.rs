@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Version 1 of the kernel's on-disk formats. The first tagged release freezes it; later additions carry a feature bit.
+//! Version 1 of the kernel's on-disk formats. Release 0.1.0 froze this version; later additions carry a feature bit.
 
 pub mod checkpoint;
 pub mod entry;

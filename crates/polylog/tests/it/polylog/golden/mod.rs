@@ -68,6 +68,8 @@ fn the_newest_fixtures_hold_every_kind_of_stored_state() {
         MODES.into_iter().for_each(|mode| write(mode).pack(&release));
     }
     let release = releases().pop().unwrap();
+    let version = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"), ".0");
+    assert!(release.ends_with(version), "version {version} needs its fixtures");
     let missing = MODES.map(|mode| kinds::missing(&Site::unpack(&release, mode)));
     assert!(missing.iter().all(Vec::is_empty), "the fixtures {MODES:?} lack {missing:#?}");
 }
