@@ -112,7 +112,7 @@ fn decode((name, length, part): (BlobName, u64, Part), bytes: &[u8]) -> Result<O
 /// The first position after the head that [`load`] reads, given the segment's last 64 bytes.
 ///
 /// # Errors
-/// Those bytes are damaged, or a newer version wrote them.
+/// The trailer is damaged, or a newer version wrote the segment.
 pub fn start_of_index(name: BlobName, length: u64, trailer: &[u8]) -> Result<u64, String> {
     let (footer_at, _) = Trailer::decode(trailer, name, length).map_err(|error| error.to_string())?.footer();
     Ok(footer_at.min(length.saturating_sub(TAIL_BYTES)))
