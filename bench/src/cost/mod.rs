@@ -78,3 +78,20 @@ fn row(count @ Count { path, unit, value }: &Count, figures: &[Figure]) -> Strin
     let [present, first] = changes.unwrap_or_default();
     format!("{path:<25} {unit:<12} {value:>10} {present:>10} {first:>10}  {}", count.verdict(figures))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_has_both_figures_of_every_path_within_their_limits_and_no_others() {
+        let figures: Vec<Figure> = results::read(&rig::workspace_root().unwrap().join(FIGURES)).unwrap();
+        let expected = PATHS.map(|(path, _)| [(path, Unit::Instructions), (path, Unit::Allocations)]);
+        assert_eq!(figures.len(), expected.as_flattened().len());
+        for &(path, unit) in expected.as_flattened() {
+            let count = Count { path, unit, value: 0.0 };
+            let figure = count.figure(&figures).unwrap_or_else(|| panic!("{FIGURES} lacks the {unit} of {path}"));
+            assert!(Count { value: figure.present, ..count }.verdict(&figures).passes(), "{figure:?}");
+        }
+    }
+}
