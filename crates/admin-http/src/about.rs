@@ -20,7 +20,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let phase = pages.health.phase();
     let node = pages.node.get();
     let figures = node.map(figures).unwrap_or_default();
-    let disk = pages.disk.look().await;
+    let disk = pages.disk.current().await;
     let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),

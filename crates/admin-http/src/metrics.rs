@@ -36,7 +36,7 @@ fn owns_default_namespace(node: &Node) -> bool {
 }
 
 async fn levels(pages: &Pages) -> Levels {
-    let disk = pages.disk.look().await;
+    let disk = pages.disk.current().await;
     let node = pages.node.get();
     Levels {
         version: crate::VERSION,

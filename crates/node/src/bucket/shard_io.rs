@@ -63,7 +63,7 @@ impl ShardIo<'_> {
                 let node = node.clone();
                 self.call(queue, move |_| Mail::Work(jobs::compute(&node, work)));
             }
-            _ => unreachable!("the cell routes all other effects"),
+            _ => unreachable!("the mailbox routes all other effects"),
         }
     }
 

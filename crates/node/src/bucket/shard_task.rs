@@ -2,11 +2,11 @@
 //! The task that connects one epoch of a shard to the bucket.
 //!
 //! ```text
-//! claim -> load -> occupy the cell -> serve <-> stand still
+//! claim -> load -> occupy the mailbox -> serve <-> stand still
 //!                                       |-> checkpoint -> quiesce -> vacate -> release
 //!                                       '-> vacate (lost or damaged)
 //! ```
-//! Owns: the wiring between the cell, the router and `storage::bucket::owner`, which makes every ownership decision.
+//! Owns: the wiring between the mailbox, the router and `storage::bucket::owner`, which makes every ownership decision.
 //! Must not know: object names, or the reason for an order.
 //! Invariant: every completion passes through this task, so no completion outlives its epoch.
 
@@ -52,7 +52,7 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
     let mut task = ShardTask {
         host: &host,
         node,
-        cell: &node.shards[shard.0 as usize],
+        mailbox: &node.shards[shard.0 as usize],
         config: &resources.configs[shard.0 as usize],
         order,
         owner,
@@ -75,7 +75,7 @@ enum Stage {
     Loading(Box<Loader>),
     /// The checkpoint waits for the rest of the log.
     Loaded(Box<Loaded>),
-    /// `lease_end_us` is the cell's value: 0 until the previous owner's lease has ended.
+    /// `lease_end_us` is the mailbox's value: 0 until the previous owner's lease has ended.
     Open {
         lease_end_us: u64,
         has_expired: bool,
@@ -85,7 +85,7 @@ enum Stage {
 struct ShardTask<'a> {
     host: &'a Host,
     node: &'a Arc<Node>,
-    cell: &'a ShardMailbox,
+    mailbox: &'a ShardMailbox,
     config: &'a ShardConfig,
     order: watch::Receiver<Order>,
     owner: Owner,
@@ -119,22 +119,22 @@ impl ShardTask<'_> {
     /// Writes a checkpoint and deletes the log behind it, while the shard still serves.
     async fn shorten_log(&mut self) -> Result<(), End> {
         let deadline_us = now_us() + SHORTEN_US_MAX;
-        let before = self.cell.with(self.node, |shard| shard.figures().checkpoints);
+        let before = self.mailbox.with(self.node, |shard| shard.figures().checkpoints);
         let is_written = |shard: &Shard| shard.idle() || Some(shard.figures().checkpoints) > before;
-        self.cell.send(self.node, Mail::Checkpoint);
+        self.mailbox.send(self.node, Mail::Checkpoint);
         self.serve_until(deadline_us, |task| task.has_reached(is_written)).await?;
         self.serve_until(deadline_us, |task| task.effects.is_empty() && !task.owner.is_trimming()).await
     }
 
     async fn quiesce(&mut self) -> Result<(), End> {
         self.node.router().releasing(self.node, self.config.shard);
-        self.cell.send(self.node, Mail::Quiesce);
+        self.mailbox.send(self.node, Mail::Quiesce);
         self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await
     }
 
     /// Whether the shard has handled all its mail and meets the condition.
     fn has_reached(&self, condition: impl Fn(&Shard) -> bool) -> bool {
-        self.cell.with(self.node, |shard| !self.cell.has_mail() && condition(shard)) == Some(true)
+        self.mailbox.with(self.node, |shard| !self.mailbox.has_mail() && condition(shard)) == Some(true)
     }
 
     async fn serve_until(&mut self, deadline_us: u64, is_done: impl Fn(&Self) -> bool) -> Result<(), End> {
@@ -155,7 +155,7 @@ impl ShardTask<'_> {
         tokio::select! {
             () = self.driver.turn(&mut self.owner) => {}
             Some(effect) = self.effects.recv() => self.io.start(&mut self.owner, effect),
-            Some(mail) = self.io.next_done() => self.cell.send(self.node, mail),
+            Some(mail) = self.io.next_done() => self.mailbox.send(self.node, mail),
             Ok(()) = self.order.changed() => {}
             () = tokio::time::sleep(wait), if wake_us.is_some() => {}
         }
@@ -174,7 +174,7 @@ impl ShardTask<'_> {
             self.handle_event(event)?;
         }
         if had_events {
-            self.cell.drain(self.node);
+            self.mailbox.drain(self.node);
         }
         Ok(had_events)
     }
@@ -184,8 +184,8 @@ impl ShardTask<'_> {
             (Event::Claimed, _) => self.stage = Stage::Loading(Box::new(Loader::new(self.config))),
             // Decoding a large checkpoint must not delay the other shards' tasks.
             (Event::Blob(tag, done), Stage::Loading(loader)) => block_in_place(|| loader.handle(tag, done)),
-            (Event::Blob(tag, done), _) => self.cell.put(self.io.finish_blob(tag, done)),
-            (Event::Wal(done), _) => self.cell.put(self.io.finish_wal(done)),
+            (Event::Blob(tag, done), _) => self.mailbox.put(self.io.finish_blob(tag, done)),
+            (Event::Wal(done), _) => self.mailbox.put(self.io.finish_wal(done)),
             (Event::Opened(log), _) => self.occupy(log)?,
             (Event::Ended(end), _) => return Err(end),
         }
@@ -204,7 +204,7 @@ impl ShardTask<'_> {
         }
     }
 
-    /// Replays the log and puts the shard into its cell, unless a release has dropped the checkpoint.
+    /// Replays the log and puts the shard into its mailbox, unless a release has dropped the checkpoint.
     fn occupy(&mut self, log: WalOpened) -> Result<(), End> {
         let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else { return Ok(()) };
         let (id, epoch, frames, segments) = (self.config.shard, log.epoch, log.frames.len(), loaded.segments());
@@ -215,8 +215,8 @@ impl ShardTask<'_> {
         };
         let mut shard = block_in_place(open).map_err(|error| End::Damaged(describe(&error)))?;
         shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));
-        self.cell.occupy(shard, self.effect_sender.clone());
-        *self.cell.trouble.lock() = None;
+        self.mailbox.occupy(shard, self.effect_sender.clone());
+        *self.mailbox.trouble.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
         self.node.router().opened(self.node, id, epoch);
         self.host.report(id, ShardEvent::Serving { epoch });
@@ -226,7 +226,7 @@ impl ShardTask<'_> {
         Ok(())
     }
 
-    /// Copies the owner's lease to the cell. Returns the time at which the lease begins or ends.
+    /// Copies the owner's lease to the mailbox. Returns the time at which the lease begins or ends.
     fn follow_lease(&mut self) -> Option<u64> {
         let Stage::Open { lease_end_us, has_expired } = &mut self.stage else { return None };
         let (shard, window, now_us) = (self.config.shard, self.owner.answer_window(), now_us());
@@ -234,8 +234,8 @@ impl ShardTask<'_> {
             return Some(window.start);
         }
         if std::mem::replace(lease_end_us, window.end) != window.end {
-            self.cell.set_lease(window.end);
-            self.cell.drain(self.node);
+            self.mailbox.set_lease(window.end);
+            self.mailbox.drain(self.node);
         }
         let had_expired = std::mem::replace(has_expired, window.end <= now_us);
         if *has_expired {
@@ -243,22 +243,22 @@ impl ShardTask<'_> {
             if !had_expired {
                 tracing::warn!(%shard, why, "the lease has expired; commands wait for its renewal");
             }
-            *self.cell.trouble.lock() = Some(format!("shard {shard} cannot renew its lease: {why}"));
+            *self.mailbox.trouble.lock() = Some(format!("shard {shard} cannot renew its lease: {why}"));
             return None;
         }
         if had_expired {
             tracing::info!(%shard, "the lease is renewed");
-            *self.cell.trouble.lock() = None;
+            *self.mailbox.trouble.lock() = None;
         }
         Some(window.end)
     }
 
-    /// Empties the cell, and frees the shard's memory, budget and scratch files.
+    /// Vacates the mailbox, and frees the shard's memory, budget and scratch files.
     fn vacate(&mut self) {
         self.stage = Stage::Empty;
-        let Some(shard) = self.cell.vacate() else { return };
+        let Some(shard) = self.mailbox.vacate() else { return };
         self.node.router().closed(self.node, self.config.shard);
-        self.cell.drain(self.node);
+        self.mailbox.drain(self.node);
         while self.effects.try_recv().is_ok() {}
         self.io.remove_scratch();
         self.config.declared.report(self.config.shard, 0);
@@ -269,7 +269,7 @@ impl ShardTask<'_> {
     /// Tells the operator how the epoch ended.
     fn explain(&self, end: End) -> Closed {
         let shard = self.config.shard;
-        *self.cell.trouble.lock() = None;
+        *self.mailbox.trouble.lock() = None;
         match end {
             End::Overtaken { epoch, node } => Closed::Overtaken { epoch, node: NodeId(node) },
             End::Released => {
@@ -282,7 +282,7 @@ impl ShardTask<'_> {
             }
             End::Damaged(why) | End::Refused(why) => {
                 tracing::error!(%shard, why, "cannot open the shard");
-                *self.cell.trouble.lock() = Some(format!("cannot open shard {shard}: {why}"));
+                *self.mailbox.trouble.lock() = Some(format!("cannot open shard {shard}: {why}"));
                 Closed::Failed
             }
         }

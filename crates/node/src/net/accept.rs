@@ -57,7 +57,7 @@ pub struct Accepted<S: Session> {
 /// Configures a head and starts to accept clients on its listeners. An error says why a listener is unsuitable.
 pub type Serve = fn(&Values, Vec<Bound>, &Arc<Shared>) -> Result<(), String>;
 
-/// The [`Serve`] of a head that speaks a stream of bytes. Connections run on the concrete type, without dynamic dispatch.
+/// The [`Serve`] of a head that speaks a stream of bytes. Connections run on the concrete type.
 pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Shared>) -> Result<(), String> {
     spawn(&H::new(values, &shared.info), listeners, shared);
     Ok(())

@@ -72,20 +72,20 @@ pub fn serve<H: MachineHead<Machine: JsonMachine>>(
 
 async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver: Driver<M>) -> io::Result<End> {
     let (mut reader, mut writer) = stream.split();
-    let (mut input, mut output, mut mail) = (BytesMut::new(), BytesMut::new(), Vec::new());
+    let (mut input, mut output, mut arrived) = (BytesMut::new(), BytesMut::new(), Vec::new());
     let mailbox = driver.mailbox.clone();
     loop {
-        let pending = mailbox.take(&mut mail);
+        let pending = mailbox.take(&mut arrived);
         if pending.close_asked || pending.finish_asked {
             return Ok(End::Closed);
         }
-        for delivery in mail.drain(..) {
+        for mail in arrived.drain(..) {
             let (now, catalog) = (node.clock.now(), node.catalog.load());
-            if let ConnectionMail::Lost(shard) = delivery {
+            if let ConnectionMail::Lost(shard) = mail {
                 send_commands(&mut driver, now);
                 driver.take_loss(shard).into_iter().for_each(|reply| driver.deliver(now, &catalog, reply));
             }
-            driver.deliver(now, &catalog, delivery);
+            driver.deliver(now, &catalog, mail);
         }
         if let Err(reason) = step(&node, &mut driver, &mut input, &mut output) {
             return Ok(End::Fault(reason));

@@ -114,7 +114,7 @@ pub struct Connection<S: Stream> {
     may_upgrade: bool,
     driver: Driver<S>,
     /// The last rebalancing round that this connection saw (`loops.rs`).
-    look: usize,
+    rebalancing: usize,
     bounds: Bounds,
     share: Share,
     /// Pays for a partial request that is too small for `share` to count.
@@ -233,7 +233,7 @@ impl<S: Stream> Connection<S> {
             websocket: None,
             may_upgrade: !S::WEBSOCKET_SUBPROTOCOLS.is_empty(),
             driver,
-            look: 0,
+            rebalancing: 0,
             bounds,
             share,
             input_charge,
@@ -274,7 +274,7 @@ impl<S: Stream> Connection<S> {
         let mut armed_us = u64::MAX;
         loop {
             self.node.loops.run_remote_wakeups();
-            if self.node.loops.should_migrate(&mut self.look) {
+            if self.node.loops.should_migrate(&mut self.rebalancing) {
                 return Outcome::Migrates;
             }
             let now = self.node.clock.now();
@@ -337,8 +337,8 @@ impl<S: Stream> Connection<S> {
     }
 
     fn take_deliveries(&mut self, now: Now) {
-        let mut mail = std::mem::take(&mut self.mail);
-        let pending = self.driver.mailbox.take(&mut mail);
+        let mut arrived = std::mem::take(&mut self.mail);
+        let pending = self.driver.mailbox.take(&mut arrived);
         if pending.close_asked {
             // Close without flushing. The request stays set until the task ends.
             self.closing = Some((self.closing.take().map_or(End::Evicted, |(end, _)| end), now.mono_us));
@@ -348,21 +348,21 @@ impl<S: Stream> Connection<S> {
         }
         if pending.mail {
             let catalog = self.node.catalog.load();
-            for delivery in mail.drain(..) {
-                if let ConnectionMail::Lost(shard) = delivery {
+            for mail in arrived.drain(..) {
+                if let ConnectionMail::Lost(shard) = mail {
                     self.send_commands(now);
                     self.driver.take_loss(shard).into_iter().for_each(|reply| self.deliver(now, &catalog, reply));
                 }
-                self.deliver(now, &catalog, delivery);
+                self.deliver(now, &catalog, mail);
             }
         }
         if !S::IS_MOSTLY_IDLE {
-            self.mail = mail;
+            self.mail = arrived;
         }
     }
 
-    fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: ConnectionMail) {
-        match &delivery {
+    fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
+        match &mail {
             ConnectionMail::Reply(ticket, reply) => {
                 self.unanswered = self.unanswered.saturating_sub(1);
                 if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
@@ -378,7 +378,7 @@ impl<S: Stream> Connection<S> {
             | ConnectionMail::Describe(_)
             | ConnectionMail::Close(_) => {}
         }
-        self.driver.deliver(now, catalog, delivery);
+        self.driver.deliver(now, catalog, mail);
     }
 
     /// The session accepts requests only while their responses can be buffered.
@@ -730,7 +730,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Waits for a delivery, memory, socket readiness or the timer.
+    /// Waits for mail, memory, socket readiness or the timer.
     async fn event(&mut self, now: Now, mut sleep: Pin<&mut Sleep>) -> Event {
         if self.input.is_empty() {
             // An idle connection holds no buffer.

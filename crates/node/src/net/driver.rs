@@ -93,10 +93,10 @@ impl<S: Session> Driver<S> {
     }
 
     /// Handles one entry of the mailbox.
-    pub fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: ConnectionMail) {
+    pub fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
         self.renew_access(now, catalog);
-        self.meter_mail(now, &delivery);
-        let event = match delivery {
+        self.meter_mail(now, &mail);
+        let event = match mail {
             ConnectionMail::Reply(ticket, reply) => Event::Reply(ticket, reply),
             ConnectionMail::Wake(watch) => Event::Wake(watch),
             ConnectionMail::Records(records) => Event::Records(records),
@@ -207,14 +207,14 @@ impl<S: Session> Driver<S> {
         if self.node.forwarding.get().is_some() {
             return self.unrouted.push(Submission { shard, ctx, ticket, command });
         }
-        let Some(cell) = self.node.shard(shard) else {
+        let Some(shard_mailbox) = self.node.shard(shard) else {
             if let Some(reply) = Reply::not_owner(&command) {
                 self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
             }
             return;
         };
         self.has_submitted = true;
-        cell.put(Mail::Command { ctx, ticket, command });
+        shard_mailbox.put(Mail::Command { ctx, ticket, command });
         if !self.mailed.contains(&shard) {
             self.mailed.push(shard);
         }
@@ -229,8 +229,8 @@ impl<S: Session> Driver<S> {
             forwarding.submit(&self.node, std::mem::take(&mut self.unrouted));
         }
         self.has_flushed |= !self.mailed.is_empty();
-        for cell in self.mailed.drain(..).filter_map(|shard| self.node.shard(shard)) {
-            cell.drain(&self.node);
+        for shard_mailbox in self.mailed.drain(..).filter_map(|shard| self.node.shard(shard)) {
+            shard_mailbox.drain(&self.node);
         }
     }
 
@@ -261,8 +261,8 @@ impl<S: Session> Driver<S> {
     }
 
     /// Charges records before the session sees them, so that their answer can carry the throttle time.
-    fn meter_mail(&mut self, now: Now, delivery: &ConnectionMail) {
-        match delivery {
+    fn meter_mail(&mut self, now: Now, mail: &ConnectionMail) {
+        match mail {
             ConnectionMail::Reply(ticket, reply) => self.meter.note_reply(now.mono_us, *ticket, reply),
             ConnectionMail::Records(records) if self.meter.is_limited() => {
                 self.meter.note_records(now.mono_us, records.iter().map(|delivery| delivery.record.len()).sum());
@@ -336,10 +336,10 @@ impl<S: Session> Drop for Driver<S> {
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.leave(&self.node, ctx.holder, std::mem::take(&mut self.unrouted));
         } else if self.has_submitted {
-            for cell in &self.node.shards {
-                cell.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+            for shard_mailbox in &self.node.shards {
+                shard_mailbox.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
                 // Another task drains the mailbox, because this thread may be unwinding.
-                cell.drain_soon(&self.node);
+                shard_mailbox.drain_soon(&self.node);
             }
         }
     }

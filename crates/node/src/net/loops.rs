@@ -141,7 +141,7 @@ impl Loop {
 pub struct Loops {
     all: Vec<Arc<Loop>>,
     /// Number of the current rebalancing round. A connection counts once per round.
-    look: AtomicUsize,
+    rebalancing: AtomicUsize,
     /// The loop that receives new and migrating connections.
     open: AtomicUsize,
 }
@@ -224,11 +224,11 @@ impl Loops {
         }
     }
 
-    /// Counts a running connection as active and returns whether it must migrate. `look` stores the connection's last
+    /// Counts a running connection as active and returns whether it must migrate. `seen` stores the connection's last
     /// round, initially 0.
-    pub fn should_migrate(&self, look: &mut usize) -> bool {
-        let now = self.look.load(Ordering::Relaxed);
-        if std::mem::replace(look, now) == now {
+    pub fn should_migrate(&self, seen: &mut usize) -> bool {
+        let now = self.rebalancing.load(Ordering::Relaxed);
+        if std::mem::replace(seen, now) == now {
             return false;
         }
         let Some(own) = self.all.get(LoopId::here().0) else { return false };
@@ -257,7 +257,7 @@ impl Loops {
             self.open.store(to, Ordering::Relaxed);
             self.all[from].leaving_count.store(count, Ordering::Relaxed);
         }
-        self.look.fetch_add(1, Ordering::Relaxed);
+        self.rebalancing.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Wakes tasks on any loop.

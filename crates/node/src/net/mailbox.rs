@@ -78,16 +78,16 @@ pub struct Pending {
 }
 
 impl ConnectionMailbox {
-    /// Adds a delivery. The caller wakes the returned task after releasing all locks.
-    pub fn push(&self, delivery: ConnectionMail) -> Option<Sleeper> {
+    /// Adds mail. The caller wakes the returned task after releasing all locks.
+    pub fn push(&self, mail: ConnectionMail) -> Option<Sleeper> {
         let mut inner = self.inner.lock();
-        inner.mail.push(delivery);
+        inner.mail.push(mail);
         inner.waker.take()
     }
 
-    /// Adds a delivery and wakes the task. The caller must hold no lock.
-    pub fn tell(&self, delivery: ConnectionMail) {
-        if let Some(sleeper) = self.push(delivery) {
+    /// Adds mail and wakes the task. The caller must hold no lock.
+    pub fn tell(&self, mail: ConnectionMail) {
+        if let Some(sleeper) = self.push(mail) {
             sleeper.waker.wake();
         }
     }
@@ -122,7 +122,7 @@ impl ConnectionMailbox {
         Pending { mail: !into.is_empty(), close_asked: inner.close_asked, finish_asked: inner.finish_asked }
     }
 
-    /// Ready if a delivery, a close request or an unseen finish request is pending.
+    /// Ready if mail, a close request or an unseen finish request is pending.
     pub fn poll(&self, context: &Context<'_>, seen_finish: bool) -> Poll<()> {
         let mut inner = self.inner.lock();
         if !inner.mail.is_empty() || inner.close_asked || (inner.finish_asked && !seen_finish) {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Drives the node's [`Router`] from sessions, cells, links and a timer.
+//! Drives the node's [`Router`] from sessions, shards, links and a timer.
 //!
 //! Owns: the router's lock. Must not know: where a command goes, or what happens when an owner is lost.
 //!
 //! Outputs enter mailboxes and send queues under the lock, which keeps their order. Encoding, decoding,
-//! wakeups and drains happen outside the lock. A cell calls in under its token, so no token is taken under the lock.
+//! wakeups and drains happen outside the lock. A shard calls in under its token, so no token is taken under the lock.
 
 use super::link::{Link, LinkHandler};
 use crate::budget;
@@ -147,7 +147,7 @@ impl Forwarding {
         ForwardLevels { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes }
     }
 
-    /// The shard's cell takes mail from now on. Call this before the shard's first effect.
+    /// The shard's mailbox takes mail from now on. Call this before the shard's first effect.
     pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch) {
         self.run(node, Drain::InTask, |state, now| state.router.shard_opened(now, shard, epoch));
     }
@@ -167,7 +167,7 @@ impl Forwarding {
         self.run(node, Drain::InTask, |state, now| {
             for effect in effects {
                 let returned = state.router.handle_effect(now, shard, effect);
-                assert!(returned.is_none(), "a cell carries out the effects on its storage by itself");
+                assert!(returned.is_none(), "a mailbox carries out the effects on its storage by itself");
             }
         });
     }
@@ -292,9 +292,7 @@ impl State {
                 }
             }
             Output::Session(holder, event) => {
-                deferred
-                    .sleepers
-                    .extend(node.holders.mailbox(holder).and_then(|mailbox| mailbox.push(delivery(event))));
+                deferred.sleepers.extend(node.holders.mailbox(holder).and_then(|mailbox| mailbox.push(mail_of(event))));
             }
             Output::Send(peer, message) => {
                 let Some(wire) = self.wires.get(&peer) else { return };
@@ -323,10 +321,10 @@ impl Deferred {
         if self.has_new_access {
             node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));
         }
-        for cell in self.shards.into_iter().filter_map(|shard| node.shard(shard)) {
+        for mailbox in self.shards.into_iter().filter_map(|shard| node.shard(shard)) {
             match drain {
-                Drain::Here => cell.drain(node),
-                Drain::InTask => cell.drain_soon(node),
+                Drain::Here => mailbox.drain(node),
+                Drain::InTask => mailbox.drain_soon(node),
             }
         }
     }
@@ -340,7 +338,7 @@ fn mail(input: Input) -> Mail {
     }
 }
 
-fn delivery(event: Event) -> ConnectionMail {
+fn mail_of(event: Event) -> ConnectionMail {
     match event {
         Event::Reply(ticket, reply) => ConnectionMail::Reply(ticket, reply),
         Event::Wake(watch) => ConnectionMail::Wake(watch),

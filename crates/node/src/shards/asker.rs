@@ -117,8 +117,8 @@ impl ShardClient {
                 in_flight -= 1;
                 take(ticket.0 as usize, reply);
             };
-            for delivery in self.mail.drain(..) {
-                match (delivery, self.node.forwarding.get()) {
+            for mail in self.mail.drain(..) {
+                match (mail, self.node.forwarding.get()) {
                     (ConnectionMail::Reply(ticket, reply), _) => answered((ticket, reply)),
                     (ConnectionMail::Lost(shard), Some(forwarding)) => {
                         forwarding.take_loss(&self.node, self.holder, shard).into_iter().for_each(&mut answered);
@@ -155,13 +155,16 @@ impl ShardClient {
         }
         let shards: BTreeSet<ShardId> = wave.iter().map(|submission| submission.shard).collect();
         for Submission { shard, ctx, ticket, command } in wave {
-            if let Some(cell) = self.node.shard(shard) {
-                cell.put(Mail::Command { ctx, ticket, command });
+            if let Some(shard_mailbox) = self.node.shard(shard) {
+                shard_mailbox.put(Mail::Command { ctx, ticket, command });
             } else if let Some(reply) = Reply::not_owner(&command) {
                 self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
             }
         }
-        shards.into_iter().filter_map(|shard| self.node.shard(shard)).for_each(|cell| cell.drain(&self.node));
+        shards
+            .into_iter()
+            .filter_map(|shard| self.node.shard(shard))
+            .for_each(|shard_mailbox| shard_mailbox.drain(&self.node));
     }
 }
 

@@ -40,7 +40,7 @@ impl DiskUsage {
     }
 
     /// Returns the usage, at most `CACHE_AGE_MAX` old. Returns `None` without a directory or if `statvfs` fails.
-    pub async fn look(&self) -> Option<Usage> {
+    pub async fn current(&self) -> Option<Usage> {
         let dir = self.dir.clone()?;
         let mut last = self.last.lock().await;
         if let Some((at, usage)) = *last

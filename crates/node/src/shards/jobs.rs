@@ -305,7 +305,7 @@ fn making(kind: BlobKind) -> BackgroundKind {
         BlobKind::Segment => BackgroundKind::Segment,
         BlobKind::Checkpoint => BackgroundKind::Checkpoint,
         BlobKind::Scratch => BackgroundKind::Scratch,
-        // Only the WAL writes slots, so the medium rejects such a put.
+        // Only the WAL writes slots, so the back end rejects such a put.
         BlobKind::Slot => BackgroundKind::Segment,
     }
 }
@@ -316,7 +316,7 @@ fn total(parts: &[Bytes]) -> u64 {
 
 /// Sends a completion to a shard.
 pub fn answer(node: &Arc<Node>, shard: ShardId, mail: Mail) {
-    if let Some(cell) = node.shard(shard) {
-        cell.send(node, mail);
+    if let Some(mailbox) = node.shard(shard) {
+        mailbox.send(node, mail);
     }
 }

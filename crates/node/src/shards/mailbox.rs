@@ -16,8 +16,8 @@
 //!
 //! Effects are routed under the token, which preserves their order. Wakeups follow after the unlock.
 //!
-//! With `storage = "bucket"`, shards come and go. An empty cell drops its mail, because the router answers every open
-//! command. A cell without a valid lease stands still: the mail waits, and no effect leaves the shard.
+//! With `storage = "bucket"`, shards come and go. A vacant mailbox drops its mail, because the router answers every open
+//! command. A mailbox without a valid lease stands still: the mail waits, and no effect leaves the shard.
 //!
 //! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
 //! reading while the mailbox exceeds `MAILBOX_BYTES_MAX` or `STILL_MAIL_MAX`.
@@ -121,7 +121,7 @@ fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
     }
 }
 
-/// The contents of a cell that is not empty.
+/// The contents of a mailbox that has its shard.
 struct Occupant {
     shard: Shard,
     /// `None` for a shard that never leaves this node.
@@ -175,7 +175,7 @@ enum Stopped {
 }
 
 impl ShardMailbox {
-    /// Wraps an opened shard after `hello`, or makes an empty cell.
+    /// Wraps an opened shard after `hello`, or makes a vacant mailbox.
     pub fn new(id: ShardId, shard: Option<Shard>) -> ShardMailbox {
         ShardMailbox {
             id,
@@ -191,7 +191,7 @@ impl ShardMailbox {
         }
     }
 
-    /// Puts a shard into the empty cell, and drops older mail. The shard stands still until `set_lease`.
+    /// Puts a shard into the vacant mailbox, and drops older mail. The shard stands still until `set_lease`.
     pub fn occupy(&self, shard: Shard, io: UnboundedSender<Effect>) {
         let mut token = self.token.lock();
         assert!(token.is_none(), "shard {} is open twice", self.id);
@@ -209,7 +209,7 @@ impl ShardMailbox {
         }
     }
 
-    /// Empties the cell. On return, no thread routes an effect of the shard any more. Call `drain` afterwards.
+    /// Vacates the mailbox. On return, no thread routes an effect of the shard any more. Call `drain` afterwards.
     pub fn vacate(&self) -> Option<Shard> {
         self.token.lock().take().map(|occupant| occupant.shard)
     }
@@ -278,9 +278,9 @@ impl ShardMailbox {
         }
     }
 
-    /// Runs a read-only closure on the shard between two drains. Returns `None` for an empty cell.
-    pub fn with<R>(&self, node: &Arc<Node>, look: impl FnOnce(&Shard) -> R) -> Option<R> {
-        let result = self.token.lock().as_ref().map(|occupant| look(&occupant.shard));
+    /// Runs a read-only closure on the shard between two drains. Returns `None` for a vacant mailbox.
+    pub fn with<R>(&self, node: &Arc<Node>, read: impl FnOnce(&Shard) -> R) -> Option<R> {
+        let result = self.token.lock().as_ref().map(|occupant| read(&occupant.shard));
         // Senders that found the token taken rely on this check.
         if !self.mailbox.lock().is_empty() {
             self.drain(node);
@@ -290,11 +290,14 @@ impl ShardMailbox {
 
     /// Takes the images of all shards at one instant. No other code waits for a token while it holds a token.
     pub fn images(node: &Arc<Node>) -> Vec<ShardImage> {
-        let tokens: Vec<_> = node.shards.iter().map(|cell| cell.token.lock()).collect();
-        assert!(node.shards.iter().all(|cell| !cell.broken.load(Ordering::Acquire)), "a broken shard has no image");
+        let tokens: Vec<_> = node.shards.iter().map(|mailbox| mailbox.token.lock()).collect();
+        assert!(
+            node.shards.iter().all(|mailbox| !mailbox.broken.load(Ordering::Acquire)),
+            "a broken shard has no image"
+        );
         let images = tokens.into_iter().filter_map(|token| Some(token.as_ref()?.shard.image())).collect();
         // Senders that found a token taken rely on these drains.
-        node.shards.iter().for_each(|cell| cell.drain(node));
+        node.shards.iter().for_each(|mailbox| mailbox.drain(node));
         images
     }
 
@@ -317,7 +320,7 @@ impl ShardMailbox {
             self.drop_mail();
             return Stopped::Empty;
         };
-        let panic_is_fatal = PanicIsFatal { node, cell: self };
+        let panic_is_fatal = PanicIsFatal { node, mailbox: self };
         let started = node.clock.mono_us();
         let mut spent_us = 0;
         let mut mails: Vec<Mail> = Vec::new();
@@ -423,7 +426,7 @@ impl ShardMailbox {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
                 if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
                     // A shard needs the tables only for its next command, and that command drains the mailbox.
-                    node.shards.iter().for_each(|cell| cell.put(Mail::Access(part.access.clone())));
+                    node.shards.iter().for_each(|mailbox| mailbox.put(Mail::Access(part.access.clone())));
                 }
             }
             Effect::Wal(op) => {
@@ -460,8 +463,8 @@ impl ShardMailbox {
         }
         for peer in after.peers {
             // Use a task, so two shards that message each other cannot recurse.
-            if let Some(cell) = node.shard(peer) {
-                cell.drain_soon(node);
+            if let Some(mailbox) = node.shard(peer) {
+                mailbox.drain_soon(node);
             }
         }
     }
@@ -482,9 +485,9 @@ impl ShardMailbox {
         }
         let (id, for_task) = (self.id, node.clone());
         node.runtime.spawn(async move {
-            if let Some(cell) = for_task.shard(id) {
-                cell.handed_over.store(false, Ordering::Release);
-                cell.drain(&for_task);
+            if let Some(mailbox) = for_task.shard(id) {
+                mailbox.handed_over.store(false, Ordering::Release);
+                mailbox.drain(&for_task);
             }
         });
     }
@@ -493,13 +496,13 @@ impl ShardMailbox {
 /// Makes a panic inside a shard fatal, because the state may be inconsistent. Recovery then restores the durable state.
 struct PanicIsFatal<'a> {
     node: &'a Arc<Node>,
-    cell: &'a ShardMailbox,
+    mailbox: &'a ShardMailbox,
 }
 
 impl Drop for PanicIsFatal<'_> {
     fn drop(&mut self) {
-        self.cell.broken.store(true, Ordering::Release);
-        self.node.failure.report(format!("a bug in shard {}: see the panic above", self.cell.id));
+        self.mailbox.broken.store(true, Ordering::Release);
+        self.node.failure.report(format!("a bug in shard {}: see the panic above", self.mailbox.id));
     }
 }
 
@@ -615,42 +618,42 @@ pub mod tests {
     #[test]
     fn a_shard_without_a_lease_handles_no_mail_until_the_renewal() {
         let Rig { node, runtime: _runtime } = rig();
-        let (cell, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
-        cell.start(&node);
-        cell.occupy(cell.vacate().unwrap(), io);
-        cell.set_lease(s3::now_us());
-        cell.send(&node, declare(&node, "t").1);
-        assert_eq!((cell.has_mail(), cell.timeout_us(), effects.len()), (true, None, 0));
-        cell.set_lease(u64::MAX);
-        cell.drain(&node);
+        let (mailbox, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        mailbox.start(&node);
+        mailbox.occupy(mailbox.vacate().unwrap(), io);
+        mailbox.set_lease(s3::now_us());
+        mailbox.send(&node, declare(&node, "t").1);
+        assert_eq!((mailbox.has_mail(), mailbox.timeout_us(), effects.len()), (true, None, 0));
+        mailbox.set_lease(u64::MAX);
+        mailbox.drain(&node);
         assert!(matches!(effects.try_recv(), Ok(Effect::Wal(_))));
     }
 
     #[test]
     fn small_mail_fills_the_mailbox_of_a_shard_that_stands_still() {
         let Rig { node, runtime: _runtime } = rig();
-        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
-        cell.occupy(cell.vacate().unwrap(), io);
-        (0..STILL_MAIL_MAX).for_each(|_| cell.send(&node, Mail::Timeout));
-        assert!(!cell.is_full());
-        cell.send(&node, Mail::Timeout);
-        assert!(cell.is_full());
-        cell.vacate();
-        cell.drain(&node);
-        assert!(!cell.is_full() && !cell.has_mail());
+        let (mailbox, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        mailbox.occupy(mailbox.vacate().unwrap(), io);
+        (0..STILL_MAIL_MAX).for_each(|_| mailbox.send(&node, Mail::Timeout));
+        assert!(!mailbox.is_full());
+        mailbox.send(&node, Mail::Timeout);
+        assert!(mailbox.is_full());
+        mailbox.vacate();
+        mailbox.drain(&node);
+        assert!(!mailbox.is_full() && !mailbox.has_mail());
     }
 
     #[test]
     fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
         let Rig { node, runtime: _runtime } = rig();
-        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
-        cell.start(&node);
-        let shard = cell.vacate().unwrap();
-        assert_eq!(cell.with(&node, Shard::epoch), None);
-        cell.put(Mail::Wal(WalDone::Failed(StorageError::Closed)));
-        cell.occupy(shard, io);
-        cell.set_lease(u64::MAX);
-        cell.drain(&node);
+        let (mailbox, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        mailbox.start(&node);
+        let shard = mailbox.vacate().unwrap();
+        assert_eq!(mailbox.with(&node, Shard::epoch), None);
+        mailbox.put(Mail::Wal(WalDone::Failed(StorageError::Closed)));
+        mailbox.occupy(shard, io);
+        mailbox.set_lease(u64::MAX);
+        mailbox.drain(&node);
         assert!(!node.failure.happened());
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Opens the storage and recovers its shards.
 //!
-//! Owns: the choice of medium, the directory's lock and identity, the order of recovery.
+//! Owns: the choice of the back end, the directory's lock and identity, the order of recovery.
 //! Must not know: sockets, threads.
 //!
 //! ```text
@@ -71,7 +71,7 @@ pub struct StorageSettings {
     pub values: Values,
 }
 
-enum Medium {
+enum BackEnd {
     /// All other disk handles derive from `disk` and share its open files.
     Local {
         identity: Identity,
@@ -88,16 +88,16 @@ enum Medium {
     },
 }
 
-/// An opened medium.
+/// An opened back end.
 pub struct Storage {
     /// 22 characters.
     pub cluster_id: String,
     settings: StorageSettings,
     shard_count: u32,
-    medium: Medium,
+    back_end: BackEnd,
 }
 
-/// A shard's WAL on any medium.
+/// A shard's WAL on any back end.
 pub enum AnyWal {
     Local(Box<LocalWal<RealDisk>>),
     Memory(MemoryWal),
@@ -171,7 +171,7 @@ impl Storage {
                 cluster_id: base64::write_id(&random::bytes::<16>()),
                 settings: settings.clone(),
                 shard_count: settings.shards.unwrap_or(SHARDS_DEFAULT),
-                medium: Medium::Memory(MemoryStorage::new()),
+                back_end: BackEnd::Memory(MemoryStorage::new()),
             });
         }
         let dir = settings.data_dir.display();
@@ -186,7 +186,7 @@ impl Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
             settings: settings.clone(),
             shard_count: identity.shard_count,
-            medium: Medium::Local { identity, disk, _lock: lock },
+            back_end: BackEnd::Local { identity, disk, _lock: lock },
         })
     }
 
@@ -210,24 +210,24 @@ impl Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
             settings: settings.clone(),
             shard_count: identity.shard_count,
-            medium: Medium::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },
+            back_end: BackEnd::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },
         })
     }
 
     /// The store, the cluster id and the scratch disk, if the log is in a bucket.
     pub fn bucket(&self) -> Option<(&Store, [u8; 16], &RealDisk)> {
-        let Medium::Bucket { store, cluster_id, disk, .. } = &self.medium else { return None };
+        let BackEnd::Bucket { store, cluster_id, disk, .. } = &self.back_end else { return None };
         Some((store, *cluster_id, disk))
     }
 
     /// The directory's identity and a disk handle, if segments move to a bucket.
     pub fn tiered(&self) -> Option<(Identity, RealDisk)> {
-        let Medium::Local { identity, disk, .. } = &self.medium else { return None };
+        let BackEnd::Local { identity, disk, .. } = &self.back_end else { return None };
         (self.mode() == StorageMode::Tiered).then(|| (*identity, disk.another()))
     }
 
     pub fn has_local_log(&self) -> bool {
-        matches!(self.medium, Medium::Local { .. })
+        matches!(self.back_end, BackEnd::Local { .. })
     }
 
     /// The value of the `storage` setting.
@@ -251,7 +251,7 @@ impl Storage {
             shards.push(opened);
             wals.push(wal);
         }
-        if let Medium::Local { identity, disk, .. } = &mut self.medium {
+        if let BackEnd::Local { identity, disk, .. } = &mut self.back_end {
             *identity = identity::finish(disk, *identity).map_err(|error| error.to_string())?;
         }
         let epochs: Arc<[ShardEpoch]> = shards.iter().map(Shard::epoch).collect();
@@ -301,7 +301,7 @@ impl Storage {
         let loaded_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its log"));
         let mut log = None;
-        if let Medium::Local { identity, disk, .. } = &self.medium {
+        if let BackEnd::Local { identity, disk, .. } = &self.back_end {
             let options = WalOptions {
                 epoch_min: loaded.epoch(),
                 lent: loaded.lent_slots(),
@@ -330,7 +330,7 @@ impl Storage {
         let shard = config.shard;
         let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
         let started_us = clock.mono_us();
-        if let Medium::Local { disk, .. } = &self.medium {
+        if let BackEnd::Local { disk, .. } = &self.back_end {
             let removed = LocalBlobs::new(disk.another()).clean_tmp(shard).map_err(|error| failed(&error))?;
             if removed > 0 {
                 tracing::info!(%shard, removed, "removed incomplete files from the previous run");
@@ -373,11 +373,11 @@ impl Storage {
         log: Option<(WalOptions, Survey)>,
     ) -> Result<(AnyWal, WalOpened), String> {
         let from = loaded.wal_from();
-        match (&self.medium, log) {
-            (Medium::Memory(storage), _) => MemoryWal::open(storage, shard, from, loaded.epoch())
+        match (&self.back_end, log) {
+            (BackEnd::Memory(storage), _) => MemoryWal::open(storage, shard, from, loaded.epoch())
                 .map(|(wal, opened)| (AnyWal::Memory(wal), opened))
                 .map_err(|error| wal_failure(shard, loaded, &error)),
-            (Medium::Local { disk, .. }, Some((options, found))) => {
+            (BackEnd::Local { disk, .. }, Some((options, found))) => {
                 LocalWal::resume(disk.another(), options, from, found)
                     .map(|(wal, opened)| (AnyWal::Local(Box::new(wal)), opened))
                     .map_err(|error| wal_failure(shard, loaded, &error))
@@ -414,17 +414,17 @@ impl Storage {
 
     /// A blob handle for a reader thread.
     pub fn blobs_for_reading(&self) -> Box<dyn Blobs + Send> {
-        match &self.medium {
-            Medium::Memory(storage) => Box::new(storage.blobs()),
-            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
+        match &self.back_end {
+            BackEnd::Memory(storage) => Box::new(storage.blobs()),
+            BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
         }
     }
 
     /// A blob handle for the writer thread. Its writes are paced, so WAL syncs do not queue behind them.
     pub fn blobs_for_writing(&self) -> Box<dyn Blobs + Send> {
-        match &self.medium {
-            Medium::Memory(storage) => Box::new(storage.blobs()),
-            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => {
+        match &self.back_end {
+            BackEnd::Memory(storage) => Box::new(storage.blobs()),
+            BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => {
                 Box::new(LocalBlobs::new(disk.another().paced()))
             }
         }
@@ -432,9 +432,9 @@ impl Storage {
 
     /// A disk handle for filling WAL slots, or `None` for in-memory storage.
     pub fn disk(&self) -> Option<RealDisk> {
-        match &self.medium {
-            Medium::Memory(_) => None,
-            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Some(disk.another()),
+        match &self.back_end {
+            BackEnd::Memory(_) => None,
+            BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => Some(disk.another()),
         }
     }
 }

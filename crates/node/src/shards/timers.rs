@@ -15,12 +15,12 @@ pub fn start(node: &Arc<Node>) {
 }
 
 async fn keep(node: &Arc<Node>, shard: ShardId) {
-    let Some(cell) = node.shard(shard) else { return };
+    let Some(mailbox) = node.shard(shard) else { return };
     loop {
-        match cell.timeout_us() {
-            None => cell.timeout_earlier.notified().await,
+        match mailbox.timeout_us() {
+            None => mailbox.timeout_earlier.notified().await,
             Some(at) if at <= node.clock.mono_us() => {
-                cell.send_timeout(node);
+                mailbox.send_timeout(node);
                 // During a long job, a shard requests its next timeout immediately.
                 tokio::task::yield_now().await;
             }
@@ -28,7 +28,7 @@ async fn keep(node: &Arc<Node>, shard: ShardId) {
                 let due = tokio::time::sleep_until(node.clock.instant(at).into());
                 tokio::select! {
                     () = due => {}
-                    () = cell.timeout_earlier.notified() => {}
+                    () = mailbox.timeout_earlier.notified() => {}
                 }
             }
         }

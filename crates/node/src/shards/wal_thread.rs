@@ -229,8 +229,8 @@ impl Lane {
                 }
                 WalDone::Lent { .. } | WalDone::Free | WalDone::SpillWanted => {}
             }
-            if let Some(cell) = node.shard(self.shard) {
-                cell.send(node, Mail::Wal(done));
+            if let Some(mailbox) = node.shard(self.shard) {
+                mailbox.send(node, Mail::Wal(done));
             }
         }
         if let Some(preparation) = self.wal.take_preparation() {

@@ -137,10 +137,11 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
         tracing::info!(connections = node.holders.count(), "closing connections with unfinished requests");
         node.holders.each(|mailbox| mailbox.ask_close());
     }
-    for cell in &node.shards {
-        cell.send(node, Mail::Checkpoint);
+    for mailbox in &node.shards {
+        mailbox.send(node, Mail::Checkpoint);
     }
-    let idle = || node.failure.happened() || node.shards.iter().all(|cell| cell.with(node, Shard::idle) != Some(false));
+    let idle =
+        || node.failure.happened() || node.shards.iter().all(|mailbox| mailbox.with(node, Shard::idle) != Some(false));
     if !until(deadline, idle).await {
         tracing::warn!("stopped before the checkpoint was written: the next start replays the WAL instead");
     }

@@ -102,7 +102,7 @@ impl Running<'_> {
                 // A shard needs this fact only for its next input, and that input drains the mailbox.
                 Event::Evicted(name) => node.shards[name.shard.0 as usize].put(Mail::Evicted(name.number)),
                 Event::ImagesWanted => self.tier.handle_images(node.clock.now().wall_ms, ShardMailbox::images(node)),
-                Event::CheckpointWanted => node.shards.iter().for_each(|cell| cell.send(node, Mail::Checkpoint)),
+                Event::CheckpointWanted => node.shards.iter().for_each(|mailbox| mailbox.send(node, Mail::Checkpoint)),
                 Event::Claimed => self.status.send_modify(|status| status.is_claimed = true),
                 Event::Finished => self.status.send_modify(|status| status.is_finished = true),
                 Event::Warning(text) => tracing::warn!("{text}"),
