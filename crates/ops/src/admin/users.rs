@@ -9,6 +9,7 @@ use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
+use kernel::auth::access::ADMINISTRATOR;
 use kernel::auth::facts::{Account, FactKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,10 +63,14 @@ fn row(access: &Access, name: &str, account: &Account) -> User {
 }
 
 impl Admin {
-    /// Returns the caller's own user.
+    /// Returns the caller's own user. The local operator has no account, and appears as a nameless administrator.
     pub fn whoami(&self) -> Result<User> {
         let name = self.require(Right::Manage)?;
-        self.account(name).map(|account| row(&self.host.catalog().access, name, &account))
+        let account = match self.is_operator() {
+            true => Arc::new(Account { tags: vec![ADMINISTRATOR.into()], ..Account::default() }),
+            false => self.account(name)?,
+        };
+        Ok(row(&self.host.catalog().access, name, &account))
     }
 
     pub fn users(&self, query: &Query) -> Result<Page<User>> {
