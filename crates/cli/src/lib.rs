@@ -12,6 +12,20 @@
 //!
 //! Owns: flags, output and exit codes. Must not know: how a node serves, or how an operation works.
 
+#![deny(clippy::print_stderr)]
+
+/// Like `eprint!`, but survives a closed standard error, where no message could report the failure.
+macro_rules! tell_inline {
+    ($($text:tt)*) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($text)*));
+    }};
+}
+
+/// Like `tell_inline!`, with a line break.
+macro_rules! tell {
+    ($($text:tt)*) => { tell_inline!("{}\n", format_args!($($text)*)) };
+}
+
 mod commands;
 pub mod help;
 pub mod outcome;

@@ -33,7 +33,7 @@ pub fn finish(outcome: Result<(), CommandError>) -> ExitCode {
     let Err(CommandError { exit, text }) = outcome else { return ExitCode::SUCCESS };
     if !text.is_empty() {
         // The text may quote a broker or the name of an object.
-        eprintln!("polylog: {}", text.lines().map(plain).collect::<Vec<_>>().join("\n"));
+        tell!("polylog: {}", text.lines().map(plain).collect::<Vec<_>>().join("\n"));
     }
     ExitCode::from(exit)
 }

@@ -128,7 +128,7 @@ impl Consume {
         clamp(&mut positions, &bounds);
         for partition in positions.keys().filter(|partition| positions.get(*partition) != asked.get(*partition)) {
             let (first, end) = bounds.get(partition).copied().unwrap_or_default();
-            eprintln!(
+            tell!(
                 "polylog: start position out of range: {}-{partition} has offsets {first} to {end} (exclusive)",
                 topic.name
             );
@@ -198,7 +198,7 @@ fn read_once(
     ends: &BTreeMap<i32, i64>,
     printer: &mut Printer<'_>,
 ) -> Result<(), CommandError> {
-    let pieces = fetcher.poll(client, Duration::from_millis(WAIT_MS), &mut |jump| eprintln!("polylog: {jump}"))?;
+    let pieces = fetcher.poll(client, Duration::from_millis(WAIT_MS), &mut |jump| tell!("polylog: {jump}"))?;
     for piece in &pieces {
         let end = ends.get(&piece.partition).copied().unwrap_or(i64::MAX);
         fetcher.walk::<CommandError>(piece, |offset, record| {
@@ -248,7 +248,7 @@ impl GroupConsumer<'_> {
                 Err(error) => return Err(error.into()),
             };
             if partitions.is_empty() && !self.follow {
-                eprintln!("polylog: all partitions are assigned to other members of group {:?}", self.group);
+                tell!("polylog: all partitions are assigned to other members of group {:?}", self.group);
             }
             let committed = self.committed(client, &partitions)?;
             let mut read = resolve(client, self.topic, &partitions, self.from, self.bounds)?;
@@ -302,7 +302,7 @@ impl GroupConsumer<'_> {
                 Membership::Member => {}
                 Membership::Rebalancing => return Ok(false),
                 Membership::Lost => {
-                    eprintln!("polylog: removed from group {:?}; rejoining", self.group);
+                    tell!("polylog: removed from group {:?}; rejoining", self.group);
                     return Ok(false);
                 }
             }

@@ -49,7 +49,7 @@ impl DefinitionsCommand {
             DefinitionsCommand::Export(Export { vhost, api }) => {
                 let all = api.call("definitions", "GET", &path(vhost.as_ref()), None)?;
                 if let Some(note) = all["polylog_note"].as_str() {
-                    eprintln!("polylog: {}", plain(note));
+                    tell!("polylog: {}", plain(note));
                 }
                 Output::new(true).document(&all)
             }
@@ -57,7 +57,7 @@ impl DefinitionsCommand {
                 let name = file.display().to_string();
                 let all = read(file).map_err(|why| CommandError::usage(format!("{name}: {why}")))?;
                 let Imported { skipped } = parse(api.call(&name, "POST", &path(vhost.as_ref()), Some(&all))?)?;
-                skipped.iter().for_each(|part| eprintln!("polylog: skipped {}", plain(part)));
+                skipped.iter().for_each(|part| tell!("polylog: skipped {}", plain(part)));
                 api.say("imported", &[name])
             }
         }

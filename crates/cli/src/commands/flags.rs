@@ -54,6 +54,10 @@ impl InVhost {
 
     /// Declares each object, and reports which objects are new. A refusal does not stop the remaining declarations.
     pub fn declare_each(&self, noun: &str, names: &[String], body: &Value) -> Result<(), CommandError> {
+        // The broker drops line breaks from a new name, as RabbitMQ does, and would create another object.
+        if let Some(name) = names.iter().find(|name| name.contains(['\r', '\n'])) {
+            return Err(CommandError::usage(format!("the name {name:?} contains a line break")));
+        }
         let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for name in names {
             match self.api.call(&format!("{noun} {name:?}"), "PUT", &self.path(noun, name, ""), Some(body)) {

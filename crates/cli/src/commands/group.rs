@@ -168,7 +168,7 @@ impl Describe {
             let mut group = self.protocol.fetch(&api, name)?;
             group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
             if !group.offsets_complete {
-                eprintln!("polylog: group {name:?} has more committed offsets than one answer shows");
+                tell!("polylog: group {name:?} has more committed offsets than one answer shows");
             }
             let offsets = offset_rows(&api, &group)?;
             texts.push(to_text(&group, &offsets, node_id));
@@ -191,14 +191,14 @@ impl Reset {
         match api.find::<GroupAnswer>(&subject, &self.protocol.path(name, ""))? {
             Some(_) => {}
             None if topics.is_empty() => return Err(api.missing("group", "group_id", name)),
-            None => eprintln!("polylog: group {name:?} does not exist; --execute creates it"),
+            None => tell!("polylog: group {name:?} does not exist; --execute creates it"),
         }
         let body = json!({ "to": to, "topics": topics, "dry_run": !self.execute });
         let Moves { moves } = parse(api.call(&subject, "POST", &self.protocol.path(name, "/reset"), Some(&body))?)?;
         let mut rows = Vec::new();
         for Move { topic, partition, from_offset: from, to_offset: to, clamped } in moves {
             if clamped {
-                eprintln!("polylog: the position lies outside {topic}-{partition}; the nearest offset is {to}");
+                tell!("polylog: the position lies outside {topic}-{partition}; the nearest offset is {to}");
             }
             rows.push(json!({ "topic": topic, "partition": partition, "from_offset": from, "to_offset": to }));
         }
@@ -210,7 +210,7 @@ impl Reset {
         ];
         api.print(&json!({ "group": name, "executed": self.execute, "offsets": rows }), &rows, &columns)?;
         if !self.execute && !api.json {
-            eprintln!("polylog: this was a dry run; add --execute to apply it");
+            tell!("polylog: this was a dry run; add --execute to apply it");
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, in_vhost, parse};
 use crate::remote::read_timeout;
-use crate::terminal::output::{Column, Output};
+use crate::terminal::output::{Column, Output, plain};
 use crate::terminal::prompt::{confirm, read_secret, require_secret};
 use clap::{Args, Subcommand};
 use kernel::auth::access::ADMINISTRATOR;
@@ -204,7 +204,7 @@ impl Create {
             let path = format!("permissions/{}?{}", encoded(name), in_vhost(vhost.as_ref()));
             api.call(name, "PUT", &path, Some(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
         } else if !api.json {
-            eprintln!("The user has no permission yet: polylog permission set {name}");
+            tell!("The user has no permission yet: polylog permission set {}", plain(name));
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ fn key_path(user: &str, kind: &str, name: &str) -> String {
 fn created(api: &Api, name: &str, secret: Option<String>) -> Result<(), CommandError> {
     let Some(secret) = secret else { return api.say("created", &[name.to_owned()]) };
     if !api.json {
-        eprintln!("created: {name}. The secret appears only this once:");
+        tell!("created: {}. The secret appears only this once:", plain(name));
     }
     let document = json!({ "done": [name], "secret": secret });
     Output::new(api.json).document_or_texts(&document, std::iter::once(format!("{secret}\n")))

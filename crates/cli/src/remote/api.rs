@@ -58,6 +58,9 @@ pub struct Api {
     /// The first request makes the client, so that certificates are read once.
     #[arg(skip)]
     http: OnceCell<Http>,
+    /// The flags for Kafka ask for TLS or SCRAM, so the user expects no password in clear text.
+    #[arg(skip)]
+    guards_login: bool,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.
@@ -80,7 +83,7 @@ impl NodeFlags {
     ///
     /// A script that names only `--server` must never change the topics of another node that answers on the HTTP port.
     pub fn connect(&self) -> Result<(Api, i32), CommandError> {
-        let (mut api, mut expected) = (self.api.clone(), None);
+        let (mut api, mut expected) = (Api { guards_login: self.listener.guards_login(), ..self.api.clone() }, None);
         if let Some(server) = &self.server {
             let (host, _) = split_server(server, kafka::DEFAULT_PORT)?;
             let metadata = self.listener.connect(server, &api.security, api.timeout)?.metadata(Some(&[]))?;
@@ -107,7 +110,10 @@ impl Api {
             (204, _) => Ok(Value::Null),
             (200, Ok(body)) => Ok(body),
             (300..=399, _) | (_, Err(_)) => Err(self.foreign(&answer)),
-            (status, Ok(problem)) => Err(refusal(subject, status, problem["detail"].as_str().unwrap_or("refused"))),
+            (status, Ok(problem)) => match problem["detail"].as_str() {
+                Some(detail) => Err(refusal(subject, status, detail)),
+                None => Err(self.foreign(&answer)),
+            },
         }
     }
 
@@ -190,7 +196,7 @@ impl Api {
         if self.json {
             return Output::new(true).document(document);
         }
-        lines.for_each(|line| eprintln!("{}", plain(&line)));
+        lines.for_each(|line| tell!("{}", plain(&line)));
         Ok(())
     }
 
@@ -245,6 +251,13 @@ impl Api {
             Some(text) => Address::read(text)?,
             None => of_data_dir().unwrap_or((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into()).into(),
         };
+        let expects_tls = self.guards_login || self.security.names_tls_files();
+        let has_scheme = self.api.as_ref().is_some_and(|text| text.contains("://"));
+        if expects_tls && !has_scheme && !address.is_loopback() && self.security.credentials()?.is_some() {
+            return Err(CommandError::usage(format!(
+                "{address} would carry your login without TLS. Pass an https URL with --api, or --api {address}"
+            )));
+        }
         let http = Http::new(address, &self.security, self.timeout)?;
         Ok(self.http.get_or_init(|| http))
     }

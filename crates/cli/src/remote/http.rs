@@ -89,7 +89,8 @@ impl Address {
         !self.is_https && self.prefix.is_empty() && resolve().is_ok_and(|mut all| all.any(|one| one == socket))
     }
 
-    fn is_loopback(&self) -> bool {
+    /// Whether requests stay on this machine.
+    pub fn is_loopback(&self) -> bool {
         let host = self.bare_host();
         host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
     }

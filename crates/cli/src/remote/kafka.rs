@@ -69,6 +69,11 @@ impl Listener {
         Ok(Client::connect(&format!("{host}:{port}"), config)?)
     }
 
+    /// Whether the flags keep a password from anybody who reads the network.
+    pub fn guards_login(&self) -> bool {
+        self.tls || self.mechanism.is_some_and(|mechanism| mechanism != Mechanism::Plain)
+    }
+
     /// Returns `None` for plaintext.
     pub fn tls(&self, security: &Security) -> Result<Option<Tls>, CommandError> {
         if self.tls || security.names_tls_files() { security.tls().map(Some) } else { Ok(None) }

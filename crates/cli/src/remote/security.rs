@@ -45,6 +45,9 @@ impl Credentials {
 impl Security {
     /// Returns `None` if the flags name no user.
     pub fn credentials(&self) -> Result<Option<Credentials>, CommandError> {
+        if self.login.is_some() && self.token.is_some() {
+            return Err(CommandError::usage("pass only one of --login (POLYLOG_LOGIN) and --token (POLYLOG_TOKEN)"));
+        }
         let Some(login) = &self.login else { return Ok(self.token.clone().map(Credentials::Token)) };
         // The message must not repeat the value, which may be a bare password.
         let (user, password) = login.split_once(':').ok_or_else(|| CommandError::usage("--login needs USER:SECRET"))?;

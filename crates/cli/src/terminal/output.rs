@@ -5,7 +5,7 @@
 
 use crate::outcome::CommandError;
 use serde::Serialize;
-use std::io::{BufWriter, IsTerminal, StdoutLock, Write};
+use std::io::{BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
 use unicode_width::UnicodeWidthStr;
 
@@ -24,9 +24,8 @@ impl Output {
 
     /// Prints a command's result as one JSON document.
     pub fn document(&mut self, value: &impl Serialize) -> Result<(), CommandError> {
-        serde_json::to_writer_pretty(&mut self.out, value).map_err(std::io::Error::from)?;
-        self.out.write_all(b"\n")?;
-        self.flush()
+        let text = serde_json::to_string_pretty(value).map_err(std::io::Error::from)?;
+        self.result(&(text + "\n"))
     }
 
     /// Prints `value` in JSON mode, otherwise `texts` separated by blank lines.
@@ -38,13 +37,15 @@ impl Output {
         if self.json {
             return self.document(value);
         }
-        for (at, text) in texts.enumerate() {
-            if at > 0 {
-                self.text("\n")?;
-            }
-            self.text(&text)?;
+        self.result(&texts.collect::<Vec<_>>().join("\n"))
+    }
+
+    /// A reader that has gone away ends a stream, but must not hide the exit code of a finished command.
+    fn result(&mut self, text: &str) -> Result<(), CommandError> {
+        match self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush()) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
+            _ => Ok(()),
         }
-        self.flush()
     }
 
     /// Prints one JSON line of a stream.
@@ -160,7 +161,7 @@ impl Progress {
         if self.shown && Instant::now() >= self.next {
             self.next = Instant::now() + Duration::from_millis(Progress::EVERY_MS);
             let text = text();
-            eprint!("\r{text:<length$}", length = self.length);
+            tell_inline!("\r{text:<length$}", length = self.length);
             self.length = text.chars().count();
         }
     }
@@ -168,7 +169,7 @@ impl Progress {
     /// Erases the line.
     pub fn end(&mut self) {
         if std::mem::take(&mut self.length) > 0 {
-            eprint!("\r\x1b[K");
+            tell_inline!("\r\x1b[K");
         }
     }
 }

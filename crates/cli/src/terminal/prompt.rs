@@ -12,7 +12,7 @@ pub fn confirm(question: &str) -> Result<(), CommandError> {
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Err(CommandError::usage(format!("{question} Pass --yes to confirm without a terminal")));
     }
-    eprint!("{question} [y/N] ");
+    tell_inline!("{question} [y/N] ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
@@ -24,7 +24,7 @@ pub fn read_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     let stdin = std::io::stdin();
     let shown = tcgetattr(&stdin).ok().filter(|_| stdin.is_terminal());
     if let Some(shown) = &shown {
-        eprint!("{prompt}: ");
+        tell_inline!("{prompt}: ");
         std::io::stderr().flush()?;
         let mut hidden = shown.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
@@ -34,7 +34,7 @@ pub fn read_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     let outcome = stdin.lock().read_line(&mut line);
     if let Some(shown) = &shown {
         let _ = tcsetattr(&stdin, OptionalActions::Flush, shown);
-        eprintln!();
+        tell!("");
     }
     outcome.map_err(|error| CommandError::failed(format!("cannot read the password: {error}")))?;
     Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()).filter(|line| !line.is_empty()))

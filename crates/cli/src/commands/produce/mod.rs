@@ -22,12 +22,14 @@ use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use to_exchange::ExchangeFlags;
 use to_topic::TopicFlags;
 
 /// Buffered records are sent after this long without input.
 const IDLE_MS: u64 = 20;
+/// A steady trickle never pauses, so lines also leave after this time.
+const LINGER_MAX: Duration = Duration::from_millis(250);
 /// Interval between Ctrl-C checks while nothing is buffered.
 const INTERRUPT_POLL_MS: u64 = 200;
 
@@ -136,14 +138,14 @@ impl Produce {
         };
         interrupt::listen().map_err(|why| CommandError::failed(format!("cannot listen for signals: {why}")))?;
         if typed {
-            eprintln!("Type one message on each line, and end with Ctrl-D.");
+            tell!("Type one message on each line, and end with Ctrl-D.");
         }
         let outcome = send_all(&mut *sink, &parser, input, typed);
         let (document, sentence) = sink.finish();
         if self.broker.json {
             return outcome.and(Output::new(true).document(&document));
         }
-        eprintln!("{}", plain(&sentence));
+        tell!("{}", plain(&sentence));
         outcome
     }
 
@@ -174,6 +176,7 @@ fn send_all(
     let mut progress = Progress::new(!typed);
     let mut outcome = Ok(());
     let mut wait_ms = INTERRUPT_POLL_MS;
+    let mut unsent_since = None;
     'parser: while !interrupt::happened() {
         match pieces.recv_timeout(Duration::from_millis(wait_ms)) {
             Ok(Ok(piece)) => {
@@ -189,6 +192,10 @@ fn send_all(
                         }
                     }
                 }
+                if unsent_since.get_or_insert_with(Instant::now).elapsed() >= LINGER_MAX {
+                    sink.flush()?;
+                    unsent_since = None;
+                }
                 progress.show(|| format!("{line} records, {} MiB", bytes >> 20));
             }
             Ok(Err(why)) => {
@@ -197,7 +204,7 @@ fn send_all(
             }
             Err(RecvTimeoutError::Timeout) => {
                 sink.flush()?;
-                wait_ms = INTERRUPT_POLL_MS;
+                (wait_ms, unsent_since) = (INTERRUPT_POLL_MS, None);
             }
             Err(RecvTimeoutError::Disconnected) => break,
         }

@@ -72,6 +72,37 @@ fn the_operator_token_goes_to_its_own_node_and_through_no_proxy() {
 }
 
 #[test]
+fn the_operator_imports_definitions_without_an_account() {
+    let cli = Cli::new();
+    let as_operator = |line: &str| cli.command(&format!("{line} --data-dir {}", cli.dir.data().display()));
+    cli.run("queue create jobs").ok();
+    let exported = finish(as_operator("definitions export"), "").ok();
+    cli.run("queue delete jobs --yes").ok();
+    finish(as_operator("definitions import -"), &exported).ok();
+    cli.run("queue describe jobs").ok();
+}
+
+#[test]
+fn a_user_who_asks_for_tls_sends_no_login_in_clear_text_by_accident() {
+    for flags in [
+        ["topic", "list", "--tls"],
+        ["group", "list", "--mechanism=scram-sha-512"],
+        ["user", "list", "--ca-file=ca.pem"],
+    ] {
+        let mut command = super::polylog_with(&flags);
+        command.args(["--api", "broker.invalid", "--login", "ann:secret"]);
+        finish(command, "").fails(2, "would carry your login without TLS");
+    }
+}
+
+#[test]
+fn an_exported_login_never_replaces_a_token_in_silence() {
+    let mut command = super::polylog_with(&["queue", "list", "--token", "any"]);
+    command.env("POLYLOG_LOGIN", "guest:guest");
+    finish(command, "").fails(2, "only one of");
+}
+
+#[test]
 fn a_stranger_gets_no_token_and_its_redirect_is_not_followed() {
     let cli = Cli::new();
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -189,3 +189,28 @@ fn each_command_needs_only_the_right_to_do_its_work() {
     run("owner", "exchange delete x --yes").ok();
     run("owner", "queue delete q --yes").ok();
 }
+
+#[test]
+fn a_name_with_a_line_break_creates_nothing() {
+    let cli = Cli::new();
+    for noun in ["queue", "exchange"] {
+        cli.run_names(&format!("{noun} create"), &["jobs\r"], "").fails(2, "line break");
+        cli.run(&format!("{noun} describe jobs")).fails(3, "there is no");
+    }
+}
+
+#[test]
+fn closed_outputs_change_no_exit_code() {
+    let cli = Cli::new();
+    for (line, code) in [
+        ("queue create jobs", 0),
+        ("queue create amq.bad --json", 1),
+        ("connection close 999 --json", 3),
+        ("topic describe absent", 3),
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let status = cli.command(line).stdout(writer.try_clone().unwrap()).stderr(writer).status().unwrap();
+        assert_eq!(status.code(), Some(code), "{line}");
+    }
+}

@@ -240,3 +240,19 @@ fn produce_creates_a_topic_only_when_asked() {
     cli.run_with("produce t --create", "b\n").ok();
     assert_eq!(cli.run("consume t").ok(), "a\nb\n");
 }
+
+#[test]
+fn a_steady_trickle_of_lines_leaves_before_the_input_ends() {
+    let cli = Cli::new();
+    cli.run("topic create t --partitions 1").ok();
+    let mut producer = cli.command("produce t").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut consumer =
+        cli.command("consume t --from earliest --follow --count 1").stdout(Stdio::null()).spawn().unwrap();
+    // The sleep sets the pace, which is too slow to fill a batch and too fast for a pause.
+    let has_arrived = (0..10_000).any(|_| {
+        producer.stdin.as_mut().unwrap().write_all(b"x\n").unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        consumer.try_wait().unwrap().is_some()
+    });
+    assert!(producer.wait().unwrap().success() && consumer.wait().unwrap().success() && has_arrived);
+}
