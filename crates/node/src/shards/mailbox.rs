@@ -16,8 +16,8 @@
 //!
 //! Effects are routed under the token, which preserves their order. Wakeups follow after the unlock.
 //!
-//! With `storage = "bucket"`, shards come and go. A vacant mailbox drops its mail, because the router answers every open
-//! command. A mailbox without a valid lease stands still: the mail waits, and no effect leaves the shard.
+//! With `storage = "bucket"`, shards come and go. A vacant mailbox drops its mail, because the router answers every
+//! open command. A mailbox without a valid lease stands still: the mail waits, and no effect leaves the shard.
 //!
 //! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
 //! reading while the mailbox exceeds `MAILBOX_BYTES_MAX` or `STILL_MAIL_MAX`.
