@@ -7,12 +7,13 @@
 //! - The broker's clocks stand still (`stopped_clock.c`). No timer fires and no time budget ends, so a slow run does
 //!   the same work as a fast run.
 //! - The broker sees one processor, and so starts the same threads on every machine and migrates no connection.
+//! - No thread preempts the thread that woke it (`SCHED_BATCH`), so other load does not change the order of threads.
 //! - A client acts only while every thread sleeps ([`Counted::rest`]), so the broker always finds the same batches.
 
 use super::Outcome;
 use rig::broker::{Broker, BrokerPlan};
 use rig::process;
-use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+use rustix::thread::{CpuSet, gettid, sched_getcpu, sched_setaffinity};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -44,7 +45,7 @@ impl Counted {
     /// Empties `folder`, and starts a broker there. Binds the calling thread to one processor, for good.
     ///
     /// # Errors
-    /// Valgrind or the C compiler is missing, or the broker does not start.
+    /// Valgrind, `chrt` or the C compiler is missing, or the broker does not start.
     pub fn start(program: &Path, folder: &Path) -> Outcome<Counted> {
         let valgrind = process::find_program("valgrind").ok_or("the count needs valgrind, which is not in PATH")?;
         if folder.exists() {
@@ -54,6 +55,8 @@ impl Counted {
         let mut processor = CpuSet::new();
         processor.set(sched_getcpu());
         sched_setaffinity(None, &processor)?;
+        // The broker inherits this policy.
+        run(Command::new("chrt").args(["--batch", "--pid", "0", &gettid().as_raw_nonzero().to_string()]))?;
 
         let plan = BrokerPlan::new(program, &folder.join("data"));
         let mut plan = plan.with_amqp().with_listener("rocketmq").with_listener("mqtt");
