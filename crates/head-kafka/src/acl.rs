@@ -77,12 +77,12 @@ pub fn group_operations(who: &Ctx, name: &str) -> i32 {
 /// The client's authorised operations on the cluster. A client that may not describe the cluster learns nothing.
 pub fn cluster_operations(who: &Ctx) -> i32 {
     let own = [Action::Create, Action::Alter, Action::Replicate, Action::InitProducer];
-    if who.may(Resource::Namespace, Action::Describe) { operations(who, Resource::Namespace, &own) } else { 0 }
+    if who.allows(Resource::Namespace, Action::Describe) { operations(who, Resource::Namespace, &own) } else { 0 }
 }
 
 fn operations(who: &Ctx, resource: Resource<'_>, own: &[Action]) -> i32 {
     let actions = own.iter().chain(&[Action::Describe, Action::DescribeSettings, Action::AlterSettings]);
-    actions.filter(|action| who.may(resource, **action)).fold(0, |bits, action| bits | 1 << operation(*action))
+    actions.filter(|action| who.allows(resource, **action)).fold(0, |bits, action| bits | 1 << operation(*action))
 }
 
 /// Checks the client's right to read or to change ACLs.

@@ -16,6 +16,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::{HolderId, LeaderEpoch, NamespaceId, Offset, PartitionId, TopicId};
+use std::fmt::Display;
 use std::sync::Arc;
 
 pub use crate::origin::Origin;
@@ -30,9 +31,25 @@ pub struct Ctx {
 }
 
 impl Ctx {
-    /// Asks the decision function, [`auth::decide`].
+    /// Asks the decision function, [`auth::decide`], about a request. A denial goes to the log.
+    #[inline]
     pub fn may(&self, resource: Resource<'_>, action: Action) -> bool {
+        let is_allowed = self.allows(resource, action);
+        if !is_allowed {
+            self.principal.report_denial(resource, action);
+        }
+        is_allowed
+    }
+
+    /// Like [`Ctx::may`] without a log line, where a denial refuses no request: to filter a list, or to try a second
+    /// right.
+    pub fn allows(&self, resource: Resource<'_>, action: Action) -> bool {
         auth::decide(&self.principal, self.namespace, resource, action) == Verdict::Allow
+    }
+
+    /// Reports that the broker refused, delayed or evicted this client: see [`crate::refusal::Requester::refused`].
+    pub fn refused(&self, object: impl Display, setting: &'static str, outcome: impl Display) {
+        self.principal.requester().refused(object, setting, outcome);
     }
 
     /// Asks about a topic of the caller's namespace. The topic need not exist.
@@ -43,6 +60,16 @@ impl Ctx {
     /// Asks about a group of the caller's namespace. The group need not exist.
     pub fn may_group(&self, name: &str, action: Action) -> bool {
         self.may(Resource::Group { namespace: self.namespace, name }, action)
+    }
+
+    /// Like [`Ctx::may_topic`] without a log line.
+    pub fn allows_topic(&self, name: &str, action: Action) -> bool {
+        self.allows(Resource::Topic { namespace: self.namespace, name }, action)
+    }
+
+    /// Like [`Ctx::may_group`] without a log line.
+    pub fn allows_group(&self, name: &str, action: Action) -> bool {
+        self.allows(Resource::Group { namespace: self.namespace, name }, action)
     }
 
     /// The user's name. The broker itself and anonymous clients have none.

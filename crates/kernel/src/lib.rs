@@ -28,6 +28,7 @@ pub mod queue;
 pub mod queue_ledger;
 pub mod recalls;
 pub mod record_meta;
+pub mod refusal;
 pub mod reply;
 pub mod routing;
 pub mod segments;

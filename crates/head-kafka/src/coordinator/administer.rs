@@ -85,10 +85,10 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
     states.retain(|state| is_one_of(&list.states, state.name()) && is_one_of(&list.types, CLASSIC));
     let mut bytes = 0;
     let mut groups = Vec::new();
-    let sees_all = who.may(Resource::Namespace, Action::Describe);
+    let sees_all = who.allows(Resource::Namespace, Action::Describe);
     for group in stored.by_name().filter(|group| group.name.namespace == who.namespace) {
         let state = group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state);
-        if !states.contains(&state) || !(sees_all || who.may_group(group.name.group.as_str(), Action::Describe)) {
+        if !states.contains(&state) || !(sees_all || who.allows_group(group.name.group.as_str(), Action::Describe)) {
             continue;
         }
         let listed = ListedGroup {

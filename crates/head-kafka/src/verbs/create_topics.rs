@@ -187,7 +187,7 @@ impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Declared, DeclareError>) -> Option<Outcome> {
         let (topic_at, _, config) = self.sent.get(part as usize)?;
         let topic = self.response.topics.get_mut(*topic_at as usize)?;
-        let may_see_configs = cx.who.may_topic(topic.name.as_str(), Action::DescribeSettings);
+        let may_see_configs = cx.who.allows_topic(topic.name.as_str(), Action::DescribeSettings);
         *topic = match result {
             Ok(declared) => CreatableTopicResult {
                 name: topic.name.clone(),

@@ -27,7 +27,7 @@ impl Registry {
     pub(super) fn groups(&self, by: Caller<'_>) -> BTreeMap<&str, GroupSettings> {
         let stored = self.notes.under(Key::new(Kind::Group, by.ctx.namespace));
         let groups = stored.filter_map(|(key, value)| Some((notes::split(key)?.0, verbs::open(value)?.0)));
-        groups.filter(|(group, _)| by.ctx.may_group(group, Action::Describe)).collect()
+        groups.filter(|(group, _)| by.ctx.allows_group(group, Action::Describe)).collect()
     }
 
     pub(super) fn auto_create_group(&mut self, by: Caller<'_>, group: &str) -> Result<GroupSettings, Error> {
@@ -100,7 +100,7 @@ impl Registry {
         let read = |(key, value): (&Bytes, &Bytes)| {
             let (group, rest) = notes::split(key)?;
             let (topic_id, queue) = rest.split_first_chunk()?;
-            if topic.is_some_and(|topic| topic != *topic_id) || !by.ctx.may_group(group, Action::Describe) {
+            if topic.is_some_and(|topic| topic != *topic_id) || !by.ctx.allows_group(group, Action::Describe) {
                 return None;
             }
             let queue = u32::from_be_bytes(queue.try_into().ok()?);

@@ -181,7 +181,7 @@ impl Registry {
         let Half { topic, queue, id, producer_group, stored_ms, .. } = entry.half.clone();
         // Anybody can name a producer group, but only the topic's writers may see the message.
         let members = self.members.named(entry.namespace, Role::Producer, &producer_group);
-        let writers: Vec<_> = members.filter(|(_, member)| member.ctx.may_topic(&topic, Action::Write)).collect();
+        let writers: Vec<_> = members.filter(|(_, member)| member.ctx.allows_topic(&topic, Action::Write)).collect();
         let turn = (stored_ms + entry.check_count).checked_rem(writers.len() as u64)?;
         let to = writers[turn as usize].0.clone();
         let mut message = self.half_message(entry.namespace, number)?;

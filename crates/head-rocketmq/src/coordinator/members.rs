@@ -83,7 +83,7 @@ impl Members {
 
     pub fn clients(&self, by: Caller<'_>, selection: &Selection) -> Result<Vec<Client>, Error> {
         let namespace = by.ctx.namespace;
-        let sees_producers = by.ctx.may(Resource::Namespace, Action::Describe);
+        let sees_producers = by.ctx.allows(Resource::Namespace, Action::Describe);
         let members: Vec<(&ClientKey, &Member)> = match selection {
             Selection::ConsumerGroup(group) => {
                 by.needs_group(group, Action::Describe)?;
@@ -95,7 +95,7 @@ impl Members {
         };
         let mut clients: Vec<Client> = members.into_iter().map(|(_, member)| member.client.clone()).collect();
         for client in &mut clients {
-            let is_shown = |group: &str| by.ctx.may_group(group, Action::Describe);
+            let is_shown = |group: &str| by.ctx.allows_group(group, Action::Describe);
             client.consumers.retain(|group, _| selects(selection, Role::Consumer, group) && is_shown(group));
             client.producer_groups.retain(|group| selects(selection, Role::Producer, group) && sees_producers);
         }

@@ -28,6 +28,7 @@ pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
 
+use crate::refusal::Requester;
 use core::net::IpAddr;
 use model::NamespaceId;
 use std::sync::Arc;
@@ -57,6 +58,29 @@ impl Principal {
     #[must_use]
     pub fn with_address(self, address: IpAddr) -> Principal {
         self.edited(|user| user.client.address = Some(address.to_canonical()))
+    }
+
+    /// Adds the names of the client's protocol and vhost, which only log lines show.
+    #[must_use]
+    pub fn with_labels(self, protocol: &'static str, vhost: &str) -> Principal {
+        self.edited(|user| user.client.labels = Some((protocol.into(), vhost.into())))
+    }
+
+    /// The client as the log names it.
+    pub fn requester(&self) -> Requester<'_> {
+        let Principal::User(user) = self else { return Requester::default() };
+        let (protocol, vhost) = user.client.labels.as_ref().map(|(protocol, vhost)| (&**protocol, &**vhost)).unzip();
+        Requester { user: Some(&user.name), vhost, address: user.client.address, protocol }
+    }
+
+    /// The line tells a developer which right an application lacks, and whether a rule denies that right.
+    #[cold]
+    pub(crate) fn report_denial(&self, resource: Resource<'_>, action: Action) {
+        let (setting, cause) = match self {
+            Principal::User(user) if user.is_denied_by_rule(resource, action) => ("rule", "a rule denies"),
+            _ => ("permission", "the user lacks"),
+        };
+        self.requester().refused(resource, setting, format_args!("access denied: {cause} the right {action:?}"));
     }
 
     /// Adds the value of `{client_id}` in key filters.

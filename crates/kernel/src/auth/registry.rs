@@ -315,7 +315,8 @@ impl Coordinator for Registry {
         let is_own_rule = |(key, _): &Change| matches!(key, FactKey::Rule(there, _) if *there == ctx.namespace);
         let has_only_own_rules =
             || read_ask(input).is_some_and(|(seen, changes)| seen.iter().chain(&changes).all(is_own_rule));
-        ctx.may(Resource::Node, Action::Alter) || (ctx.may(Resource::Namespace, Action::Alter) && has_only_own_rules())
+        (ctx.allows(Resource::Namespace, Action::Alter) && has_only_own_rules())
+            || ctx.may(Resource::Node, Action::Alter)
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

@@ -16,8 +16,10 @@ use super::pattern::{Pattern, PatternError};
 use super::rule::{Action, Kind, Names, Rule, Verdict};
 use super::rule_set::RuleSet;
 use borsh::{BorshDeserialize, BorshSerialize};
+use core::fmt;
 use core::net::IpAddr;
 use model::NamespaceId;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The object of an action.
@@ -115,6 +117,27 @@ impl<'a> Resource<'a> {
     }
 }
 
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Resource::Topic { name, .. } => write!(out, "topic {name}"),
+            Resource::Route { name: "", .. } => write!(out, "the default exchange"),
+            Resource::Route { name, .. } => write!(out, "exchange {name}"),
+            Resource::Queue { name, .. } | Resource::QueueByKey { name, .. } => write!(out, "queue {name}"),
+            Resource::Key { topic, key, .. }
+            | Resource::EveryKey { topic, filter: key, .. }
+            | Resource::SomeKey { topic, filter: key, .. } => {
+                write!(out, "exchange {topic}, key {}", String::from_utf8_lossy(key))
+            }
+            Resource::SomeTopic => write!(out, "any topic"),
+            Resource::Group { name, .. } => write!(out, "group {name}"),
+            Resource::Transaction { name, .. } => write!(out, "transactional id {name}"),
+            Resource::Namespace => write!(out, "the vhost"),
+            Resource::Node => write!(out, "the node"),
+        }
+    }
+}
+
 /// A user and its rights in the namespace of its connection.
 #[derive(Clone, Debug, Default, Eq)]
 pub struct User {
@@ -148,6 +171,8 @@ pub(super) struct Client {
     pub id: Option<Arc<str>>,
     /// The connection may stay in the namespace without any right.
     pub is_visitor: bool,
+    /// The names of the protocol and of the vhost.
+    pub labels: Option<(Cow<'static, str>, Arc<str>)>,
 }
 
 /// A compiled [`Grant`].
@@ -244,6 +269,14 @@ impl User {
             Resource::Transaction { name, .. } => self.may_use(Kind::Transaction, name, action),
             Resource::Namespace => self.is_administrator || self.has_namespace_rule(action),
             Resource::Node => self.is_administrator,
+        }
+    }
+
+    /// True if the user's denials alone refuse the action, so that no further permission would help.
+    pub(super) fn is_denied_by_rule(&self, resource: Resource<'_>, action: Action) -> bool {
+        match resource {
+            Resource::Namespace | Resource::Node => false,
+            _ => !User { expressions: Arc::new(Expressions::everything()), ..self.clone() }.may(resource, action),
         }
     }
 

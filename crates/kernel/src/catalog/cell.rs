@@ -4,7 +4,7 @@
 //! Owns: validation of names and settings, placement of new partitions, and the decided topics.
 //! Must not know: records, offsets, or when a topic becomes visible (`shard/placements.rs`).
 
-use crate::auth::{self, Access, Action, Resource, Verdict};
+use crate::auth::{Access, Action, Resource};
 use crate::catalog::{Catalog, Placement, Topic};
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError, flaw};
@@ -84,7 +84,7 @@ pub fn decide_declare(
     declare: &DeclareTopic,
 ) -> Result<Topic, DeclareError> {
     let resource = Resource::Topic { namespace: ctx.namespace, name: &declare.name };
-    if auth::decide(&ctx.principal, ctx.namespace, resource, Action::Create) == Verdict::Deny {
+    if !ctx.may(resource, Action::Create) {
         return Err(DeclareError::Denied);
     }
     check_name(&declare.name).map_err(DeclareError::Name)?;
@@ -130,9 +130,10 @@ pub fn decide_alter(
     alter: &AlterTopic,
 ) -> Result<Arc<Topic>, AlterError> {
     let topic = topics.get(alter.topic).filter(|topic| topic.namespace == ctx.namespace).ok_or(AlterError::NotFound)?;
-    let [may_grow, may_set] = [Action::Alter, Action::AlterSettings].map(|action| ctx.may_topic(&topic.name, action));
+    let may = |action| ctx.may_topic(&topic.name, action);
     let (grows, sets) = (alter.partition_count != alter.seen_partition_count, alter.settings != alter.seen);
-    if (grows && !may_grow) || (sets && !may_set) || !(may_grow || may_set) {
+    let has_some_right = || ctx.allows_topic(&topic.name, Action::Alter) || may(Action::AlterSettings);
+    if (grows && !may(Action::Alter)) || (sets && !may(Action::AlterSettings)) || !has_some_right() {
         return Err(AlterError::Denied);
     }
     let current = topic.partitions.len() as u32;
@@ -162,10 +163,7 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
     if topic.namespace != ctx.namespace {
         return Err(DeleteError::NotFound);
     }
-    match auth::decide(&ctx.principal, ctx.namespace, resource, Action::Delete) {
-        Verdict::Allow => Ok(topic.clone()),
-        Verdict::Deny => Err(DeleteError::Denied),
-    }
+    if ctx.may(resource, Action::Delete) { Ok(topic.clone()) } else { Err(DeleteError::Denied) }
 }
 
 /// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.

@@ -4,7 +4,7 @@
 //! Owns: the order of the checks.
 //! Must not know: the open frame, free space in the tail, or pending replies.
 
-use crate::auth::{self, Action, Resource, Verdict};
+use crate::auth::{Action, Resource};
 use crate::command::{Ctx, Publish};
 use crate::error::{EpochMismatch, PublishError};
 use crate::log::hosted::Hosted;
@@ -56,7 +56,7 @@ pub(crate) fn allowed(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
         return false;
     }
     let resource = Resource::Topic { namespace: hosted.namespace, name: &hosted.name };
-    auth::decide(&ctx.principal, ctx.namespace, resource, action) == Verdict::Allow
+    ctx.may(resource, action)
 }
 
 /// Checks the client's expected leader epoch against the current one.

@@ -160,7 +160,8 @@ impl ProducerOps<'_> {
     }
 
     pub(super) fn init_producer(&mut self, ctx: &Ctx, ticket: Ticket) {
-        let allowed = ctx.may(Resource::Namespace, Action::InitProducer) || ctx.may(Resource::SomeTopic, Action::Write);
+        let allowed =
+            ctx.allows(Resource::Namespace, Action::InitProducer) || ctx.may(Resource::SomeTopic, Action::Write);
         let refused = if !allowed {
             Some(ProducerError::Denied)
         } else if self.journal.has_failed() {

@@ -265,9 +265,10 @@ impl Gate {
     }
 
     fn context(&self, access: &Access, user: &str, namespace: &str, admit: Admit) -> Result<Arc<Ctx>, Refusal> {
-        let namespace = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
-        let principal = admit(access, namespace, user).ok_or(Refusal::NoAccess)?.with_address(self.peer);
-        Ok(Arc::new(Ctx { principal, namespace, holder: self.holder }))
+        let id = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
+        let principal = admit(access, id, user).ok_or(Refusal::NoAccess)?;
+        let principal = principal.with_address(self.peer).with_labels(self.endpoint.protocol.name, namespace);
+        Ok(Arc::new(Ctx { principal, namespace: id, holder: self.holder }))
     }
 
     fn enter(

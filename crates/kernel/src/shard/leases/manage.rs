@@ -96,7 +96,7 @@ impl LeaseOps<'_> {
         };
         let is_listed = |group: &Arc<str>| match &manage.group {
             Some(wanted) => wanted == group,
-            None => ctx.may_group(group, Action::Describe),
+            None => ctx.allows_group(group, Action::Describe),
         };
         let mut all = Vec::new();
         for partition in ids.iter().filter_map(|id| self.partition(*id)) {

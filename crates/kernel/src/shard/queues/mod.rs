@@ -36,7 +36,7 @@ mod routes;
 mod scratch;
 mod spread;
 
-use crate::auth::{self, Action, Resource, Verdict};
+use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Command, Ctx, Origin};
 use crate::effect::Effect;
@@ -520,9 +520,9 @@ impl QueueOps<'_> {
 
 fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), QueueError> {
     let resource = Resource::Queue { namespace: ctx.namespace, name };
-    match auth::decide(&ctx.principal, ctx.namespace, resource, action) {
-        Verdict::Allow => Ok(()),
-        Verdict::Deny => Err(QueueError::Denied { what: Denied::Queue { name: name.clone(), action } }),
+    match ctx.may(resource, action) {
+        true => Ok(()),
+        false => Err(QueueError::Denied { what: Denied::Queue { name: name.clone(), action } }),
     }
 }
 

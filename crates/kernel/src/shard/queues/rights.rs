@@ -55,7 +55,8 @@ impl QueueOps<'_> {
         let is_allowed = ctx.may(Resource::QueueByKey { namespace, name }, action);
         require(is_allowed, || Denied::Topic { name: default_topic.clone(), action })?;
         let has_log = || self.journal.state().topics.catalog.named(namespace, name).is_some();
-        require(ctx.may_topic(name, action) || !has_log(), || Denied::Queue { name: name.into(), action })
+        let is_allowed = ctx.allows_topic(name, action) || !has_log() || ctx.may_topic(name, action);
+        require(is_allowed, || Denied::Queue { name: name.into(), action })
     }
 
     fn may_use_key(
@@ -65,12 +66,13 @@ impl QueueOps<'_> {
         (topic, key): (&Arc<str>, &[u8]),
         action: Action,
     ) -> Result<(), QueueError> {
-        if ctx.may(resource, action) {
+        if ctx.allows(resource, action) {
             return Ok(());
         }
         self.may_use_topic(ctx, topic, action)?;
         // A key expression has refused, and key expressions apply to pattern topics only.
-        require(!self.matches_patterns(ctx, topic), || Denied::Key { topic: topic.clone(), key: key.into(), action })
+        let is_allowed = !self.matches_patterns(ctx, topic) || ctx.may(resource, action);
+        require(is_allowed, || Denied::Key { topic: topic.clone(), key: key.into(), action })
     }
 
     /// A log without routing state acts as a pattern topic.

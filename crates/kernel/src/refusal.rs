@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tells the operator about every limit, denial and drop: the user, the address, the object and the deciding setting.
+//!
+//! Owns: the fields of those log lines. Must not know: where the lines go, or how many may pass.
+//!
+//! A report is a `tracing` event, which does no I/O by itself and changes no decision. The node counts the events and
+//! limits their rate (`node/src/process/logging/`), so a caller reports every case. Replay reports nothing.
+//!
+//! Invariant: a client cannot forge or inflate a line. Texts are cut at [`TEXT_BYTES_MAX`], and the log escapes them.
+
+use core::fmt::{self, Display, Write};
+use core::net::IpAddr;
+
+/// The `tracing` target of all reports.
+pub const TARGET: &str = "refusal";
+/// A longer name is cut, and ends with `...`.
+pub const TEXT_BYTES_MAX: usize = 256;
+
+/// The client that a line is about. The line leaves out what is not known, such as the user before a login.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Requester<'a> {
+    pub user: Option<&'a str>,
+    pub vhost: Option<&'a str>,
+    pub address: Option<IpAddr>,
+    /// The protocol's lowercase name, or `http`.
+    pub protocol: Option<&'a str>,
+}
+
+impl Requester<'_> {
+    /// Reports that the broker refused, delayed or evicted this client.
+    ///
+    /// `object` is the target of the request, such as `topic orders`. `setting` names the setting, quota or fixed limit
+    /// that decides, and becomes a label of the metrics. `outcome` is the line's message, such as "the connection
+    /// closes: the node has no memory for its request". No argument may contain a secret.
+    #[cold]
+    pub fn refused(&self, object: impl Display, setting: &'static str, outcome: impl Display) {
+        tracing::warn!(
+            target: TARGET,
+            user = self.user.map(cut),
+            vhost = self.vhost.map(cut),
+            address = self.address.map(tracing::field::display),
+            protocol = self.protocol,
+            object = cut(object),
+            setting,
+            "{}",
+            cut(outcome).replace(char::is_control, " "),
+        );
+    }
+}
+
+/// Reports that `count` acknowledged messages left `object`, such as `queue orders`, without reaching a consumer.
+///
+/// `reason` is one word, such as `expired`. `setting` names the setting or argument that decides.
+#[cold]
+pub fn dropped(object: impl Display, reason: &'static str, setting: &'static str, count: u64) {
+    tracing::warn!(target: TARGET, object = cut(object), reason, count, setting, "the broker drops messages");
+}
+
+/// Formats at most [`TEXT_BYTES_MAX`] of a value.
+pub fn cut(value: impl Display) -> String {
+    struct Bounded(String);
+    impl Write for Bounded {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            let end = text.floor_char_boundary(TEXT_BYTES_MAX - self.0.len());
+            self.0.push_str(&text[..end]);
+            if end == text.len() { Ok(()) } else { Err(fmt::Error) }
+        }
+    }
+    let mut bounded = Bounded(String::new());
+    if write!(bounded, "{value}").is_err() {
+        bounded.0.push_str("...");
+    }
+    bounded.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_is_cut_between_characters() {
+        assert_eq!(cut(format_args!("topic {}", "a")), "topic a");
+        let long = cut(format_args!("a{}", "é".repeat(TEXT_BYTES_MAX)));
+        assert_eq!(long, format!("a{}...", "é".repeat(TEXT_BYTES_MAX / 2 - 1)));
+    }
+}
