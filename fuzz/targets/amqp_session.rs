@@ -24,7 +24,7 @@ use std::sync::Arc;
 fuzz_target!(|data: &[u8]| {
     let Some((cut, stream)) = data.split_first() else { return };
     let mut now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-    let mut connection = Connection::new(Arc::new(Settings::default()), HolderId(1), 7, now);
+    let mut connection = Connection::new(Arc::new(Settings::default()), HolderId(1), &Default::default(), 7, now);
     let mut kernel = Kernel::default();
     let catalog = Catalog::default();
     let mut input = BytesMut::new();

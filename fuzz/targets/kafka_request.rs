@@ -24,7 +24,8 @@ fuzz_target!(|data: &[u8]| {
     let catalog = Catalog::new(Arc::from([ShardEpoch(1)])).with(Arc::new(topic()));
     let settings = GroupSettings::default();
     let mut machines = coordinator::machines(&settings);
-    let mut session = Session::new(Arc::new(Settings::default()), ctx.clone(), "/127.0.0.1".into(), 7, now);
+    let mut session =
+        Session::new(Arc::new(Settings::default()), ctx.clone(), "/127.0.0.1".into(), &Default::default(), 7, now);
     let (first, second) = stream.split_at(usize::from(*cut).min(stream.len()));
     let mut input = BytesMut::new();
     for piece in [first, second] {

@@ -6,7 +6,7 @@
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use contract::memory::{Budget, Charge};
+use contract::memory::{Charge, ClientMemory};
 use ops::admin::AdminError;
 use serde::de::DeserializeOwned;
 use std::future::poll_fn;
@@ -21,12 +21,15 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const NO_MEMORY: &str =
     "the memory for sessions is full (memory.session_bytes_max); try again, or in smaller parts";
 
-/// Reads a whole body. The budget pays for the text and for its parsed form until the returned bytes are dropped.
+/// Reads a whole body. The caller pays for the text and for its parsed form until the returned bytes are dropped.
 ///
 /// # Errors
-/// The body is incomplete or too large, or the budget has no room.
-pub async fn read(memory: &Budget, body: Body) -> Result<Bytes, AdminError> {
-    let paid = tokio::time::timeout(WAIT_MAX, collect(memory, body)).await.map_err(|_| incomplete())??;
+/// The body is incomplete or too large, or the caller has no room.
+pub async fn read(memory: &ClientMemory, body: Body) -> Result<Bytes, AdminError> {
+    let paid = tokio::time::timeout(WAIT_MAX, collect(memory, body)).await.map_err(|_| {
+        memory.refused("a body", "HTTP body time", "refused: the body did not arrive in time");
+        incomplete()
+    })??;
     Ok(Bytes::from_owner(paid))
 }
 
@@ -51,13 +54,14 @@ impl AsRef<[u8]> for PaidText {
     }
 }
 
-async fn collect(memory: &Budget, mut body: Body) -> Result<PaidText, AdminError> {
+async fn collect(memory: &ClientMemory, mut body: Body) -> Result<PaidText, AdminError> {
     let mut paid = Some(PaidText { text: Vec::new(), charge: memory.charge() });
     let (mut place, mut received_bytes) = (Place::Outside, 0);
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let Ok(piece) = frame.map_err(|_| incomplete())?.into_data() else { continue };
         received_bytes += piece.len();
         if received_bytes > BYTES_MAX {
+            memory.refused("a body", "HTTP body size", format_args!("refused: the body exceeds {BYTES_MAX} bytes"));
             return Err(incomplete());
         }
         // The loop discards the rest of a refused body, because clients read the answer only after sending.
@@ -97,15 +101,16 @@ impl Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use contract::memory::Budget;
 
     #[tokio::test]
     async fn a_body_pays_for_its_structure_until_it_is_dropped() {
-        let memory = Budget::new(1 << 20);
+        let memory = Budget::new("test", 1 << 20).open([127, 0, 0, 1].into(), "http");
         let objects = r#"{"":0},"#.repeat(10_000);
         assert!(read(&memory, format!("[{objects}0]").into()).await.is_err());
         let quoted = read(&memory, serde_json::to_string(&objects).unwrap().into()).await.unwrap();
-        assert_eq!(memory.used_bytes(), 2 * quoted.len());
+        assert_eq!(memory.bytes(), 2 * quoted.len());
         drop(quoted);
-        assert_eq!(memory.used_bytes(), 0);
+        assert_eq!(memory.bytes(), 0);
     }
 }

@@ -9,7 +9,8 @@
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
-use contract::memory::{Budget, Charge, Exhausted};
+use contract::memory::{Budget, Charge, Exhausted, Owner};
+use node::net::linger;
 use ops::Metrics;
 use ops::metrics::ProtocolMetrics;
 use parking_lot::Mutex;
@@ -35,6 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Heads and answers up to this size are free, so health checks pass even when the memory is full.
 const FREE_BYTES: usize = 16 * 1024;
+/// A longer head ends its connection. The library would take 400 KB from each stranger.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The state of an idle connection.
 struct Idle {
@@ -87,6 +90,17 @@ impl Client {
             charge.resize(bytes);
         }
         charge.try_resize(bytes)
+    }
+
+    /// Charges the connection's buffers to `user` from now on.
+    pub fn note_login(&self, user: &Arc<str>) {
+        // After a refusal the former owner keeps paying.
+        let _ = self.buffers.lock().memory().try_assign(Owner::Administrator(user.clone()));
+    }
+
+    /// Reports that the fixed `limit` refused or evicted this client.
+    pub fn refused(&self, limit: &'static str, outcome: &str) {
+        self.buffers.lock().memory().refused("a request", limit, outcome);
     }
 
     pub fn is_listener_full(&self) -> bool {
@@ -157,8 +171,12 @@ impl Listener for BoundedListener {
         let idle = Arc::new(Mutex::new(Some(Idle::new(FIRST_HEAD_MAX))));
         self.connections.retain(|cell| cell.strong_count() > 0);
         self.connections.push(Arc::downgrade(&idle));
-        let client =
-            Client { peer, idle, permits: self.permits.clone(), buffers: Arc::new(Mutex::new(self.memory.charge())) };
+        let client = Client {
+            peer,
+            idle,
+            permits: self.permits.clone(),
+            buffers: Arc::new(Mutex::new(self.memory.open(peer.ip(), "http").charge())),
+        };
         let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
         (BoundedStream { stream, client, timer, metrics: self.metrics.protocol("http"), _permit: permit }, peer)
     }
@@ -185,7 +203,13 @@ impl BoundedStream {
         if self.timer.deadline() != idle.deadline {
             self.timer.as_mut().reset(idle.deadline);
         }
-        self.timer.as_mut().poll(context).is_ready()
+        let is_expired = self.timer.as_mut().poll(context).is_ready();
+        if is_expired && idle.deadline == idle.since {
+            self.client.refused("HTTP connections", "evicted: other clients need the room");
+        } else if is_expired && (idle.head_bytes > 0 || idle.is_sending) {
+            self.client.refused("HTTP idle time", "closed: the client is too slow");
+        }
+        is_expired
     }
 }
 
@@ -204,6 +228,11 @@ impl AsyncRead for BoundedStream {
         self.metrics.received.add(count as u64);
         if let Some(idle) = self.client.idle.lock().as_mut() {
             idle.head_bytes += count;
+            // The last read of a head may bring the start of a body.
+            if count > 0 && idle.head_bytes - count > HEAD_BYTES_MAX {
+                self.client.refused("HTTP head size", "closed: the head of the request is too long");
+                return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
+            }
             self.client
                 .pay_for_buffer(idle.head_bytes, true)
                 .map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
@@ -232,7 +261,12 @@ impl AsyncWrite for BoundedStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        let linger_end = Instant::now() + linger::TIME_MAX;
+        let mut state = self.client.idle.lock();
+        let idle = state.get_or_insert_with(|| Idle::new(linger::TIME_MAX));
+        (idle.deadline, idle.head_bytes, idle.is_sending) = (idle.deadline.min(linger_end), 0, false);
+        drop(state);
+        if self.is_expired(context) { Poll::Ready(Ok(())) } else { linger::poll_close(&mut self.stream, context) }
     }
 }
 
@@ -246,7 +280,7 @@ mod tests {
     async fn eviction_ends_an_idle_connection_and_spares_an_older_one_with_a_handler() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()), Budget::default());
+        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()), Budget::new("test", usize::MAX));
         let _peers = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let (mut busy, _) = listener.accept().await;
         let (mut silent, _) = listener.accept().await;

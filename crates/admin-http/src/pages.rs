@@ -4,8 +4,11 @@
 //! The listener opens before recovery, so that `/readyz` can report progress. Some fields are therefore set later.
 
 use crate::exporter::Exporter;
+use crate::listener::Client;
 use crate::login;
+use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
+use contract::memory::{Budget, ClientMemory, Owner};
 use node::Node;
 use node::settings::StorageMode;
 use node::shards::disk_usage::DiskUsage;
@@ -35,7 +38,7 @@ pub struct About {
     /// Limit per shard.
     pub tail_bytes_max: u64,
     /// Pays for request heads, bodies and answers.
-    pub memory: contract::memory::Budget,
+    pub memory: Budget,
     pub limits: Limits,
     /// A family of metrics whose labels clients choose has at most this many series.
     pub series_max: usize,
@@ -86,7 +89,16 @@ impl Pages {
         let Some((node, host)) = self.node.get().zip(self.host.get()) else {
             return Err(AdminError::unavailable(self.health.phase().to_string()));
         };
-        login::log_in(node, host.clone(), head).await
+        let admin = login::log_in(node, host.clone(), head).await?;
+        if let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() {
+            client.note_login(admin.caller());
+        }
+        Ok(admin)
+    }
+
+    /// The memory that pays for the body of one request.
+    pub fn memory_of(&self, admin: &Admin, head: &Parts) -> ClientMemory {
+        self.about.memory.open_for(Owner::Administrator(admin.caller().clone()), login::peer(head), "http")
     }
 
     /// Waits until an operation may run. The operation holds the permit.

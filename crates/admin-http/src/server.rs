@@ -137,6 +137,7 @@ async fn admit(
     let mut response = if is_admitted {
         client.serve(next.run(request)).await
     } else {
+        client.refused("HTTP requests", "refused: too many requests are waiting");
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests are waiting; try again later").into_response()
     };
     if client.pay_for_buffer(response.body().size_hint().lower() as usize, may_refuse_answer).is_err() {

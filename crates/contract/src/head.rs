@@ -3,7 +3,7 @@
 //!
 //! Must not know: how the node binds sockets, loads certificates or prints its start lines.
 
-use crate::memory::Budget;
+use crate::memory::ClientMemory;
 use crate::session::{Machine, Stream};
 use crate::settings::{Declaration, Values};
 use core::net::{IpAddr, Ipv4Addr};
@@ -91,7 +91,7 @@ pub trait MachineHead: Head {
 }
 
 /// A client that has just arrived.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     /// The kernel's id for this client.
     pub holder: HolderId,
@@ -101,12 +101,15 @@ pub struct Peer {
     /// Seeds every random name and id of the session.
     pub seed: u64,
     pub now: Now,
+    /// Pays for all state that the client can make its session grow, and counts the work of its turn.
+    pub memory: ClientMemory,
 }
 
 impl Peer {
-    /// A client on the broker's own machine.
+    /// A client on the broker's own machine, without limits on memory and work.
     pub fn local(holder: HolderId, seed: u64, now: Now) -> Peer {
-        Peer { holder, address: Ipv4Addr::LOCALHOST.into(), requires_credentials: false, seed, now }
+        let memory = ClientMemory::default();
+        Peer { holder, address: Ipv4Addr::LOCALHOST.into(), requires_credentials: false, seed, now, memory }
     }
 
     /// The context before any login: without any right.
@@ -115,7 +118,7 @@ impl Peer {
     }
 }
 
-/// Facts about the node that protocols report to their clients, and the memory that their sessions share.
+/// Facts about the node that protocols report to their clients.
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
     pub cluster_id: Arc<str>,
@@ -123,8 +126,6 @@ pub struct NodeInfo {
     /// The absolute data directory, or the storage mode if the node keeps no files.
     pub location: Arc<str>,
     pub volume: Arc<Volume>,
-    /// The part of the node's memory that holds the state of sessions.
-    pub memory: Budget,
 }
 
 /// The size of the data volume, which the driver updates. Negative means unknown.

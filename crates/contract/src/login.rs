@@ -138,6 +138,8 @@ pub enum Refusal {
     UserFull {
         limit: u64,
     },
+    /// The node has no connection or no memory left for this user, address or protocol. The node logs the setting.
+    NodeFull,
 }
 
 /// The reason why a granted context is no longer valid.

@@ -92,6 +92,11 @@ pub trait Session: Send + 'static {
         0
     }
 
+    /// The part of [`Session::arriving_bytes`] whose request is incomplete. The driver sets the client a deadline.
+    fn unfinished_bytes(&self) -> usize {
+        0
+    }
+
     /// Bytes of records held for the client. They count against the node's fetch memory.
     fn held_bytes(&self) -> usize;
 
@@ -112,6 +117,9 @@ pub trait Stream: Session {
     const IS_MOSTLY_IDLE: bool = false;
 
     /// Consumes whole frames from the front of `input` and leaves the rest. Stops early at a bound.
+    ///
+    /// The session counts each request and each expansion with [`crate::memory::ClientMemory::spend`], and stops once
+    /// the turn is spent.
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut);
 
     /// The next bytes for the client.

@@ -31,12 +31,11 @@ impl Head for Amqp {
         Amqp(Arc::new(Settings {
             cluster_name: format!("polylog@{}", node.cluster_id).into(),
             heartbeat_s: Declared::from_values(values).heartbeat_ms.div_ceil(1000) as u16,
-            memory: node.memory.clone(),
             ..Settings::default()
         }))
     }
 
     fn open(&self, peer: &Peer) -> Connection {
-        Connection::new(self.0.clone(), peer.holder, peer.seed, peer.now)
+        Connection::new(self.0.clone(), peer.holder, &peer.memory, peer.seed, peer.now)
     }
 }

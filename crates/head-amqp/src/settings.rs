@@ -3,7 +3,6 @@
 
 use crate::stored_policies::PolicyCache;
 use crate::wire::{Table, TableWriter, Value};
-use contract::memory::Budget;
 use contract::settings::{Kind, SECOND};
 use core::net::SocketAddr;
 use std::sync::Arc;
@@ -60,8 +59,6 @@ pub struct Settings {
     pub unacked_max: usize,
     /// Consumers per channel. Exceeding the limit closes the connection (506).
     pub consumers_max: usize,
-    /// Pays for channels and consumers. A refusal closes the connection (506).
-    pub memory: Budget,
     /// The parsed policies of each vhost, shared by all connections.
     pub policy_cache: Arc<PolicyCache>,
 }
@@ -98,7 +95,6 @@ impl Default for Settings {
             transaction_bytes_max: 64 * 1024 * 1024,
             confirm_window_max: 1_000_000,
             unacked_max: 1_000_000,
-            memory: Budget::default(),
             consumers_max: 10_000,
             policy_cache: Arc::default(),
         }

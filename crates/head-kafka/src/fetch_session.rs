@@ -13,7 +13,7 @@
 //! The node's session memory pays for both, and a fetch that finds no memory is refused.
 
 use crate::map::{IsolationLevel, TopicKey, Watermarks};
-use contract::memory::{Budget, Charge, Exhausted};
+use contract::memory::{Charge, ClientMemory, Exhausted};
 use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -216,7 +216,7 @@ pub struct FetchState {
 }
 
 impl FetchState {
-    pub fn new(memory: &Budget) -> FetchState {
+    pub fn new(memory: &ClientMemory) -> FetchState {
         FetchState { charge: memory.charge(), ..FetchState::default() }
     }
 

@@ -50,8 +50,14 @@ impl Head for Kafka {
     }
 
     fn open(&self, peer: &Peer) -> Session {
-        let mut session =
-            Session::new(self.0.clone(), peer.anonymous(), client_host(peer.address), peer.seed, peer.now);
+        let mut session = Session::new(
+            self.0.clone(),
+            peer.anonymous(),
+            client_host(peer.address),
+            &peer.memory,
+            peer.seed,
+            peer.now,
+        );
         session.login.is_stranger = peer.requires_credentials;
         session
     }

@@ -92,6 +92,7 @@ pub fn explain(refusal: Refusal) -> String {
         Refusal::NoSuchNamespace | Refusal::NoAccess => "the user has no permission and no ACL in the vhost".to_owned(),
         Refusal::NamespaceFull { limit } => format!("the vhost has reached its limit of {limit} connections"),
         Refusal::UserFull { limit } => format!("the user has reached its limit of {limit} connections"),
+        Refusal::NodeFull => "the broker has no room for another connection".to_owned(),
     };
     format!("Authentication failed: {cause}")
 }

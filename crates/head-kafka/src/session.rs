@@ -22,7 +22,7 @@ use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Verdict};
-use contract::memory::Charge;
+use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -110,7 +110,7 @@ impl Stream for Session {
     const OUTPUT_AHEAD_BYTES_MAX: usize = usize::MAX;
 
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
-        while self.wants_input() {
+        while self.wants_input() && !self.charge.memory().is_spent() {
             let frame = match self.next_frame(input) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
@@ -261,11 +261,18 @@ impl Session {
     /// `client_host` appears in group descriptions, in Kafka's format: `/127.0.0.1`. `seed` determines topic ids,
     /// member ids and fetch session ids, so the driver controls randomness. The client must log in if `ctx` is
     /// [`login::nobody`].
-    pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
+    pub fn new(
+        settings: Arc<Settings>,
+        ctx: Ctx,
+        client_host: Arc<str>,
+        memory: &ClientMemory,
+        seed: u64,
+        now: Now,
+    ) -> Session {
         Session {
-            fetches: FetchState::new(&settings.memory),
+            fetches: FetchState::new(memory),
             led: LedShards::default(),
-            charge: settings.memory.charge(),
+            charge: memory.charge(),
             throttled_until_us: 0,
             settings,
             login: Login::new(!login::is_nobody(&ctx)),
@@ -386,6 +393,7 @@ impl Session {
             self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
         }
         let charged_bytes = self.price(&request, bytes);
+        self.charge.memory().spend(REQUEST_WORK_BYTES + charged_bytes);
         if self.charge.try_grow(charged_bytes).is_err() {
             // The protocol has no error code that fits every request. Clients reconnect and retry.
             return self.close(format!("{key:?}: the memory for sessions is full (memory.session_bytes_max)"));
@@ -526,6 +534,7 @@ impl Session {
             now,
             catalog,
             settings: &self.settings,
+            memory: self.charge.memory(),
             who: &self.ctx,
             client_host: &self.client_host,
             login: &mut self.login,

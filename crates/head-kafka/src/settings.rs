@@ -3,7 +3,6 @@
 
 use crate::MetadataCache;
 use crate::coordinator::GroupSettings;
-use contract::memory::Budget;
 use contract::settings::{DAY, GIB, KIB, Kind, Values};
 use contract::{NodeInfo, Volume};
 use core::net::SocketAddr;
@@ -103,8 +102,6 @@ pub struct Settings {
     pub idle_ms_max: u64,
     /// A SASL client must log in again within this time.
     pub login_lifetime_ms_max: Option<u64>,
-    /// Pays for fetch sessions and for parsed requests.
-    pub memory: Budget,
     /// Cached Metadata responses for all topics.
     pub metadata_cache: MetadataCache,
     /// The log directory reported to clients, and its volume.
@@ -136,7 +133,6 @@ impl Default for Settings {
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
             login_lifetime_ms_max: None,
-            memory: Budget::default(),
             metadata_cache: MetadataCache::default(),
             log_dir: Arc::from("/polylog-data"),
             volume: Arc::default(),
@@ -164,7 +160,6 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         login_lifetime_ms_max: Some(declared.login_lifetime_ms_max).filter(|ms| *ms > 0),
         log_dir: node.location.clone(),
         volume: node.volume.clone(),
-        memory: node.memory.clone(),
         broker_config: broker_config(declared, values),
         ..Settings::default()
     }
@@ -185,14 +180,16 @@ pub fn group_settings(declared: &Declared) -> GroupSettings {
 
 /// The settings that DescribeConfigs reports for the broker, under Apache Kafka's names.
 fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<str>)]> {
+    // A limit that follows from the machine appears as Apache Kafka's default.
+    let limit = |name| values.get::<Option<u64>>(name).unwrap_or(i32::MAX as u64);
     let entries: [(&str, u64); 11] = [
         ("group.initial.rebalance.delay.ms", 0),
         ("group.max.session.timeout.ms", declared.group_session_timeout_ms_max),
         ("group.max.size", declared.group_members_max),
         ("group.min.session.timeout.ms", declared.group_session_timeout_ms_min),
         ("log.retention.check.interval.ms", values.get("retention.check_ms")),
-        ("max.connections", values.get("connections.max")),
-        ("max.connections.per.ip", values.get("connections.per_address_max")),
+        ("max.connections", limit("connections.max")),
+        ("max.connections.per.ip", limit("connections.per_address_max")),
         ("offset.metadata.max.bytes", declared.offset_metadata_bytes_max),
         ("offsets.retention.check.interval.ms", declared.offsets_check_ms),
         ("offsets.retention.minutes", declared.offsets_retention_ms / 60_000),

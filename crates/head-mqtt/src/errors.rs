@@ -37,6 +37,7 @@ pub fn of_login(refusal: Refusal) -> Fault {
         }
         Refusal::NamespaceFull { .. } => Reason::QUOTA_EXCEEDED.because("the namespace has too many connections"),
         Refusal::UserFull { .. } => Reason::QUOTA_EXCEEDED.because("the user has too many connections"),
+        Refusal::NodeFull => Reason::QUOTA_EXCEEDED.because("the broker has no room for another connection"),
     }
 }
 

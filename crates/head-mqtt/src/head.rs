@@ -4,7 +4,6 @@
 use crate::coordinator::verb::Verb;
 use crate::coordinator::{Sessions, WHICH};
 use crate::{Connection, Settings};
-use contract::memory::Budget;
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
 use kernel::Command;
@@ -15,7 +14,6 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct Mqtt {
     pub settings: Arc<Settings>,
-    pub memory: Budget,
 }
 
 impl Mqtt {
@@ -40,8 +38,8 @@ impl Head for Mqtt {
     };
     type Stream = Connection;
 
-    fn new(values: &Values, node: &NodeInfo) -> Mqtt {
-        Mqtt { settings: Arc::new(Settings::from_values(values)), memory: node.memory.clone() }
+    fn new(values: &Values, _node: &NodeInfo) -> Mqtt {
+        Mqtt { settings: Arc::new(Settings::from_values(values)) }
     }
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
@@ -53,6 +51,6 @@ impl Head for Mqtt {
     }
 
     fn open(&self, peer: &Peer) -> Connection {
-        Connection::new(self.settings.clone(), self.memory.charge(), peer)
+        Connection::new(self.settings.clone(), peer)
     }
 }

@@ -20,6 +20,7 @@ use crate::ORIGIN;
 use crate::errors::Error;
 use crate::properties::{self, CORRELATION_ID, KEYS, LITE_TOPIC, Properties, SHARDING_KEY, TAGS, UNIQUE_KEY};
 use bytes::Bytes;
+use contract::memory::ClientMemory;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use kernel::origin::Origin;
 use model::batch::{self, Batch, Builder, Record};
@@ -218,11 +219,11 @@ impl<'a> View<'a> {
     }
 }
 
-/// Inflates a body. The buffer grows with the output, never with an announced size.
+/// Inflates a body. The buffer grows with the output, never with an announced size. Even a failure counts as work.
 ///
 /// # Errors
 /// The body does not match the codec, or inflates to more than `bytes_max`.
-pub fn inflate(codec: Codec, body: &[u8], bytes_max: usize) -> Result<Bytes, Error> {
+pub fn inflate(codec: Codec, body: &[u8], bytes_max: usize, memory: &ClientMemory) -> Result<Bytes, Error> {
     use model::compression::{Compression, reader};
     let malformed = || Error::IllegalMessage(format!("the body is not valid {codec:?} data"));
     let reader: Box<dyn Read> = match codec {
@@ -232,7 +233,9 @@ pub fn inflate(codec: Codec, body: &[u8], bytes_max: usize) -> Result<Bytes, Err
         Codec::Zstd => reader(Compression::Zstd, body, bytes_max).map_err(|_| malformed())?,
     };
     let mut out = Vec::new();
-    reader.take(bytes_max as u64 + 1).read_to_end(&mut out).map_err(|_| malformed())?;
+    let outcome = reader.take(bytes_max as u64 + 1).read_to_end(&mut out);
+    memory.spend(out.len());
+    outcome.map_err(|_| malformed())?;
     if out.len() > bytes_max { Err(Error::TooLarge { bytes_max }) } else { Ok(out.into()) }
 }
 

@@ -90,7 +90,7 @@ impl Registrations {
         if now.mono_us >= self.sweep_us {
             self.sweep(now);
         }
-        let charge = broker.settings.node.memory.try_charge(ENTRY_BYTES + bytes).ok()?;
+        let charge = broker.memory.try_charge(ENTRY_BYTES + bytes).ok()?;
         Some(Entry { value, ctx: broker.ctx.clone(), until_us: now.mono_us_after_ms(life_ms), _charge: charge })
     }
 

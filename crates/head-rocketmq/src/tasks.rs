@@ -9,6 +9,7 @@ use crate::coordinator::NUMBER;
 use crate::registrations::Registrations;
 use crate::resends::Resends;
 use crate::settings::Settings;
+use contract::memory::ClientMemory;
 use contract::tasks::{Shared, Task, TaskId};
 use contract::{Submission, login};
 use kernel::{Command, Ctx};
@@ -20,6 +21,7 @@ use std::sync::Arc;
 pub struct Tasks<T> {
     runner: contract::tasks::Tasks<T>,
     settings: Arc<Settings>,
+    pub(crate) memory: ClientMemory,
     registrations: Shared<Registrations>,
     pub(crate) resends: Resends,
 }
@@ -29,21 +31,23 @@ pub struct Tasks<T> {
 pub struct Broker {
     task: Task,
     pub settings: Arc<Settings>,
+    pub(crate) memory: ClientMemory,
     pub(crate) registrations: Shared<Registrations>,
 }
 
 impl<T> Tasks<T> {
-    pub fn new(settings: Arc<Settings>, seed: u64, now: Now) -> Tasks<T> {
+    pub fn new(settings: Arc<Settings>, memory: ClientMemory, seed: u64, now: Now) -> Tasks<T> {
         let runner = contract::tasks::Tasks::new(seed, now);
-        Tasks { runner, settings, registrations: Shared::default(), resends: Resends::default() }
+        Tasks { runner, settings, memory, registrations: Shared::default(), resends: Resends::default() }
     }
 
     pub fn spawn<F>(&mut self, ctx: Arc<Ctx>, start: impl FnOnce(Broker) -> F) -> TaskId
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let (settings, registrations) = (self.settings.clone(), self.registrations.clone());
-        self.runner.spawn(ctx, |task| start(Broker { task, settings, registrations }))
+        let (settings, memory, registrations) =
+            (self.settings.clone(), self.memory.clone(), self.registrations.clone());
+        self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, registrations }))
     }
 
     /// Makes all waiting pulls read again, and repeats the registrations in `shard` for its next owner.
@@ -98,7 +102,12 @@ impl Broker {
     }
 
     fn with(&self, task: Task) -> Broker {
-        Broker { task, settings: self.settings.clone(), registrations: self.registrations.clone() }
+        Broker {
+            task,
+            settings: self.settings.clone(),
+            memory: self.memory.clone(),
+            registrations: self.registrations.clone(),
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! Each part has its own bound, so that one kind of load cannot starve another kind. A setting overrides any part.
 //! Must not know: how a part enforces its bound. `docs/user/quotas.md` lists the behaviour at each bound.
 
+use crate::access::connection_limits::Counts;
 use crate::process::machine;
 use crate::settings::{Settings, StorageMode};
 use contract::settings::MIB;
@@ -12,6 +13,9 @@ use ops::metrics::Limits;
 /// Memory for one producer's state in one partition.
 const PRODUCER_BYTES: u64 = 350;
 
+/// An idle connection without TLS takes about 4 KiB. The rest pays for its channels and subscriptions.
+const CONNECTION_BYTES: u64 = 6 * 1024;
+
 pub struct Division {
     pub limits: Limits,
     /// Records of volatile queues, which overflow to disk from half of this size.
@@ -19,6 +23,13 @@ pub struct Division {
     /// Polls that wait for a timed lease, and their cache of batches.
     pub lease_bytes_max: u64,
     pub producers_max: u64,
+}
+
+/// The limits on connections, given the file descriptors that are left for their sockets.
+pub fn connections(settings: &Settings, limits: &Limits, sockets_max: u64) -> Counts {
+    let wanted = settings.connections_max.unwrap_or(limits.session_bytes_max / CONNECTION_BYTES);
+    let total = wanted.min(sockets_max);
+    Counts { total: total as usize, of_address: settings.connections_per_address_max.unwrap_or(total) as usize }
 }
 
 pub fn divide(settings: &Settings) -> Division {

@@ -76,7 +76,7 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
     admin.require(Right::Manage)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
-        Content::Text | Content::Json(_) => body::read(&pages.about.memory, body).await?,
+        Content::Text | Content::Json(_) => body::read(&pages.memory_of(&admin, &head), body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
     let _turn = pages.turn().await?;

@@ -173,6 +173,10 @@ impl contract::Session for Connection {
         self.session.arriving_bytes()
     }
 
+    fn unfinished_bytes(&self) -> usize {
+        self.session.unfinished_bytes()
+    }
+
     fn held_bytes(&self) -> usize {
         self.session.output_bytes() + self.logs.waiting_bytes() + self.tracer.bytes
     }
@@ -226,6 +230,7 @@ impl Connection {
             Verdict::Refused(login::Refusal::NoAccess) => Opened::NoAccess,
             Verdict::Refused(login::Refusal::NamespaceFull { limit }) => Opened::VhostFull { limit },
             Verdict::Refused(login::Refusal::UserFull { limit }) => Opened::UserFull { limit },
+            Verdict::Refused(login::Refusal::NodeFull) => Opened::NodeFull,
         };
         self.session.handle_open(now, opened);
     }

@@ -36,6 +36,7 @@ use crate::wire::{Method, MethodId, ShortString};
 use bytes::BytesMut;
 use consumers::Consumers;
 use contract::login::{Proof, Question};
+use contract::memory::ClientMemory;
 use contract::{Activity, Served, Tickets};
 use driver::NACKED;
 use kernel::catalog::Topic;
@@ -146,13 +147,13 @@ pub struct Connection {
 
 impl Connection {
     /// `seed` determines all generated names and ids, so the driver controls randomness.
-    pub fn new(settings: Arc<Settings>, holder: HolderId, seed: u64, now: Now) -> Connection {
+    pub fn new(settings: Arc<Settings>, holder: HolderId, memory: &ClientMemory, seed: u64, now: Now) -> Connection {
         let mut random = Random::new(seed);
         Connection {
             consumers: Consumers::new(settings.output_bytes_max as u64),
             tracer: trace::Tracer::new(&settings),
             policy_cache: settings.policy_cache.clone(),
-            session: Session::new(settings, random.u64(), now),
+            session: Session::new(settings, memory, random.u64(), now),
             ctx: Arc::new(contract::login::nobody(holder)),
             has_entered: false,
             cell: ShardId::META,

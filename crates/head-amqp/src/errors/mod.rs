@@ -226,6 +226,8 @@ pub enum Refusal {
         user: ShortString,
         limit: u64,
     },
+    /// RabbitMQ closes the socket without a word.
+    NodeConnectionLimit,
     /// From source.
     UnknownMechanism {
         mechanism: ShortString,
@@ -557,6 +559,7 @@ impl Refusal {
             | Refusal::VhostAccess { .. }
             | Refusal::VhostConnectionLimit { .. }
             | Refusal::UserConnectionLimit { .. }
+            | Refusal::NodeConnectionLimit
             | Refusal::Negotiation { .. }
             | Refusal::TooManyChannels { .. }
             | Refusal::ChannelLimit { .. }
@@ -593,6 +596,7 @@ impl fmt::Display for Refusal {
             Refusal::UserConnectionLimit { user, limit } => {
                 write!(f, "connection refused for user '{user}': user connection limit ({limit}) is reached")
             }
+            Refusal::NodeConnectionLimit => f.write_str("connection refused: node connection limit is reached"),
             Refusal::UnknownMechanism { mechanism } => write!(f, "unknown authentication mechanism '{mechanism}'"),
             Refusal::LoginResponse { mechanism } => write!(f, "malformed {mechanism} response"),
             Refusal::Negotiation { field, value, bound, is_floor } => {

@@ -45,7 +45,7 @@ use bytes::{Bytes, BytesMut};
 use channel::{Channel, Cx, Failure, Work};
 use confirms::Outcome;
 use content::Assembled;
-use contract::memory::Charge;
+use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use heartbeat::Heartbeat;
 use kernel::queue::Lease;
@@ -124,6 +124,7 @@ pub enum Opened {
     UserFull {
         limit: u64,
     },
+    NodeFull,
 }
 
 /// The reason for closing, for the log. The driver should still drain `poll_output`.
@@ -232,7 +233,7 @@ pub struct Session {
 
 impl Session {
     /// `seed` determines all generated names, so the driver controls randomness.
-    pub fn new(settings: Arc<Settings>, seed: u64, now: Now) -> Session {
+    pub fn new(settings: Arc<Settings>, memory: &ClientMemory, seed: u64, now: Now) -> Session {
         Session {
             random: Random::new(seed),
             state: State::Header,
@@ -253,7 +254,7 @@ impl Session {
             channel_lives: 0,
             channel_quota: None,
             throttled_until_us: 0,
-            charge: settings.memory.charge(),
+            charge: memory.charge(),
             name: String::new(),
             confirms_due: BTreeSet::new(),
             full_windows: BTreeSet::new(),
@@ -341,7 +342,7 @@ impl Session {
         {
             heartbeat.received(now);
         }
-        while self.wants_input() {
+        while self.wants_input() && !self.charge.memory().is_spent() {
             match self.state {
                 State::Header => {
                     if input.len() < frame::PROTOCOL_HEADER.len() {
@@ -359,7 +360,11 @@ impl Session {
                     break;
                 }
                 _ => match frame::next(input, self.frame_max) {
-                    Ok(Some(incoming)) => self.frame(now, incoming),
+                    Ok(Some(incoming)) => {
+                        // A publish has three frames or more.
+                        self.charge.memory().spend(REQUEST_WORK_BYTES / 2);
+                        self.frame(now, incoming);
+                    }
                     Ok(None) => break,
                     Err(error) => self.frame_error(now, error),
                 },
@@ -452,6 +457,11 @@ impl Session {
         self.gathered_bytes + self.held_bytes + usize::try_from(self.transaction_bytes).unwrap_or(usize::MAX)
     }
 
+    /// The bytes of messages whose last frame has not arrived.
+    pub fn unfinished_bytes(&self) -> usize {
+        self.gathered_bytes
+    }
+
     /// Records the user from the client's TLS certificate. Call before the first input.
     pub fn handle_vouched(&mut self, user: ShortString) {
         self.vouched = Some(user);
@@ -491,6 +501,7 @@ impl Session {
                 self.fail(now, method, Refusal::VhostConnectionLimit { vhost, user, limit });
             }
             Opened::UserFull { limit } => self.fail(now, method, Refusal::UserConnectionLimit { user, limit }),
+            Opened::NodeFull => self.fail(now, method, Refusal::NodeConnectionLimit),
         }
     }
 

@@ -69,7 +69,7 @@ impl Broker {
     /// Performs a handshake and returns any close that the client receives.
     pub fn connect(&mut self, name: &str) -> Vec<String> {
         let holder = Broker::holder(name);
-        let connection = Connection::new(self.settings.clone(), holder, holder.0, self.now);
+        let connection = Connection::new(self.settings.clone(), holder, &Default::default(), holder.0, self.now);
         let mut input = BytesMut::from(&frame::PROTOCOL_HEADER[..]);
         let capabilities = ["authentication_failure_close", "consumer_cancel_notify", "connection.blocked"];
         let table = capabilities.iter().fold(TableWriter::new(), |writer, name| writer.field(name, &Value::Bool(true)));

@@ -56,7 +56,7 @@ impl Script {
     pub fn new(settings: Settings) -> Script {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
         Script {
-            session: Session::new(Arc::new(settings), 7, now),
+            session: Session::new(Arc::new(settings), &Default::default(), 7, now),
             now,
             input: BytesMut::new(),
             output: BytesMut::new(),

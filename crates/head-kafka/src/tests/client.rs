@@ -6,6 +6,7 @@ use crate::Settings;
 use crate::session::Session;
 use crate::wire::{ApiKey, Field, Format, Reader, Writer};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use contract::memory::ClientMemory;
 use contract::{Close, Session as _, Stream, Submission};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
@@ -68,7 +69,14 @@ impl<K: Kernel> Client<K> {
     pub fn of(settings: Settings, kernel: K) -> Client<K> {
         let now = Now { mono_us: 1_000_000, wall_ms: WALL_MS };
         Client {
-            session: Session::new(Arc::new(settings), kernel.who(), CLIENT_HOST.into(), 42, now),
+            session: Session::new(
+                Arc::new(settings),
+                kernel.who(),
+                CLIENT_HOST.into(),
+                &ClientMemory::default(),
+                42,
+                now,
+            ),
             kernel,
             now,
             input: BytesMut::new(),
@@ -81,7 +89,11 @@ impl<K: Kernel> Client<K> {
 
     /// Opens a new connection to the same kernel.
     pub fn reconnect(&mut self) {
-        self.session = Session::new(Arc::new(Settings::default()), self.kernel.who(), CLIENT_HOST.into(), 43, self.now);
+        self.reconnect_with(&ClientMemory::default());
+    }
+
+    pub fn reconnect_with(&mut self, memory: &ClientMemory) {
+        self.session = Session::new(Arc::default(), self.kernel.who(), CLIENT_HOST.into(), memory, 43, self.now);
         self.input.clear();
         self.output.clear();
     }

@@ -163,8 +163,9 @@ fn metadata_describes_one_id_once_whatever_names_accompany_the_id() {
 #[test]
 fn only_a_large_metadata_response_needs_session_memory() {
     for large in [metadata(None), metadata(Some(&["large"]))] {
-        let memory = Budget::new(16 * 1024);
-        let mut client = Client::with(Settings { memory: memory.clone(), ..Settings::default() });
+        let memory = Budget::new("test", 16 * 1024);
+        let mut client = Client::new();
+        client.reconnect_with(&memory.open([127, 0, 0, 1].into(), "kafka"));
         client.make_topic("small", 200);
         client.make_topic("large", 1_000);
         assert_eq!(client.call(12, &metadata(Some(&["small"]))).topics[0].partitions.len(), 200);

@@ -13,6 +13,7 @@ use crate::map;
 use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
+use contract::memory::ClientMemory;
 use kernel::{Catalog, Command, Ctx};
 use model::random::Random;
 use model::{Now, ShardId, Ticket};
@@ -23,6 +24,7 @@ pub struct Cx<'a> {
     pub now: Now,
     pub catalog: &'a Catalog,
     pub settings: &'a Settings,
+    pub memory: &'a ClientMemory,
     pub who: &'a Ctx,
     /// The client's address.
     pub client_host: &'a str,

@@ -171,7 +171,7 @@ impl Running {
             TopicSelection::All => map::topics(cx.catalog, cx.who).map(|topic| 1 + topic.partitions.len()).sum(),
             TopicSelection::These(topics) => topics.iter().map(rows_of).sum(),
         };
-        let charge = cx.settings.memory.try_charge((row_count * ROW_BYTES).saturating_sub(SMALL_BYTES_MAX));
+        let charge = cx.memory.try_charge((row_count * ROW_BYTES).saturating_sub(SMALL_BYTES_MAX));
         charge.map_err(|_| Outcome::Close("the memory for sessions is full (memory.session_bytes_max)".to_owned()))
     }
 

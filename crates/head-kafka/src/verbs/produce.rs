@@ -92,8 +92,10 @@ impl Running {
                 Err(code) => Err(Refusal::new(code, "")),
                 Ok((topic, place)) => {
                     let (records, left) = (partition.records.as_ref(), &mut self.inflated_left);
-                    map::publish(topic, &place, records, cx.format.version, cx.now, left)
-                        .map(|publishing| (place, publishing))
+                    let left_before = *left;
+                    let prepared = map::publish(topic, &place, records, cx.format.version, cx.now, left);
+                    cx.memory.spend(left_before - *left);
+                    prepared.map(|publishing| (place, publishing))
                 }
             };
             match publishing {

@@ -28,7 +28,7 @@ use crate::wire::{AckKind, Fault, Reason, Version};
 use crate::{Settings, errors};
 use bytes::{Buf, Bytes, BytesMut};
 use contract::login::{Mechanism, Question};
-use contract::memory::Charge;
+use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
 use kernel::queue::Notice;
@@ -147,10 +147,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(settings: Arc<Settings>, charge: Charge, peer: &Peer) -> Connection {
+    pub(crate) fn new(settings: Arc<Settings>, peer: &Peer) -> Connection {
         Connection {
             settings,
-            charge,
+            charge: peer.memory.charge(),
             ctx: Arc::new(peer.anonymous()),
             system: None,
             cell: ShardId::META,
@@ -193,12 +193,14 @@ impl Connection {
             self.encoder.version = version;
         }
         while self.wants_input()
+            && !self.charge.memory().is_spent()
             && let Some(header) = decode::fixed_header(input, self.encoder.version)?
         {
             let fits = header.packet_bytes as u64 <= self.settings.packet_bytes_max;
             Reason::PACKET_TOO_LARGE.because("the packet exceeds the server's Maximum Packet Size").unless(fits)?;
             let Some(bytes) = input.split_off(..header.packet_bytes) else { break };
             self.traffic.received.packets += 1;
+            self.charge.memory().spend(REQUEST_WORK_BYTES);
             match decode::packet(header.first, &bytes[header.header_bytes..], self.encoder.version)? {
                 Packet::Publish(publish) if self.phase == Phase::Open => self.publish(now, &publish, batch)?,
                 packet => {

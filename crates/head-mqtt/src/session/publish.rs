@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// Topic aliases in each direction.
 pub const ALIASES_MAX: u32 = 10;
+/// The head and the shard pass over a topic about this often: to check, convert, authorize, route and store it.
+const ALIAS_WORK_FACTOR: usize = 8;
 /// A batch ends at the first of these bounds.
 const BATCH_RECORDS_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
@@ -163,6 +165,7 @@ impl Connection {
         self.reserve(publish.topic.len())?;
         let slot = &mut self.inbound.aliases.get_or_insert_default()[alias as usize - 1];
         if publish.topic.is_empty() {
+            self.charge.memory().spend(slot.as_ref().map_or(0, |topic| ALIAS_WORK_FACTOR * topic.len()));
             return Ok(slot.clone());
         }
         self.charge.shrink(slot.replace(publish.topic.into()).map_or(0, |old| old.len()));

@@ -6,6 +6,7 @@
 use super::lines;
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Proof, Question, Refusal, Secret, Verdict};
+use contract::memory::Budget;
 use contract::{Event, Head, Peer, Session, Stream};
 use head_mqtt::{Connection, Mqtt, Settings};
 use kernel::auth::Principal;
@@ -37,6 +38,8 @@ pub struct Rig {
     /// The lines that each client has received. `closed` is the end of a connection.
     pub heard: BTreeMap<String, VecDeque<String>>,
     pub head: Mqtt,
+    /// The budget of new connections.
+    pub memory: Budget,
     pub shard: Shard,
     now: Now,
     pub catalog: Catalog,
@@ -78,7 +81,7 @@ fn open_shard(head: &Mqtt, frames: &[(Lsn, Bytes)], epoch: ShardEpoch, now: Now)
 
 impl Rig {
     pub fn new(level: u8, settings: Settings) -> Rig {
-        let head = Mqtt { settings: Arc::new(settings), ..Mqtt::default() };
+        let head = Mqtt { settings: Arc::new(settings) };
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
         Rig {
             level,
@@ -87,6 +90,7 @@ impl Rig {
             heard: BTreeMap::new(),
             shard: open_shard(&head, &[], ShardEpoch(1), now),
             head,
+            memory: Budget::new("test", usize::MAX),
             now,
             catalog: Catalog::new(Arc::new([ShardEpoch(1)])),
             frames: Vec::new(),
@@ -109,7 +113,8 @@ impl Rig {
         self.last_holder = self.last_holder.max(holder.0);
         self.runnable.insert(holder);
         let open = || {
-            let connection = self.head.open(&Peer::local(holder, holder.0, self.now));
+            let memory = self.memory.open([127, 0, 0, 1].into(), "mqtt");
+            let connection = self.head.open(&Peer { memory, ..Peer::local(holder, holder.0, self.now) });
             let (input, output) = Default::default();
             (name.to_owned(), Client { connection, reads: true, level: self.level, user: "".into(), input, output })
         };

@@ -141,11 +141,11 @@ fn a_message_waits_while_an_older_message_has_its_packet_id() {
 #[test]
 fn subscriptions_and_aliases_stay_within_the_nodes_budget() {
     let mut rig = rig(&[]);
-    rig.head.memory = Budget::new(50_000);
+    rig.memory = Budget::new("test", 50_000);
     rig.ask("a", "connect id=a");
     assert_eq!(rig.ask("a", "subscribe 1 a^30000:0 b^30000:0 c:0"), ["suback 1 explained 00 97 00"]);
     assert_eq!(rig.ask("a", "publish d^30000 x alias=1"), ["disconnect 97 explained", "closed"]);
-    assert_eq!(rig.head.memory.used_bytes(), 0);
+    assert_eq!(rig.memory.used_bytes(), 0);
 }
 
 #[test]

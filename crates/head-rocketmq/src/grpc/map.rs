@@ -15,6 +15,7 @@ use crate::lease::lite;
 use crate::message::{self, Codec, Message, View};
 use crate::properties::{self, Properties};
 use bytes::Bytes;
+use contract::memory::ClientMemory;
 use core::net::SocketAddr;
 use md5::{Digest as _, Md5};
 
@@ -88,13 +89,21 @@ impl FilterExpression {
 }
 
 /// Checks a sent message, and inflates its body up to `bytes_max`.
-pub fn incoming(sent: WireMessage, born_host: SocketAddr, now_ms: u64, bytes_max: usize) -> Result<Message, Status> {
+pub fn incoming(
+    sent: WireMessage,
+    born_host: SocketAddr,
+    now_ms: u64,
+    bytes_max: usize,
+    memory: &ClientMemory,
+) -> Result<Message, Status> {
     check(&sent)?;
     let (system, properties) = (&sent.system_properties, incoming_properties(&sent)?);
     let body = match system.body_encoding {
-        ENCODING_GZIP if sent.body.starts_with(b"\x1f\x8b") => message::inflate(Codec::Gzip, &sent.body, bytes_max)?,
+        ENCODING_GZIP if sent.body.starts_with(b"\x1f\x8b") => {
+            message::inflate(Codec::Gzip, &sent.body, bytes_max, memory)?
+        }
         // Some clients call zlib gzip.
-        ENCODING_GZIP => message::inflate(Codec::Zlib, &sent.body, bytes_max)?,
+        ENCODING_GZIP => message::inflate(Codec::Zlib, &sent.body, bytes_max, memory)?,
         _ if sent.body.len() > bytes_max => return Err(Error::TooLarge { bytes_max }.into()),
         _ => sent.body,
     };

@@ -126,7 +126,7 @@ impl Member {
             leases: Leases::new(),
             expires_us: 0,
             renewal_us: broker.now().mono_us_after_ms(RENEWAL_INTERVAL_MS),
-            charge: broker.settings.node.memory.try_charge(MEMBER_BYTES)?,
+            charge: broker.memory.try_charge(MEMBER_BYTES)?,
         })
     }
 

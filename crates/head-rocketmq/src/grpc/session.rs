@@ -19,7 +19,7 @@ use crate::tasks::Tasks;
 use bytes::Bytes;
 use contract::grpc::{self, Answer, Framed, Request, Service};
 use contract::login::{Question, Verdict};
-use contract::memory::Charge;
+use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::tasks::{Shared, TaskId};
 use contract::view::ClientView;
 use contract::{CallId, Close, Event, Limits, Machine, Part, Peer, Served, Submission};
@@ -40,6 +40,8 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 const TASK_BYTES: usize = 4096;
 /// An open call with its metadata.
 const CALL_BYTES: usize = 1024;
+/// Before the login, the session verifies the signature of each further call as soon as the call opens.
+const STRANGER_CALLS_MAX: usize = 8;
 
 pub struct Session {
     settings: Arc<Settings>,
@@ -88,6 +90,8 @@ enum Done {
     Request(Result<Response, Status>),
     /// A command for a telemetry stream. After a failure, the next heartbeat listens again.
     Listen(ShardId, Arc<Ctx>, Result<(CallId, Response), Status>),
+    /// The early check of a call's signature.
+    Login(CallId, Result<(), Status>),
     Upkeep,
 }
 
@@ -106,9 +110,17 @@ impl Machine for Session {
     fn handle_request(&mut self, now: Now, catalog: &Catalog, id: CallId, request: Request<Metadata>) {
         self.heard_us = self.heard_us.max(now.mono_us);
         match request {
-            Request::Open(metadata) => self.open(id, metadata),
+            Request::Open(metadata) => {
+                self.open(id, metadata);
+                if !self.has_entered && self.calls.len() > STRANGER_CALLS_MAX {
+                    self.tasks.observe(now, catalog);
+                    self.log_in(id);
+                    self.run(now, catalog);
+                }
+            }
             Request::Message(message) => {
                 self.tasks.observe(now, catalog);
+                self.tasks.memory.spend(REQUEST_WORK_BYTES);
                 self.start(now, id, message);
                 self.run(now, catalog);
             }
@@ -219,7 +231,9 @@ impl contract::Session for Session {
 
     fn wants_input(&self) -> bool {
         // Paused tasks need the client's flow-control credit. Meanwhile the node's budget bounds the requests.
-        self.close.is_none() && self.asking.is_empty() && (self.working_bytes < WORKING_BYTES_MAX || self.is_paused)
+        let has_room = self.working_bytes < WORKING_BYTES_MAX || self.is_paused;
+        // A stranger's tasks run one by one, because each task may log the connection in.
+        self.close.is_none() && self.asking.is_empty() && has_room && (self.has_entered || self.tasks.count() == 0)
     }
 
     fn is_established(&self) -> bool {
@@ -247,8 +261,8 @@ impl contract::Session for Session {
 impl Session {
     pub fn new(settings: Arc<Settings>, peer: &Peer) -> Session {
         Session {
-            tasks: Tasks::new(settings.clone(), peer.seed, peer.now),
-            charge: settings.node.memory.charge(),
+            tasks: Tasks::new(settings.clone(), peer.memory.clone(), peer.seed, peer.now),
+            charge: peer.memory.charge(),
             settings,
             ctx: Arc::new(peer.anonymous()),
             has_entered: false,
@@ -279,6 +293,21 @@ impl Session {
             return self.push(id, Err(grpc::Code::ResourceExhausted.because("the broker has no memory")), true);
         }
         self.calls.insert(id, Call { metadata, tasks: BTreeSet::new(), is_complete: false });
+    }
+
+    fn log_in(&mut self, id: CallId) {
+        let Some(call) = self.calls.get(&id) else { return };
+        let (metadata, members, address) = (call.metadata.clone(), self.members.clone(), self.address);
+        self.tasks.spawn(self.ctx.clone(), async move |broker| {
+            Done::Login(id, Caller { broker, metadata, call: id, address, members }.authenticate(true).await)
+        });
+    }
+
+    fn refuse(&mut self, now: Now, id: CallId, status: Status) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        call.is_complete = true;
+        let running = Running { call: id, method: call.metadata.method, began_us: now.mono_us, bytes: 0 };
+        self.answer(now, &running, Err(status));
     }
 
     fn start(&mut self, now: Now, id: CallId, message: Bytes) {
@@ -337,7 +366,8 @@ impl Session {
                     self.listen(cell, ctx);
                 }
                 Done::Listen(cell, _, Err(_)) => _ = self.listening.remove(&cell),
-                Done::Upkeep => {}
+                Done::Login(id, Err(status)) => self.refuse(now, id, status),
+                Done::Login(_, Ok(())) | Done::Upkeep => {}
             }
         }
         self.is_paused = self.answer_bytes >= ANSWER_BYTES_MAX;

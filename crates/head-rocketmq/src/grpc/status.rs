@@ -133,6 +133,7 @@ impl From<Refusal> for Status {
             Refusal::NamespaceFull { limit } | Refusal::UserFull { limit } => {
                 Code::TooManyRequests.because(format!("the limit of {limit} connections is reached"))
             }
+            Refusal::NodeFull => Code::TooManyRequests.because("the broker has no room for another connection"),
         }
     }
 }

@@ -140,5 +140,6 @@ fn refusal(why: login::Refusal) -> Refusal {
         login::Refusal::NamespaceFull { limit } | login::Refusal::UserFull { limit } => {
             Refusal::new(code::SYSTEM_BUSY, format!("the limit of {limit} connections is reached"))
         }
+        login::Refusal::NodeFull => Refusal::new(code::SYSTEM_BUSY, "the broker has no room for another connection"),
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::errors::Error;
 use crate::filter::Filter;
-use contract::memory::{Budget, Charge};
+use contract::memory::{Charge, ClientMemory};
 use model::{NamespaceId, Now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Readers {
     pub fn refresh(
         &mut self,
         now: Now,
-        memory: &Budget,
+        memory: &ClientMemory,
         key: ReaderKey,
         subscribed: Option<Subscribed>,
     ) -> Result<(), Error> {

@@ -23,7 +23,7 @@ use crate::settings::Settings;
 use crate::tasks::{Broker, Tasks};
 use bytes::{Bytes, BytesMut};
 use contract::login::{Question, Verdict};
-use contract::memory::Charge;
+use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::tasks::{Shared, TICKET_MIN, TaskId};
 use contract::view::ClientView;
 use contract::{Close, Event, Peer, Served, Session as _, Stream, Submission};
@@ -96,9 +96,9 @@ impl Session {
             host: SocketAddr::new(peer.address.to_canonical(), 0),
             login: Login::new(peer.anonymous()),
             appends: Appends::default(),
-            tasks: Tasks::new(settings.clone(), peer.seed, peer.now),
+            tasks: Tasks::new(settings.clone(), peer.memory.clone(), peer.seed, peer.now),
             open: BTreeMap::new(),
-            load: Load { polls: settings.node.memory.charge(), ..Load::default() },
+            load: Load { polls: peer.memory.charge(), ..Load::default() },
             connection: Shared::default(),
             client_id: String::new(),
             listening: BTreeSet::new(),
@@ -114,6 +114,7 @@ impl Session {
 
     fn handle_frame(&mut self, now: Now, catalog: &Catalog, frame: Frame) {
         self.heard_us = now.mono_us;
+        self.tasks.memory.spend(REQUEST_WORK_BYTES);
         if frame.flag & RESPONSE != 0 {
             self.pass_answer_on(now, frame);
         } else if let Some(request) = self.login.admit(frame) {
@@ -157,7 +158,7 @@ impl Session {
         if self.load.bytes + self.appends.unanswered_bytes > 4 * UNANSWERED_BYTES_MAX {
             return self.respond(now, open, Err(Error::Busy.into()));
         }
-        match SendRequest::read(now, &self.settings, self.host, request) {
+        match SendRequest::read(now, &self.settings, self.host, request, &self.tasks.memory) {
             Ok(send) if send.is_plain && self.appends.offer(now, catalog, &ctx, &send).is_some() => {}
             Ok(send) => {
                 let open = Open { bytes: TASK_BYTES + send.held_bytes(), ..open };
@@ -288,7 +289,7 @@ impl Load {
 impl Stream for Session {
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         self.tasks.observe(now, catalog);
-        while self.wants_input() {
+        while self.wants_input() && !self.tasks.memory.is_spent() {
             let task_count = self.tasks.count();
             match Frame::read(input) {
                 Ok(Some(frame)) => self.handle_frame(now, catalog, frame),

@@ -1,24 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers the login questions of one client, whatever its protocol. `contract::login` defines the dialogue.
 //!
-//! Owns: the client's proven identity, the choice of its namespace, and its slot under the connection limits.
+//! Owns: the client's proven identity, the choice of its namespace, its slot under the connection limits, and
+//! the owner of its memory.
 //! Must not know: any wire format.
 //! Invariants:
 //! - Only a verified proof sets the user, and a connection's user never changes.
 //! - Every wrong proof gets its refusal after the same delay.
 
-use super::connection_limits::{ConnectionPermit, LimitReached};
+use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::sasl::{self, ClientFirst, Scram, Verifier};
 use super::{edits, password_check};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
+use contract::memory::{self, ClientMemory, Owner};
 use contract::users::NAMESPACE_SETTING;
 use kernel::Ctx;
 use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
+use kernel::refusal::Requester;
 use model::{HolderId, NamespaceId};
 use secrets::random;
 use std::net::IpAddr;
@@ -34,6 +37,7 @@ pub struct Gate {
     holder: HolderId,
     peer: IpAddr,
     endpoint: Arc<Endpoint>,
+    memory: ClientMemory,
     /// The common name of the verified client certificate.
     pub certificate: Option<Arc<str>>,
     identity: Option<Identity>,
@@ -69,7 +73,7 @@ struct Entered {
     ctx: Arc<Ctx>,
     /// The users and grants that the session last heard of.
     access: Arc<Access>,
-    _slot: ConnectionPermit,
+    _slot: Box<ConnectionPermit>,
 }
 
 impl Identity {
@@ -87,11 +91,12 @@ impl Identity {
 }
 
 impl Gate {
-    pub fn new(holder: HolderId, peer: IpAddr, endpoint: Arc<Endpoint>) -> Gate {
+    pub fn new(holder: HolderId, peer: IpAddr, endpoint: Arc<Endpoint>, memory: ClientMemory) -> Gate {
         Gate {
             holder,
             peer,
             endpoint,
+            memory,
             certificate: None,
             identity: None,
             scram: None,
@@ -285,15 +290,45 @@ impl Gate {
             // A repeated login keeps its namespace and its slot.
             return if entered.ctx.namespace == ctx.namespace { Ok(ctx) } else { Err(Refusal::NoAccess) };
         }
-        let namespace_limit = access.quotas.limit(Party::Namespace, namespace, Measure::Connections);
-        let user_limit = access.quotas.limit(Party::User, user, Measure::Connections);
-        let slot = node.connection_limits.enter((namespace, namespace_limit), (user, user_limit));
-        let slot = slot.map_err(|full| match full {
-            LimitReached::Vhost { limit } => Refusal::NamespaceFull { limit },
-            LimitReached::User { limit } => Refusal::UserFull { limit },
-        })?;
+        let slot = Box::new(self.take_slot(node, access, user, namespace)?);
         self.entered = Some(Entered { ctx: ctx.clone(), access: access.clone(), _slot: slot });
         Ok(ctx)
+    }
+
+    /// Counts the connection and its memory against `user` and `namespace`.
+    fn take_slot(
+        &self,
+        node: &Node,
+        access: &Access,
+        user: &Arc<str>,
+        namespace: &str,
+    ) -> Result<ConnectionPermit, Refusal> {
+        let namespace_limit = access.quotas.limit(Party::Namespace, namespace, Measure::Connections);
+        let user_limit = access.quotas.limit(Party::User, user, Measure::Connections);
+        let (vhost, protocol) = (Arc::<str>::from(namespace), self.endpoint.protocol.name);
+        // `peer` no longer names the address of a foreign web page.
+        let network = memory::network(self.memory.address());
+        let parties = Parties { vhost: vhost.clone(), user: user.clone(), network, protocol };
+        let slot = node.connection_limits.enter(parties, namespace_limit, user_limit).map_err(|full| {
+            let (refusal, setting, party) = match full {
+                LimitReached::Vhost { limit } => (Refusal::NamespaceFull { limit }, "quota connections_max", "vhost"),
+                LimitReached::User { limit } => (Refusal::UserFull { limit }, "quota connections_max", "user"),
+                LimitReached::Address => (Refusal::NodeFull, PER_ADDRESS_SETTING, "address"),
+                LimitReached::Node => (Refusal::NodeFull, CONNECTIONS_SETTING, "node"),
+            };
+            let requester = Requester {
+                user: Some(user),
+                vhost: Some(namespace),
+                address: Some(self.peer),
+                protocol: Some(protocol),
+            };
+            requester.refused("a connection", setting, format_args!("refused: the {party} has too many connections"));
+            refusal
+        });
+        let owner = Owner::User { name: user.clone(), vhost };
+        let slot = slot.and_then(|slot| self.memory.try_assign(owner).map(|()| slot).map_err(|_| Refusal::NodeFull));
+        node.metrics.connections_refused.add(u64::from(matches!(slot, Err(Refusal::NodeFull))));
+        slot
     }
 }
 

@@ -5,43 +5,53 @@
 //! Must not know: protocols.
 //!
 //! The accept loop waits only for the next connection. When file descriptors run out, the loop evicts a silent
-//! connection and backs off.
+//! connection and backs off. Silent connections also give way when users need their memory.
 
-use crate::net::admission::{Admission, Verdict};
+use crate::net::admission::{Admission, Entrant, Verdict};
 use crate::net::connection::{Bounds, Connection, ConnectionMemory, End, Outcome};
 use crate::net::driver::{Arrival, Driver};
 use crate::net::fetch_memory::FetchMemory;
+use crate::net::linger;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
 use crate::net::log_limit::LogLimit;
 use crate::net::request_memory::RequestMemory;
 use crate::net::tls::{Offer, Tls};
 use crate::node::Node;
-use contract::memory::Charge;
+use contract::memory::{self, Budget, Charge, Size};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
+use kernel::refusal::Requester;
 use ops::metrics::CloseReason;
 use secrets::random;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// Backoff after `accept` fails for lack of file descriptors or memory.
 const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 /// The memory of an idle connection beside its driver: the task, the socket's registration, the mailbox, table entries.
 const CONNECTION_BYTES: usize = 2048;
 const TLS_BYTES: usize = 8192;
+/// Users may overdraw the memory of silent connections for this long.
+const RECLAIM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// State shared by all listeners.
 pub struct Shared {
     pub node: Arc<Node>,
     pub admission: Admission,
+    /// The memory for sessions. A head reaches this budget only through its client's [`Peer`].
+    pub sessions: Budget,
     pub memory: Arc<RequestMemory>,
     pub fetch_memory: Arc<FetchMemory>,
     pub info: NodeInfo,
     pub write_stall_us: u64,
+    pub request_us_max: u64,
+    /// One permit for each socket that may linger after its connection.
+    pub lingering: Semaphore,
     pub fault_log: LogLimit,
     /// Turns true when the listeners must close.
     pub stop: watch::Sender<bool>,
@@ -65,7 +75,11 @@ pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Share
 
 /// Serves the stream layer of a head on each listener.
 pub(super) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
-    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max(), write_stall_us: shared.write_stall_us };
+    let bounds = Bounds {
+        output_bytes_max: head.unsent_bytes_max(),
+        write_stall_us: shared.write_stall_us,
+        request_us_max: shared.request_us_max,
+    };
     for listener in listeners {
         let tls = listener.endpoint.tls.clone();
         let serve = move |accepted| start(accepted, tls.as_ref(), bounds);
@@ -99,11 +113,26 @@ pub async fn run<H: Head, S: Session>(
                 shared.node.metrics.accept_failures.add(1);
                 // A peer that disconnected before `accept` needs no backoff.
                 if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
-                    tracing::debug!(%error, "cannot accept a connection");
-                    shared.admission.make_room();
+                    let requester = Requester { protocol: Some(endpoint.protocol.name), ..Requester::default() };
+                    requester.refused("new connections", "open files", format_args!("delayed: {error}"));
+                    shared.admission.make_room(None, "open files");
                     tokio::time::sleep(ERROR_BACKOFF).await;
                 }
             }
+        }
+    }
+}
+
+/// Evicts silent connections whose memory users have taken. Never returns.
+pub async fn reclaim(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(RECLAIM_INTERVAL).await;
+        let mut excess_bytes = shared.sessions.stranger_excess_bytes();
+        while excess_bytes > 0
+            && let Some(bytes) = shared.admission.make_room(None, shared.sessions.setting())
+        {
+            shared.node.metrics.connections_evicted.add(1);
+            excess_bytes = excess_bytes.saturating_sub(bytes);
         }
     }
 }
@@ -118,12 +147,16 @@ fn admit<S: Session>(
 ) -> Option<Accepted<S>> {
     let node = &shared.node;
     let local = stream.local_addr().unwrap_or(endpoint.address);
-    let Some(memory) = reserve::<S>(shared, endpoint) else {
+    let (network, memory) = (memory::network(peer.ip()), shared.sessions.open(peer.ip(), endpoint.protocol.name));
+    let blamed = (4 * memory.owner_bytes() > shared.sessions.stranger_bytes()).then_some(network);
+    let mut charge = memory.charge();
+    if !reserve::<S>(shared, endpoint, &mut charge, blamed) {
         node.metrics.connections_refused.add(1);
         return None;
-    };
+    }
     let (holder, mailbox) = node.holders.join();
-    match shared.admission.enter(peer.ip(), &mailbox) {
+    let entrant = Entrant { network, mailbox: mailbox.clone(), memory: memory.clone() };
+    match shared.admission.enter(&entrant, node.connection_limits.logged_in(network), blamed) {
         Verdict::Admitted => {}
         Verdict::AdmittedByEviction => node.metrics.connections_evicted.add(1),
         Verdict::Refused => {
@@ -133,31 +166,27 @@ fn admit<S: Session>(
         }
     }
     node.metrics.connections_accepted.add(1);
-    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), mailbox: mailbox.clone(), _memory: memory };
+    let counted = AdmissionGuard { shared: shared.clone(), entrant, _charge: charge };
     // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
     let now = node.clock.now();
     let requires_credentials =
         node.logins.implicit_user(&node.catalog.load().access, peer.ip(), &endpoint.login).is_none();
-    let session =
-        open(local.ip(), &Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now });
-    let arrival =
-        Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, memory: shared.info.memory.clone() };
+    let client = Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now, memory };
+    let session = open(local.ip(), &client);
+    let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, memory: client.memory };
     Some(Accepted { stream, driver: Driver::new(node.clone(), session, mailbox, arrival), counted })
 }
 
-/// Pays for a new connection. When the memory is full, the connection takes the place of a silent connection.
-fn reserve<S: Session>(shared: &Shared, endpoint: &Endpoint) -> Option<Charge> {
+/// Pays for a new connection. When memory is short, the connection takes the place of a silent connection.
+fn reserve<S: Session>(shared: &Shared, endpoint: &Endpoint, charge: &mut Charge, blamed: Option<IpAddr>) -> bool {
     let bytes = size_of::<Driver<S>>() + CONNECTION_BYTES + endpoint.tls.as_ref().map_or(0, |_| TLS_BYTES);
-    let mut charge = shared.info.memory.charge();
-    if charge.try_grow(bytes).is_err() {
-        if !shared.admission.make_room() {
-            return None;
-        }
+    let is_short = shared.sessions.stranger_excess_bytes() > 0 || !charge.memory().has_room(Size::Small, bytes);
+    if is_short && shared.admission.make_room(blamed, shared.sessions.setting()).is_some() {
         shared.node.metrics.connections_evicted.add(1);
         charge.resize(bytes);
     }
-    Some(charge)
+    charge.try_resize(bytes).is_ok()
 }
 
 fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Option<&Offer>, bounds: Bounds) {
@@ -168,11 +197,8 @@ fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Opti
     };
     let shared = counted.shared.clone();
     let node = shared.node.clone();
-    let memory = ConnectionMemory {
-        requests: shared.memory.share(),
-        fetches: shared.fetch_memory.share(),
-        input: shared.info.memory.charge(),
-    };
+    let memory =
+        ConnectionMemory { requests: shared.memory.share(driver.memory()), fetches: shared.fetch_memory.share() };
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
     let open =
@@ -195,25 +221,36 @@ fn carry<S: Stream>(counted: AdmissionGuard, arrive: Arrive<S>) {
         };
         match connection.run().await {
             Outcome::Ended(end) => {
-                drop(connection);
+                let (shared, socket) = (counted.shared.clone(), connection.into_socket(&end));
                 counted.ended(end);
+                if let Some(socket) = socket {
+                    tokio::spawn(close(shared, socket));
+                }
             }
             Outcome::Migrates => carry(counted, Box::new(|| connection.arrive().map(|()| connection))),
         }
     });
 }
 
+/// Gives the client time to read the last answer.
+async fn close(shared: Arc<Shared>, mut socket: TcpStream) {
+    if let Ok(_permit) = shared.lingering.try_acquire() {
+        // The socket closes whatever the outcome.
+        let _ =
+            tokio::time::timeout(linger::TIME_MAX, poll_fn(|context| linger::poll_close(&mut socket, context))).await;
+    }
+}
+
 /// Removes the connection from the counts on drop, even after a panic.
 pub struct AdmissionGuard {
     shared: Arc<Shared>,
-    peer: IpAddr,
-    mailbox: Arc<crate::net::mailbox::ConnectionMailbox>,
-    _memory: Charge,
+    entrant: Entrant,
+    _charge: Charge,
 }
 
 impl AdmissionGuard {
     pub fn ended(self, end: End) {
-        let (metrics, peer) = (&self.shared.node.metrics, self.peer);
+        let (metrics, peer) = (&self.shared.node.metrics, self.entrant.memory.address());
         match end {
             End::Closed => metrics.closed(CloseReason::Done),
             End::Evicted => metrics.closed(CloseReason::Evicted),
@@ -236,6 +273,6 @@ impl AdmissionGuard {
 
 impl Drop for AdmissionGuard {
     fn drop(&mut self) {
-        self.shared.admission.leave(self.peer, &self.mailbox);
+        self.shared.admission.leave(&self.entrant);
     }
 }

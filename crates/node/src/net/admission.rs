@@ -1,17 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Limits the number of connections, in total and per address.
+//! Limits the number of sockets, in total and per address, and evicts connections without a login.
 //!
-//! Owns: the counts, and the decision at a limit.
+//! Owns: the counts, and the choice of the connection to evict.
 //! Must not know: sockets.
 //!
-//! At a limit, the oldest *silent* (not yet established) connection is evicted. The new connection is refused only
-//! if no such connection exists. Silent connections therefore cannot lock out real clients.
+//! At a limit, a *silent* (not yet established) connection is evicted, so silent connections cannot lock out real
+//! clients. The oldest goes first; an address that holds much evicts its own connections.
+//!
+//! The same limits refuse a client at its login (`access/connection_limits.rs`), where its protocol can say why.
+//! `SPARE_COUNT` sockets beyond the logged-in connections keep that answer possible on a full node.
 
+use crate::access::connection_limits::{CONNECTIONS_SETTING, Counts, PER_ADDRESS_SETTING};
 use crate::net::mailbox::ConnectionMailbox;
+use contract::memory::ClientMemory;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
+
+pub const SPARE_COUNT: usize = 16;
 
 /// The outcome for a new connection.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,11 +29,19 @@ pub enum Verdict {
     Refused,
 }
 
+/// A connection, as admission control knows it.
+#[derive(Clone, Debug)]
+pub struct Entrant {
+    /// The result of [`contract::memory::network`].
+    pub network: IpAddr,
+    pub mailbox: Arc<ConnectionMailbox>,
+    pub memory: ClientMemory,
+}
+
 /// Connection counts and eviction candidates.
 #[derive(Debug)]
 pub struct Admission {
-    connections_max: usize,
-    per_address_max: usize,
+    limits: Counts,
     inner: Mutex<Inner>,
 }
 
@@ -46,37 +61,56 @@ struct AddressState {
 /// Connections that were not established at the last sweep, oldest first.
 #[derive(Debug, Default)]
 struct SilentConnections {
-    queue: VecDeque<(IpAddr, Arc<ConnectionMailbox>)>,
+    queue: VecDeque<Entrant>,
     /// Queue length that triggers the next sweep. Doubling keeps the amortized cost per connection constant.
     look_at: usize,
 }
 
+impl Entrant {
+    fn is_silent(&self) -> bool {
+        !self.mailbox.is_established() && self.memory.is_stranger()
+    }
+
+    fn evict(&self, setting: &'static str) {
+        self.memory.refused("a connection without a login", setting, "evicted: other clients need the room");
+        self.mailbox.ask_close();
+    }
+}
+
 impl SilentConnections {
-    fn push(&mut self, address: IpAddr, mailbox: &Arc<ConnectionMailbox>) {
-        self.queue.push_back((address, mailbox.clone()));
+    fn push(&mut self, entrant: &Entrant) {
+        self.queue.push_back(entrant.clone());
         if self.queue.len() > self.look_at {
-            self.queue.retain(|(_, mailbox)| !mailbox.is_established() && !mailbox.is_released());
+            self.queue.retain(|entrant| entrant.is_silent() && !entrant.mailbox.is_released());
             self.look_at = 2 * self.queue.len() + 64;
         }
     }
 
-    fn pop(&mut self) -> Option<(IpAddr, Arc<ConnectionMailbox>)> {
-        while let Some((address, mailbox)) = self.queue.pop_front() {
-            if !mailbox.is_established() && mailbox.release() {
-                return Some((address, mailbox));
-            }
-        }
-        None
+    fn pop(&mut self) -> Option<Entrant> {
+        std::iter::from_fn(|| self.queue.pop_front()).find(|entrant| entrant.is_silent() && entrant.mailbox.release())
     }
 }
 
 impl Inner {
-    fn forget(&mut self, address: IpAddr) {
+    /// Removes the oldest silent connection of `network`, or of the node.
+    fn pop(&mut self, network: Option<IpAddr>) -> Option<Entrant> {
+        let evicted = match network {
+            Some(network) => self.by_address.get_mut(&network)?.silent.pop(),
+            None => self.silent.pop(),
+        };
+        evicted.inspect(|evicted| self.forget(evicted.network))
+    }
+
+    fn pop_preferring(&mut self, network: Option<IpAddr>) -> Option<Entrant> {
+        self.pop(network).or_else(|| self.pop(None))
+    }
+
+    fn forget(&mut self, network: IpAddr) {
         self.count -= 1;
-        if let Some(of_address) = self.by_address.get_mut(&address) {
+        if let Some(of_address) = self.by_address.get_mut(&network) {
             of_address.count -= 1;
             if of_address.count == 0 {
-                self.by_address.remove(&address);
+                self.by_address.remove(&network);
             }
         }
     }
@@ -84,63 +118,57 @@ impl Inner {
 
 impl Admission {
     /// Sets the total and per-address limits.
-    pub fn new(connections_max: usize, per_address_max: usize) -> Admission {
-        Admission { connections_max, per_address_max, inner: Mutex::default() }
+    pub fn new(limits: Counts) -> Admission {
+        Admission { limits, inner: Mutex::default() }
     }
 
     /// Admits or refuses a connection. Call `leave` once for each admitted connection.
-    pub fn enter(&self, address: IpAddr, mailbox: &Arc<ConnectionMailbox>) -> Verdict {
-        let mut evicted = Vec::new();
-        let verdict = {
-            let mut inner = self.inner.lock();
-            let of_address = inner.by_address.entry(address).or_default();
-            let mut refused = false;
-            if of_address.count >= self.per_address_max {
-                evicted.extend(of_address.silent.pop());
-                refused = evicted.is_empty();
-            } else if inner.count >= self.connections_max {
-                evicted.extend(inner.silent.pop());
-                refused = evicted.is_empty();
-            }
-            for (address, _) in &evicted {
-                inner.forget(*address);
-            }
-            if refused {
-                if inner.by_address.get(&address).is_some_and(|of_address| of_address.count == 0) {
-                    inner.by_address.remove(&address);
-                }
-                Verdict::Refused
-            } else {
-                inner.count += 1;
-                inner.silent.push(address, mailbox);
-                let of_address = inner.by_address.entry(address).or_default();
-                of_address.count += 1;
-                of_address.silent.push(address, mailbox);
-                if evicted.is_empty() { Verdict::Admitted } else { Verdict::AdmittedByEviction }
-            }
+    ///
+    /// `logged_in` counts the connections that have a login. `blamed` is an address that evicts its own connections.
+    pub fn enter(&self, entrant: &Entrant, logged_in: Counts, blamed: Option<IpAddr>) -> Verdict {
+        let mut inner = self.inner.lock();
+        let address_count = inner.by_address.get(&entrant.network).map_or(0, |of_address| of_address.count);
+        let at_limit = if address_count >= self.limits.of_address.max(logged_in.of_address + SPARE_COUNT) {
+            Some((PER_ADDRESS_SETTING, inner.pop(Some(entrant.network))))
+        } else if inner.count >= self.limits.total.max(logged_in.total + SPARE_COUNT) {
+            Some((CONNECTIONS_SETTING, inner.pop_preferring(blamed)))
+        } else {
+            None
         };
-        evicted.iter().for_each(|(_, mailbox)| mailbox.ask_close());
-        verdict
+        if !matches!(at_limit, Some((_, None))) {
+            inner.count += 1;
+            inner.silent.push(entrant);
+            let of_address = inner.by_address.entry(entrant.network).or_default();
+            of_address.count += 1;
+            of_address.silent.push(entrant);
+        }
+        drop(inner);
+        match at_limit {
+            None => Verdict::Admitted,
+            Some((setting, Some(evicted))) => {
+                evicted.evict(setting);
+                Verdict::AdmittedByEviction
+            }
+            Some((setting, None)) => {
+                entrant.memory.refused("a connection", setting, "refused: the limit of connections is reached");
+                Verdict::Refused
+            }
+        }
     }
 
-    /// Frees a file descriptor and memory by evicting the oldest silent connection. Returns false if none exists.
-    pub fn make_room(&self) -> bool {
-        let evicted = {
-            let mut inner = self.inner.lock();
-            let evicted = inner.silent.pop();
-            if let Some((address, _)) = &evicted {
-                inner.forget(*address);
-            }
-            evicted
-        };
-        evicted.inspect(|(_, mailbox)| mailbox.ask_close()).is_some()
+    /// Evicts one silent connection, if possible from `blamed`. Returns the memory that the connection will free.
+    pub fn make_room(&self, blamed: Option<IpAddr>, setting: &'static str) -> Option<usize> {
+        let evicted = self.inner.lock().pop_preferring(blamed)?;
+        let bytes = evicted.memory.bytes();
+        evicted.evict(setting);
+        Some(bytes)
     }
 
     /// Records the end of an admitted connection.
-    pub fn leave(&self, address: IpAddr, mailbox: &ConnectionMailbox) {
+    pub fn leave(&self, entrant: &Entrant) {
         let mut inner = self.inner.lock();
-        if mailbox.release() {
-            inner.forget(address);
+        if entrant.mailbox.release() {
+            inner.forget(entrant.network);
         }
     }
 }
@@ -149,57 +177,74 @@ impl Admission {
 mod tests {
     use super::*;
 
-    fn address(last: u8) -> IpAddr {
-        IpAddr::from([127, 0, 0, last])
+    fn entrant(last: u8) -> Entrant {
+        Entrant { network: IpAddr::from([127, 0, 0, last]), mailbox: Arc::default(), memory: ClientMemory::default() }
     }
 
-    fn enter(admission: &Admission, last: u8) -> (Verdict, Arc<ConnectionMailbox>) {
-        let mailbox = Arc::new(ConnectionMailbox::default());
-        (admission.enter(address(last), &mailbox), mailbox)
+    fn enter(admission: &Admission, last: u8) -> (Verdict, Entrant) {
+        let entrant = entrant(last);
+        (admission.enter(&entrant, Counts::default(), None), entrant)
+    }
+
+    fn fill(admission: &Admission, last: u8, count: usize) -> Vec<Entrant> {
+        (0..count).map(|_| enter(admission, last).1).inspect(|one| one.mailbox.set_established()).collect()
     }
 
     #[test]
     fn silent_connections_make_room_and_talking_ones_do_not() {
-        let admission = Admission::new(3, 100);
-        let (_, first) = enter(&admission, 1);
+        let admission = Admission::new(Counts { total: 20, of_address: 100 });
+        let talking = fill(&admission, 1, 18);
         let (_, second) = enter(&admission, 1);
         let (_, third) = enter(&admission, 2);
-        first.set_established();
         let (verdict, fourth) = enter(&admission, 3);
         assert_eq!(verdict, Verdict::AdmittedByEviction);
-        assert!(
-            second.is_released() && !first.is_released() && !third.is_released(),
-            "the oldest silent connection is evicted"
-        );
-        third.set_established();
-        fourth.set_established();
+        let released = [&talking[0], &second, &third].map(|one| one.mailbox.is_released());
+        assert_eq!(released, [false, true, false], "the oldest silent connection is evicted");
+        third.mailbox.set_established();
+        fourth.mailbox.set_established();
         assert_eq!(enter(&admission, 4).0, Verdict::Refused);
-        admission.leave(address(1), &second);
+        admission.leave(&second);
         assert_eq!(enter(&admission, 4).0, Verdict::Refused, "an evicted connection is not subtracted twice");
-        admission.leave(address(1), &first);
+        admission.leave(&talking[0]);
         assert_eq!(enter(&admission, 4).0, Verdict::Admitted);
     }
 
     #[test]
     fn one_address_cannot_take_everything() {
-        let admission = Admission::new(100, 2);
-        let (_, first) = enter(&admission, 1);
-        let (_, second) = enter(&admission, 1);
+        let admission = Admission::new(Counts { total: 100, of_address: 20 });
         let (_, other) = enter(&admission, 2);
-        first.set_established();
-        second.set_established();
+        fill(&admission, 1, 20);
         assert_eq!(enter(&admission, 1).0, Verdict::Refused);
         assert_eq!(enter(&admission, 2).0, Verdict::Admitted);
-        assert!(!other.is_released());
+        assert!(!other.mailbox.is_released());
+    }
+
+    #[test]
+    fn a_flooding_address_evicts_its_own_connections() {
+        let admission = Admission::new(Counts { total: 20, of_address: 20 });
+        let (_, oldest) = enter(&admission, 2);
+        for flooder in (0..100).map(|_| entrant(1)) {
+            assert_ne!(admission.enter(&flooder, Counts::default(), Some(flooder.network)), Verdict::Refused);
+        }
+        assert!(!oldest.mailbox.is_released());
+    }
+
+    #[test]
+    fn a_full_node_admits_a_few_sockets_so_that_their_clients_hear_the_refusal() {
+        let full = Counts { total: 20, of_address: 20 };
+        let admission = Admission::new(full);
+        fill(&admission, 1, 20);
+        assert!((0..SPARE_COUNT).all(|_| admission.enter(&entrant(1), full, None) == Verdict::Admitted));
+        assert_eq!(admission.enter(&entrant(1), full, None), Verdict::AdmittedByEviction);
     }
 
     #[test]
     fn admission_state_stays_bounded() {
-        let admission = Admission::new(10, 10);
+        let admission = Admission::new(Counts { total: 10, of_address: 10 });
         for _ in 0..10_000 {
-            let (verdict, mailbox) = enter(&admission, 1);
+            let (verdict, entrant) = enter(&admission, 1);
             assert_eq!(verdict, Verdict::Admitted);
-            admission.leave(address(1), &mailbox);
+            admission.leave(&entrant);
         }
         let inner = admission.inner.lock();
         assert_eq!(inner.count, 0);

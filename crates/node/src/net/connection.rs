@@ -12,22 +12,23 @@
 //!   `write_stall_us` is disconnected. Pushed messages stay in the session, where they apply backpressure.
 //! - All connections share one budget for requests and responses (`request_memory.rs`) and another for fetched records
 //!   (`fetch_memory.rs`). Reads wait here for budget. While others wait, a client that holds memory must transfer
-//!   `MOVED_BYTES_MIN` per `HOLD_US_MAX` or is disconnected.
+//!   half of its request, or `MOVED_BYTES_MIN` of its records, per `HOLD_US_MAX` or is disconnected.
+//! - An unfinished request has a deadline, even while nobody waits.
+//! - The task yields when its turn is spent. Steps, received bytes and the session's expansions all count as work.
 //! - A panic ends only this connection. The driver counts the panic and tells the shards that the holder is gone.
 
 use crate::net::driver::Driver;
 use crate::net::fetch_memory::FetchShare;
+use crate::net::input::{Allocation, Unfinished};
 use crate::net::mailbox::ConnectionMail;
-use crate::net::request_memory::{STEP_BYTES, Share};
+use crate::net::request_memory::{self, Held, STEP_BYTES, Share};
 use crate::net::tls::Tls;
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
 use crate::shards::mailbox::ShardMailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
 use kernel::{Catalog, Command, Reply};
-use model::limits::PAGE_BYTES;
 use model::{Now, Ticket};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -64,12 +65,24 @@ const PRIVILEGED_US_MAX: u64 = 5_000_000;
 /// link is fast enough.
 const HOLD_US_MAX: u64 = 5_000_000;
 const MOVED_BYTES_MIN: usize = STEP_BYTES;
+/// The same time before the login. A first send that waits behind a flood then still meets a client's timeout.
+const STRANGER_HOLD_US_MAX: u64 = 2_000_000;
+/// While others wait, a request may stay outside the budget for this many times the limit above.
+const PRIVILEGED_HOLDS_MAX: u8 = 3;
+/// The time for one request of a peer that is no client yet.
+const STRANGER_REQUEST_US_MAX: u64 = 30_000_000;
+
+/// The work of one pass through the loop, so that a turn has at most 64 steps.
+const STEP_WORK_BYTES: usize = 16 * 1024;
+/// The work for each byte that TLS or WebSocket consumes. A flood of empty frames consists of such bytes.
+const FRAMING_WORK_BYTES: usize = 32;
 
 /// Limits on one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub output_bytes_max: usize,
     pub write_stall_us: u64,
+    pub request_us_max: u64,
 }
 
 /// The reason that a connection ended, for the log and the metrics.
@@ -98,8 +111,6 @@ pub struct ConnectionMemory {
     pub requests: Share,
     /// Answers to reads.
     pub fetches: FetchShare,
-    /// The input buffer.
-    pub input: Charge,
 }
 
 /// One connection, from accept to close.
@@ -117,10 +128,10 @@ pub struct Connection<S: Stream> {
     rebalancing: usize,
     bounds: Bounds,
     share: Share,
-    /// Pays for a partial request that is too small for `share` to count.
-    input_charge: Charge,
     fetch: FetchUsage,
     input: BytesMut,
+    allocation: Allocation,
+    unfinished: Unfinished,
     /// Buffer size for the next read.
     read_bytes: usize,
     /// New bytes arrived since the session last parsed `input`.
@@ -139,8 +150,10 @@ pub struct Connection<S: Stream> {
     moved_bytes: usize,
     /// Start of the current progress window. `None` while the connection holds no memory.
     moved_since_us: Option<u64>,
-    /// The socket is readable but the budget is exhausted, so the stall is not the client's fault.
+    /// The node has refused to read during the current progress window, so a stall is not the client's fault.
     read_held: bool,
+    /// The progress windows in a row at whose end others waited for this connection's privilege.
+    privileged_holds: u8,
     /// Commands that await a reply.
     unanswered: usize,
     /// The node has requested a shutdown.
@@ -224,7 +237,7 @@ impl<S: Stream> Connection<S> {
         bounds: Bounds,
         memory: ConnectionMemory,
     ) -> Connection<S> {
-        let ConnectionMemory { requests: share, fetches: fetch_share, input: input_charge } = memory;
+        let ConnectionMemory { requests: share, fetches: fetch_share } = memory;
         Connection {
             node,
             stream,
@@ -236,9 +249,10 @@ impl<S: Stream> Connection<S> {
             rebalancing: 0,
             bounds,
             share,
-            input_charge,
             fetch: FetchUsage::new(fetch_share),
             input: BytesMut::new(),
+            allocation: Allocation::default(),
+            unfinished: Unfinished::default(),
             read_bytes: READ_BYTES_MIN,
             input_fresh: false,
             input_held: false,
@@ -250,6 +264,7 @@ impl<S: Stream> Connection<S> {
             moved_bytes: 0,
             moved_since_us: None,
             read_held: false,
+            privileged_holds: 0,
             unanswered: 0,
             stop_seen: false,
             finishing: false,
@@ -268,10 +283,18 @@ impl<S: Stream> Connection<S> {
         Ok(())
     }
 
+    /// Releases everything but a socket whose client may still want to read the last answer.
+    #[expect(clippy::boxed_local, reason = "a task that moves the connection out of its box keeps room for it")]
+    pub fn into_socket(self: Box<Self>, end: &End) -> Option<TcpStream> {
+        let has_said_all = self.output.is_empty() && matches!(end, End::Closed | End::Fault(_));
+        has_said_all.then_some(self.stream)
+    }
+
     /// Runs until the connection ends or must migrate.
     pub async fn run(&mut self) -> Outcome {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));
-        let mut armed_us = u64::MAX;
+        let (mut armed_us, mut read_work_bytes) = (u64::MAX, 0);
+        self.driver.start_turn();
         loop {
             self.node.loops.run_remote_wakeups();
             if self.node.loops.should_migrate(&mut self.rebalancing) {
@@ -280,8 +303,9 @@ impl<S: Stream> Connection<S> {
             let now = self.node.clock.now();
             self.take_deliveries(now);
             self.take_input(now);
-            self.pay_for_small_input(now);
             self.driver.answer_questions(now);
+            let has_read = read_work_bytes > 0;
+            self.driver.memory().spend(STEP_WORK_BYTES + std::mem::take(&mut read_work_bytes));
             self.answer_early(now);
             self.send_commands(now);
             // Taking output frees credit, which must reach the shards before this task waits.
@@ -298,13 +322,12 @@ impl<S: Stream> Connection<S> {
             if let Some(end) = self.ended(now) {
                 return Outcome::Ended(end);
             }
-            if all_taken && (!self.output.is_empty() || self.output_is_ahead) {
+            let has_output = all_taken && (!self.output.is_empty() || self.output_is_ahead);
+            if has_output || self.input_wanted() || self.driver.memory().is_spent() {
                 tokio::task::yield_now().await;
-                continue;
-            }
-            if self.input_wanted() {
-                // The session paused after a large response. Let other connections run first.
-                tokio::task::yield_now().await;
+                while !self.driver.start_turn() {
+                    tokio::task::yield_now().await;
+                }
                 continue;
             }
             if self.mailbox_full() {
@@ -312,6 +335,11 @@ impl<S: Stream> Connection<S> {
                 continue;
             }
             let wanted_us = self.next_timeout_us().min(self.driver.resume_us(now).unwrap_or(u64::MAX));
+            if has_read && wanted_us <= now.mono_us {
+                // A socket that is always readable would keep the timer from firing.
+                self.handle_timer();
+                continue;
+            }
             if wanted_us < armed_us {
                 armed_us = wanted_us;
                 sleep.as_mut().reset(self.node.clock.instant(wanted_us).into());
@@ -324,6 +352,8 @@ impl<S: Stream> Connection<S> {
                     self.note_read(count);
                     self.open_sealed();
                     self.open_frames(old_bytes);
+                    self.allocation.note(&self.input);
+                    read_work_bytes = count + FRAMING_WORK_BYTES * (old_bytes + count).saturating_sub(self.input.len());
                 }
                 Event::Read(Err(error)) => return Outcome::Ended(End::Socket(error)),
                 Event::Timer => {
@@ -399,20 +429,30 @@ impl<S: Stream> Connection<S> {
             self.input_fresh = false;
             let catalog = self.node.catalog.load();
             self.driver.renew_access(now, &catalog);
+            let offered_bytes = self.input.len();
             self.driver.session.handle_input(now, &catalog, &mut self.input);
-            self.input_held = !self.driver.session.wants_input();
+            self.input_held = !self.driver.session.wants_input() || self.driver.memory().is_spent();
+            if self.input.len() < offered_bytes && self.input.len() == self.unfinished.bytes() {
+                // In a stream of equal requests, each read can end at the same place.
+                self.unfinished.forget();
+            }
+            self.allocation.trim(&mut self.input);
         }
         if self.input_ended && !self.finishing && !self.input_wanted() && self.may_take_input() {
             self.finishing = true;
         }
     }
 
-    /// Thousands of small partial requests add up. Without memory, only a peer that is no client yet is evicted.
-    fn pay_for_small_input(&mut self, now: Now) {
-        let bytes = self.input.len().min(STEP_BYTES) / PAGE_BYTES * PAGE_BYTES;
-        if self.driver.session.is_established() {
-            self.input_charge.resize(bytes);
-        } else if self.input_charge.try_resize(bytes).is_err() {
+    /// Charges the connection's requests, and `output_bytes` of responses, to its owner.
+    fn pay_for_requests(&mut self, now: Now, output_bytes: usize) {
+        let session = &self.driver.session;
+        let layer_bytes = self.websocket.as_ref().map_or(0, |websocket| websocket.held_bytes())
+            + self.tls.as_ref().map_or(0, |tls| tls.held_bytes());
+        let buffered_bytes = self.input.len() + layer_bytes;
+        self.unfinished.note(now.mono_us, buffered_bytes + session.unfinished_bytes());
+        let spare_bytes = self.allocation.spare_bytes(&self.input);
+        let held = Held { input_bytes: buffered_bytes + session.arriving_bytes(), spare_bytes, output_bytes };
+        if self.share.set(held).is_err() {
             self.closing = Some((End::Evicted, now.mono_us));
         }
     }
@@ -611,11 +651,10 @@ impl<S: Stream> Connection<S> {
         let fetch = &mut self.fetch;
         fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
         fetch.share.set(fetch.in_flight_bytes + fetch.held_bytes + fetch.leaving_bytes);
-        let input_bytes = self.input.len() + self.websocket.as_ref().map_or(0, |websocket| websocket.held_bytes());
         // Records count only against fetch memory, so stalled consumers cannot block producers.
-        self.share.set(input_bytes + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
+        self.pay_for_requests(now, self.output_bytes - self.fetch.leaving_bytes);
         match (self.holds_memory(), self.moved_since_us) {
-            (true, None) => (self.moved_bytes, self.moved_since_us) = (0, Some(now.mono_us)),
+            (true, None) => self.start_window(now),
             (false, Some(_)) => self.moved_since_us = None,
             _ => {}
         }
@@ -627,8 +666,43 @@ impl<S: Stream> Connection<S> {
         self.share.holds() || self.fetch.leaving_bytes >= STEP_BYTES
     }
 
-    fn is_wanted(&self) -> bool {
-        self.share.is_wanted() || (self.fetch.leaving_bytes >= STEP_BYTES && self.fetch.share.others_wait())
+    fn start_window(&mut self, now: Now) {
+        (self.moved_bytes, self.moved_since_us, self.read_held) = (0, Some(now.mono_us), false);
+    }
+
+    fn window_end_us(&self) -> Option<u64> {
+        let hold_us = if self.driver.memory().is_stranger() { STRANGER_HOLD_US_MAX } else { HOLD_US_MAX };
+        self.moved_since_us.map(|since_us| since_us + hold_us)
+    }
+
+    /// Whether the client was too slow for its request memory in the window that ends, while others want that memory.
+    fn hogs_request_memory(&mut self) -> bool {
+        let is_wanted = self.share.is_wanted();
+        self.privileged_holds = if is_wanted && self.share.is_privileged() { self.privileged_holds + 1 } else { 0 };
+        let output_bytes = self.output_bytes - self.fetch.leaving_bytes;
+        // A client that waits for the broker is not stalling.
+        let owed_bytes = match (self.read_held, self.unanswered) {
+            (true, _) => output_bytes,
+            (false, 0) => self.share.live_bytes(),
+            (false, _) => output_bytes + self.unfinished.bytes(),
+        };
+        is_wanted && (self.moved_bytes < owed_bytes / 2 || self.privileged_holds >= PRIVILEGED_HOLDS_MAX)
+    }
+
+    fn hogs_fetch_memory(&self) -> bool {
+        self.fetch.leaving_bytes >= STEP_BYTES && self.moved_bytes < MOVED_BYTES_MIN && self.fetch.share.others_wait()
+    }
+
+    fn request_end_us(&self) -> Option<u64> {
+        let (since_us, us_max) = (self.unfinished.since_us()?, self.bounds.request_us_max);
+        let is_client = self.driver.session.is_established();
+        Some(since_us.saturating_add(if is_client { us_max } else { us_max.min(STRANGER_REQUEST_US_MAX) }))
+    }
+
+    /// Closes the connection at once, because the client has broken the limit in `setting`.
+    fn expel(&mut self, now: Now, setting: &'static str, reason: String) {
+        self.driver.memory().refused("its connection", setting, format_args!("closed: {reason}"));
+        self.closing = Some((End::Fault(reason), now.mono_us));
     }
 
     fn note_written(&mut self, mut count: usize) {
@@ -681,10 +755,7 @@ impl<S: Stream> Connection<S> {
         if let Some(give_up_us) = self.fetch.give_up_us() {
             next_us = next_us.min(give_up_us);
         }
-        if let Some(since_us) = self.moved_since_us {
-            next_us = next_us.min(since_us.saturating_add(HOLD_US_MAX));
-        }
-        next_us
+        next_us.min(self.window_end_us().unwrap_or(u64::MAX)).min(self.request_end_us().unwrap_or(u64::MAX))
     }
 
     fn handle_timer(&mut self) {
@@ -692,20 +763,22 @@ impl<S: Stream> Connection<S> {
         if self.closing.is_some() {
             return;
         }
-        if self.moved_since_us.is_some_and(|since_us| now.mono_us >= since_us.saturating_add(HOLD_US_MAX)) {
-            // A client that waits for the broker is not stalling.
-            let client_is_due = !self.output.is_empty() || (self.unanswered == 0 && !self.read_held);
-            if client_is_due && self.moved_bytes < MOVED_BYTES_MIN && self.is_wanted() {
-                let reason = "the client stalled while holding memory that other connections need".to_owned();
-                self.closing = Some((End::Fault(reason), now.mono_us));
-                return;
+        if self.window_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
+            let reason = "the client stalled while holding memory that other connections need";
+            if self.hogs_request_memory() {
+                return self.expel(now, request_memory::SETTING, reason.to_owned());
+            } else if self.hogs_fetch_memory() {
+                return self.expel(now, "memory.fetch_bytes_max", reason.to_owned());
             }
-            (self.moved_bytes, self.moved_since_us) = (0, Some(now.mono_us));
+            self.start_window(now);
+        }
+        if self.request_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
+            return self.expel(now, "connections.request_ms_max", "a request did not arrive in time".to_owned());
         }
         let stalled_us = now.mono_us.saturating_sub(self.output_moved_us);
         if !self.output.is_empty() && stalled_us >= self.bounds.write_stall_us {
             let reason = format!("the client read no output for {} ms", stalled_us / 1000);
-            self.closing = Some((End::Fault(reason), now.mono_us));
+            self.expel(now, "connections.write_stall_ms", reason);
         } else if self.fetch.give_up_us().is_some_and(|at| at <= now.mono_us) {
             if !self.fetch.share.others_wait() {
                 self.fetch.leaving_us = now.mono_us;
@@ -744,12 +817,17 @@ impl<S: Stream> Connection<S> {
         }
         let wants_read =
             !self.input_ended && self.may_take_input() && !self.driver.is_paused(now) && !self.has_backlog();
-        let step_bytes = if self.driver.is_limited() { READ_BYTES_MIN } else { usize::MAX };
+        if !wants_read {
+            // The rest of the request may be waiting in the socket.
+            self.read_held = true;
+            self.unfinished.forget();
+        }
+        let is_limited = self.driver.is_limited() || self.driver.memory().is_stranger();
+        let step_bytes = if is_limited { READ_BYTES_MIN } else { 2 * READ_BYTES_MAX };
         let wants_write = !self.output.is_empty();
         let Connection { driver, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =
             self;
         let input = if tls.is_some() { sealed } else { input };
-        *read_held = false;
         poll_fn(|context| {
             if driver.mailbox.poll(context, *stop_seen).is_ready() {
                 return Poll::Ready(Event::Delivered);
@@ -768,7 +846,7 @@ impl<S: Stream> Connection<S> {
                 match stream.poll_read_ready(context) {
                     Poll::Ready(Ok(())) => {
                         let most = share.may_read(context).min(step_bytes);
-                        *read_held = most == 0;
+                        *read_held |= most == 0;
                         if most > 0 {
                             input.reserve((*read_bytes).min(most));
                             let mut room = input.limit(most);
@@ -780,12 +858,17 @@ impl<S: Stream> Connection<S> {
                             if input.is_empty() {
                                 *input = BytesMut::new();
                             }
+                            if share.is_privileged() {
+                                // The next step returns the privilege, or sets its deadline.
+                                return Poll::Ready(Event::Delivered);
+                            }
                         }
                     }
                     Poll::Ready(Err(error)) => return Poll::Ready(Event::Read(Err(error))),
-                    Poll::Pending => *read_held = false,
+                    Poll::Pending => {}
                 }
             }
+            driver.start_turn();
             sleep.as_mut().poll(context).map(|()| Event::Timer)
         })
         .await

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::quotas::meter::Meter;
 use crate::shards::mailbox::Mail;
 use contract::login::{Proof, Question, Verdict};
-use contract::memory::Budget;
+use contract::memory::{ClientMemory, Owner};
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Session, Submission};
 use kernel::{Catalog, Command, Reply};
@@ -24,6 +24,11 @@ use tokio::task::JoinHandle;
 
 /// The task of a waiting login, with an ordinary password.
 const LOGIN_BYTES: usize = 1024;
+/// The work after which a connection lets the other connections of its thread run: about a millisecond.
+const TURN_BYTES: isize = 1024 * 1024;
+const STRANGER_TURN_BYTES: isize = 64 * 1024;
+/// A request that exceeds its turn makes the connection sit out further turns, up to this many.
+const DEBT_TURNS_MAX: isize = 64;
 
 /// Where and when a client connected.
 pub struct Arrival {
@@ -31,8 +36,8 @@ pub struct Arrival {
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub since_ms: u64,
-    /// Pays for the client's waiting login.
-    pub memory: Budget,
+    /// The memory that the session got in its [`contract::Peer`].
+    pub memory: ClientMemory,
 }
 
 pub struct Driver<S: Session> {
@@ -64,7 +69,7 @@ impl<S: Session> Driver<S> {
     pub fn new(node: Arc<Node>, session: S, mailbox: Arc<ConnectionMailbox>, arrival: Arrival) -> Driver<S> {
         let metrics = node.metrics.protocol(arrival.endpoint.protocol.name);
         metrics.opened.add(1);
-        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone());
+        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone(), arrival.memory.clone());
         Driver {
             session,
             mailbox,
@@ -82,6 +87,24 @@ impl<S: Session> Driver<S> {
             has_flushed: false,
             activity: None,
         }
+    }
+
+    /// The party that answers for the client's memory. The owner changes once, at the login.
+    pub fn owner(&self) -> Owner {
+        self.arrival.memory.owner()
+    }
+
+    /// The client's memory for sessions, and the count of its work.
+    pub fn memory(&self) -> &ClientMemory {
+        &self.arrival.memory
+    }
+
+    /// Call after other connections have had their turn. False means that the client must sit this turn out.
+    pub fn start_turn(&mut self) -> bool {
+        let memory = self.memory();
+        let turn_bytes = if memory.is_stranger() { STRANGER_TURN_BYTES } else { TURN_BYTES };
+        memory.set_work_left(memory.work_left_bytes().clamp(-DEBT_TURNS_MAX * turn_bytes, 0) + turn_bytes);
+        !memory.is_spent()
     }
 
     /// Tells the session of changed rights. Call this before offering input, so that no request runs on stale rights.
@@ -134,9 +157,10 @@ impl<S: Session> Driver<S> {
         self.gate.forget_loopback();
     }
 
-    /// Answers the session's questions, up to the first one that takes time.
+    /// Answers the session's questions, up to the first one that takes time, or to the end of the turn.
     pub fn answer_questions(&mut self, now: Now) {
         while !self.gate.is_busy()
+            && !self.memory().is_spent()
             && let Some(question) = self.session.poll_question()
         {
             let catalog = self.node.catalog.load();
@@ -253,6 +277,7 @@ impl<S: Session> Driver<S> {
     fn select_quotas(&mut self, now: Now, catalog: &Catalog) {
         let client = (self.session.client_id(), self.arrival.peer.ip());
         if self.meter.select(now.mono_us, &self.node.usage, &catalog.access, client).is_err() {
+            self.memory().refused("its connection", "quota connections_max", "closed: too many connections");
             self.mailbox.tell(ConnectionMail::Close("the client has reached its quota of connections".into()));
         }
         if let Some(limits) = self.meter.limits() {

@@ -11,10 +11,14 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
 
 /// Length of the listen queue.
 const BACKLOG: i32 = 1024;
+/// The system probes a peer after this much silence, and by default gives up after nine probes.
+const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// A host may own a whole IPv6 prefix. Beyond this many local addresses, each connection configures its own head.
 const LOCAL_ADDRESSES_MAX: usize = 64;
 
@@ -133,6 +137,10 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
     // Lets a restarted node bind while its old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
+    // Accepted sockets inherit the probes, which find a dead client even if its protocol sends no heartbeats.
+    socket.set_tcp_keepalive(
+        &socket2::TcpKeepalive::new().with_time(KEEP_ALIVE_IDLE).with_interval(KEEP_ALIVE_INTERVAL),
+    )?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
@@ -143,6 +151,13 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 mod tests {
     use super::*;
     use head_kafka::Kafka;
+
+    #[tokio::test]
+    async fn an_accepted_socket_probes_a_silent_peer() {
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert!(socket2::SockRef::from(&listener.accept().await.unwrap().0).keepalive().unwrap());
+    }
 
     #[test]
     fn a_wildcard_listener_advertises_the_local_address_and_bounds_its_cache() {

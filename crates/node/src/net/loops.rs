@@ -274,6 +274,7 @@ impl Loops {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::connection_limits::Counts;
     use crate::net::accept::{self, Shared};
     use crate::net::admission::Admission;
     use crate::net::fetch_memory::FetchMemory;
@@ -281,11 +282,12 @@ mod tests {
     use crate::net::request_memory::RequestMemory;
     use crate::settings::Listener;
     use crate::shards::mailbox::tests::{Rig, rig_with};
+    use contract::memory::Budget;
     use contract::{Head, NodeInfo};
     use head_kafka::Kafka;
     use std::io::{Read, Write};
     use std::net::TcpStream;
-    use tokio::sync::watch;
+    use tokio::sync::{Semaphore, watch};
 
     #[test]
     fn a_migrated_connection_keeps_responding() {
@@ -306,11 +308,14 @@ mod tests {
         let mut client = TcpStream::connect(listener.endpoint.address).unwrap();
         let shared = Shared {
             node: node.clone(),
-            admission: Admission::new(9, 9),
+            admission: Admission::new(Counts { total: 9, of_address: 9 }),
+            sessions: Budget::new("test", usize::MAX),
             memory: RequestMemory::new(1 << 20, node.metrics.clone()),
             fetch_memory: FetchMemory::new(1 << 20, node.metrics.clone()),
             info: NodeInfo::default(),
             write_stall_us: u64::MAX,
+            request_us_max: u64::MAX,
+            lingering: Semaphore::new(1),
             fault_log: Default::default(),
             stop: watch::Sender::new(false),
         };

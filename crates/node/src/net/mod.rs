@@ -12,6 +12,8 @@ pub mod driver;
 pub mod fetch_memory;
 pub mod grpc;
 pub mod holders;
+pub mod input;
+pub mod linger;
 pub mod listener;
 pub mod log_limit;
 pub mod loops;

@@ -92,6 +92,8 @@ pub struct Tls {
     connection: ServerConnection,
     /// The client may still choose plaintext.
     is_optional: bool,
+    /// The bytes that have arrived since the last plaintext: a handshake, or a part of a record.
+    held_bytes: usize,
 }
 
 impl Tls {
@@ -100,7 +102,7 @@ impl Tls {
         let mut connection = ServerConnection::new(offer.config.clone()).ok()?;
         // The caller drains the output after each write, so no limit is needed.
         connection.set_buffer_limit(None);
-        Some(Tls { connection, is_optional: offer.allows_plaintext })
+        Some(Tls { connection, is_optional: offer.allows_plaintext, held_bytes: 0 })
     }
 
     /// True if `received` are the first bytes of a client that may do without TLS and does so.
@@ -113,7 +115,7 @@ impl Tls {
     /// # Errors
     /// The bytes are not valid TLS, or the client's certificate was rejected.
     pub fn open(&mut self, sealed: &mut BytesMut, input: &mut BytesMut) -> Result<(), String> {
-        let mut rest = &sealed[..];
+        let (mut rest, was_established, old_bytes) = (&sealed[..], self.is_established(), input.len());
         let mut outcome = Ok(());
         while !rest.is_empty() && outcome.is_ok() {
             outcome = match self.connection.read_tls(&mut rest) {
@@ -131,8 +133,14 @@ impl Tls {
                 reader.consume(count);
             }
         }
+        let has_advanced = input.len() > old_bytes || was_established != self.is_established();
+        self.held_bytes = if has_advanced { 0 } else { self.held_bytes + sealed.len() };
         sealed.clear();
         outcome
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
     pub fn seal(&mut self, piece: &[u8]) {

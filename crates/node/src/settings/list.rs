@@ -68,12 +68,14 @@ contract::declare_settings! {
         Kind::Count { min: 0, max: 1_000_000_000 }, "2355", None,
         "Price of one TiB for a month, for the cost estimate.";
 
-    connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
-        "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest \
-         connection without a request, or refuses the new one.";
-    connections_per_address_max: u64 = "connections.per_address_max",
-        Kind::Count { min: 1, max: 10_000_000 }, "5000", None,
-        "Open connections from one address, enforced like connections.max.";
+    connections_max: Option<u64> = "connections.max", Kind::CountOrAuto { min: 1, max: 10_000_000 }, "auto", None,
+        "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts a connection \
+         without a login, or refuses the login. auto = one for each 6KiB of memory.session_bytes_max.";
+    connections_per_address_max: Option<u64> = "connections.per_address_max",
+        Kind::CountOrAuto { min: 1, max: 10_000_000 }, "auto", None,
+        "Open connections from one address or IPv6 /64, enforced like connections.max. auto = connections.max.";
+    connections_request_ms_max: u64 = "connections.request_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "5m", None,
+        "The node disconnects a client whose request takes longer to arrive. Before the login, at most 30s applies.";
     connections_write_stall_ms: u64 = "connections.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
         "The node disconnects a client that reads none of its pending output for this long.";
 

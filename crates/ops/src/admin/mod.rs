@@ -74,6 +74,11 @@ impl Admin {
         Admin { host, user: "".into(), skips_permissions: true, address: Ipv4Addr::LOCALHOST.into() }
     }
 
+    /// The user's name, which is empty for the operator.
+    pub fn caller(&self) -> &Arc<str> {
+        &self.user
+    }
+
     fn is_operator(&self) -> bool {
         self.skips_permissions && self.user.is_empty()
     }

@@ -4,19 +4,21 @@
 //! Owns: the limits that all listeners share.
 
 use crate::heads::TABLE;
+use contract::memory::Budget;
 use contract::{NodeInfo, Protocol};
-use node::Node;
-use node::net::accept::Shared;
-use node::net::admission::Admission;
+use node::net::accept::{self, Shared};
+use node::net::admission::{self, Admission};
 use node::net::fetch_memory::FetchMemory;
+use node::net::linger;
 use node::net::listener::{Bound, Endpoint};
 use node::net::request_memory::RequestMemory;
 use node::settings::{Loaded, Settings};
+use node::{Node, budget};
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
 use s3::Store;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// File descriptors reserved for everything except client connections.
 const OTHER_FILES: u64 = 512;
@@ -45,25 +47,40 @@ pub fn share(
     node: &Arc<Node>,
     settings: &Settings,
     info: NodeInfo,
+    sessions: Budget,
     limits: Limits,
     open_files_max: u64,
 ) -> Arc<Shared> {
     // A flood of clients must not take the sockets that the log needs.
     let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };
-    let connections_max = settings.connections_max.min(open_files_max.saturating_sub(other_files).max(16));
-    if connections_max < settings.connections_max {
-        tracing::warn!(connections_max, open_files_max, "lowered the connection limit to fit the open-file limit");
+    let spare_files = (admission::SPARE_COUNT + linger::SOCKETS_MAX) as u64;
+    let counts =
+        budget::connections(settings, &limits, open_files_max.saturating_sub(other_files + spare_files).max(16));
+    if settings.connections_max.is_some_and(|wanted| wanted > counts.total as u64) {
+        tracing::warn!(
+            connections_max = counts.total,
+            open_files_max,
+            "lowered the connection limit to fit the open-file limit"
+        );
+    } else {
+        tracing::debug!(connections_max = counts.total, open_files_max, "the connection limit");
     }
-    Arc::new(Shared {
+    node.connection_limits.of_node.get_or_init(|| counts);
+    let shared = Arc::new(Shared {
         node: node.clone(),
-        admission: Admission::new(connections_max as usize, settings.connections_per_address_max as usize),
+        admission: Admission::new(counts),
+        sessions,
         memory: RequestMemory::new(limits.request_bytes_max, node.metrics.clone()),
         fetch_memory: FetchMemory::new(limits.fetch_bytes_max, node.metrics.clone()),
         info,
         write_stall_us: settings.connections_write_stall_ms * 1000,
+        request_us_max: settings.connections_request_ms_max * 1000,
+        lingering: Semaphore::new(linger::SOCKETS_MAX),
         fault_log: Default::default(),
         stop: watch::Sender::new(false),
-    })
+    });
+    node.runtime.spawn(accept::reclaim(shared.clone()));
+    shared
 }
 
 /// Binds all listeners without accepting, so a taken port stops the start before any client is served.

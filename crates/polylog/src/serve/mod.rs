@@ -61,13 +61,13 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let parts = parts(loaded.heads, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
-    let memory = Budget::new(limits.session_bytes_max as usize);
-    let mut info = NodeInfo { memory: memory.clone(), ..node_info(settings, &storage, &runtime) };
+    let memory = Budget::new("memory.session_bytes_max", limits.session_bytes_max as usize);
+    let mut info = node_info(settings, &storage, &runtime);
     let about = About {
         cluster_id: storage.cluster_id.clone(),
         started_at_ms: parts.clock.now().wall_ms,
         started,
-        memory,
+        memory: memory.clone(),
         storage: storage.mode(),
         data_dir: storage.mode().uses_directory().then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
@@ -107,7 +107,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let node_id = info.node_id;
     server.attach(&node, &loaded.values, &info)?;
 
-    let shared = listeners::share(&node, settings, info, limits, open_files_max);
+    let shared = listeners::share(&node, settings, info, memory, limits, open_files_max);
     listeners::accept(loaded, sockets, &shared)?;
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();

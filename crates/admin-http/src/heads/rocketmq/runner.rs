@@ -3,6 +3,7 @@
 //!
 //! Owns: driving one task, and the translation of its errors. Must not know: what a task asks.
 
+use contract::memory::ClientMemory;
 use contract::settings::Values;
 use contract::{Head, NodeInfo};
 use head_rocketmq::tasks::Tasks;
@@ -27,7 +28,7 @@ impl Runner {
     where
         F: Future<Output = Outcome<T>> + Send + 'static,
     {
-        let mut tasks = Tasks::new(self.0.0.clone(), random::seed(), host.now());
+        let mut tasks = Tasks::new(self.0.0.clone(), ClientMemory::default(), random::seed(), host.now());
         tasks.spawn(Arc::new(ctx.clone()), start);
         loop {
             tasks.observe(host.now(), &host.catalog());

@@ -78,7 +78,7 @@ impl Caller {
         method.await
     }
 
-    async fn authenticate(&mut self, must_enter: bool) -> Outcome<()> {
+    pub async fn authenticate(&mut self, must_enter: bool) -> Outcome<()> {
         let proof = self.metadata.proof.take().ok_or(Refusal::Credentials)?;
         let login = must_enter.then(|| Question::Login(proof.clone()));
         self.broker.ctx = match self.broker.question(Question::Request { proof, namespace: None }).await {

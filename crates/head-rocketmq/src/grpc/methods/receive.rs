@@ -46,8 +46,7 @@ impl Caller {
             attempt: request.attempt_id.clone().filter(|id| !id.is_empty()).map(Bytes::from),
             lite: lite.as_deref(),
         };
-        let _charge =
-            self.broker.settings.node.memory.try_charge(receive.queue.map_or(source_count, |_| 1) * SOURCE_BYTES)?;
+        let _charge = self.broker.memory.try_charge(receive.queue.map_or(source_count, |_| 1) * SOURCE_BYTES)?;
         let records = self.broker.receive_unless(&receive, interrupt).await?.records;
         self.deliver(&request, &receive, &topic, &records).map(|response| stamped(response, self.broker.now()))
     }

@@ -41,7 +41,7 @@ impl Caller {
             self.offer_to_decide(topic.name()).await?;
         }
         let Batch { messages, queues, has_pending, inflated_bytes } = self.check_batch(&topic, request.messages)?;
-        let _charge = self.broker.settings.node.memory.try_charge(2 * inflated_bytes)?;
+        let _charge = self.broker.memory.try_charge(2 * inflated_bytes)?;
         let mut entries = Vec::with_capacity(messages.len());
         if !has_pending && queues.iter().all(|queue| *queue == queues[0]) {
             let offsets = self.broker.append(&topic, queues[0], &messages).await?..;
@@ -95,7 +95,7 @@ impl Caller {
             Code::MessageCorrupted.unless(one.topic.name == topic.name(), "the messages name different topics")?;
             let (kind, sent_bytes) = (MessageType::of(&one.system_properties), one.body.len());
             batch.queues.push(queue_for(topic, &one.system_properties, &lot));
-            let message = map::incoming(one, self.address, now_ms, room_bytes)?;
+            let message = map::incoming(one, self.address, now_ms, room_bytes, &self.broker.memory)?;
             if !MessageType::accepted_by(topic.message_type()).contains(&kind) {
                 let text =
                     format!("the topic has the message type {}, but the message is {kind:?}", topic.message_type());

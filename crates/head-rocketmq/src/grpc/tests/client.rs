@@ -10,6 +10,7 @@ use crate::test_shards::Shards;
 use crate::topics::Shape;
 use contract::grpc::{Framed, Request};
 use contract::login::{self, Proof};
+use contract::memory::ClientMemory;
 use contract::{CallId, Event, Machine, Peer, Session as _};
 use kernel::Ctx;
 use kernel::auth::Principal;
@@ -28,6 +29,7 @@ const OPERATOR: Ctx = Ctx { principal: Principal::Anonymous, namespace: Namespac
 
 /// The public fields apply to the next calls.
 pub struct Client {
+    memory: ClientMemory,
     pub id: &'static str,
     pub principal: Principal,
     pub timeout_ms: Option<u64>,
@@ -79,12 +81,14 @@ impl Client {
     /// Starts a broker with the topic [`TOPIC`].
     pub fn new(queue_count: u32, attributes: &'static str) -> Client {
         let (shards, settings) = (Shards::start(), Arc::<Settings>::default());
+        let peer = Peer::local(HolderId(2), 2, shards.now);
         let mut client = Client {
             id: "first",
             principal: Principal::Anonymous,
             timeout_ms: None,
-            session: Session::new(settings.clone(), &Peer::local(HolderId(2), 2, shards.now)),
-            operator: Tasks::new(settings.clone(), 1, shards.now),
+            session: Session::new(settings.clone(), &peer),
+            operator: Tasks::new(settings.clone(), ClientMemory::default(), 1, shards.now),
+            memory: peer.memory,
             shards,
             settings,
             unread: BTreeMap::new(),
@@ -114,7 +118,7 @@ impl Client {
     }
 
     pub fn charged_bytes(&self) -> usize {
-        self.settings.node.memory.used_bytes()
+        self.memory.bytes()
     }
 
     pub fn now(&self) -> Now {
@@ -136,7 +140,8 @@ impl Client {
     pub fn reconnect(&mut self) {
         self.session.handle_end().into_iter().for_each(|submission| self.shards.submit(submission));
         let number = self.session.ctx().holder.0 + 1;
-        self.session = Session::new(self.settings.clone(), &Peer::local(HolderId(number), number, self.now()));
+        let peer = Peer { memory: self.memory.clone(), ..Peer::local(HolderId(number), number, self.now()) };
+        self.session = Session::new(self.settings.clone(), &peer);
         self.settle();
     }
 

@@ -72,7 +72,8 @@ fn a_producer_that_listed_no_topic_is_asked_about_its_orphan() {
 fn an_operator_gets_a_verification_and_a_stack_trace_from_a_consumer() {
     let mut client = Client::new(1, "");
     let stream = client.join(PUSH_CONSUMER);
-    let stored = crate::grpc::map::incoming(message("a"), crate::message::UNKNOWN_HOST, 0, 1).unwrap();
+    let stored =
+        crate::grpc::map::incoming(message("a"), crate::message::UNKNOWN_HOST, 0, 1, &Default::default()).unwrap();
     client.operate(async move |broker| {
         let consume =
             Inquiry::Consume { topic: TOPIC.to_owned(), queue: 0, offset: 0, physical_offset: 0, store_ms: 0 };

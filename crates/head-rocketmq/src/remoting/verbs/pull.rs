@@ -103,7 +103,7 @@ async fn refresh(call: &Call, key: &ReaderKey, topic: &Topic) -> Result<(), Erro
         let filter = Arc::new(Filter::parse(&kind, &expression).ok()?);
         Some(Subscribed { filter, version, expression_bytes: expression.len() })
     });
-    call.connection.lock().readers.refresh(broker.now(), &broker.settings.node.memory, key.clone(), subscribed)
+    call.connection.lock().readers.refresh(broker.now(), &broker.memory, key.clone(), subscribed)
 }
 
 /// `version` names a subscription from a heartbeat. Without a version, the request has the expression.

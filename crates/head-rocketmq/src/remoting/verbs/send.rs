@@ -15,6 +15,7 @@ use crate::settings::Settings;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};
 use bytes::Bytes;
+use contract::memory::ClientMemory;
 use core::net::SocketAddr;
 use kernel::auth::Action;
 use model::Now;
@@ -58,7 +59,13 @@ pub fn is_send(code: i32) -> bool {
 }
 
 impl SendRequest {
-    pub fn read(now: Now, settings: &Settings, born_host: SocketAddr, request: &Frame) -> Result<SendRequest, Error> {
+    pub fn read(
+        now: Now,
+        settings: &Settings,
+        born_host: SocketAddr,
+        request: &Frame,
+        memory: &ClientMemory,
+    ) -> Result<SendRequest, Error> {
         let fields = &request.fields;
         // Clients disagree about which codes use the short names.
         let is_short = fields.get("b").is_some();
@@ -69,7 +76,7 @@ impl SendRequest {
             born_host,
             reconsume_times: fields.optional::<i32>(name("j", "reconsumeTimes"))?.unwrap_or(0).max(0) as u32,
             properties: Properties::from_text(fields.get(name("i", "properties")).unwrap_or_default().to_owned()),
-            body: inflated(&request.body, fields.number(name("f", "sysFlag"))?, settings.body_bytes_max())?,
+            body: inflated(&request.body, fields.number(name("f", "sysFlag"))?, settings.body_bytes_max(), memory)?,
         };
         let malformed = |malformed| Error::IllegalMessage(format!("the batch is malformed: {malformed}"));
         let messages = match request.code == SEND_BATCH_MESSAGE || fields.is_true(name("m", "batch")) {
@@ -232,13 +239,13 @@ fn are_plain(now: Now, settings: &Settings, messages: &[Message]) -> Result<bool
     })
 }
 
-fn inflated(body: &Bytes, sys_flag: i32, bytes_max: usize) -> Result<Bytes, Error> {
+fn inflated(body: &Bytes, sys_flag: i32, bytes_max: usize, memory: &ClientMemory) -> Result<Bytes, Error> {
     match (sys_flag & COMPRESSED, sys_flag >> 8 & 7) {
         _ if body.len() > bytes_max => Err(Error::TooLarge { bytes_max }),
         (0, _) => Ok(body.clone()),
-        (_, 0 | 3) => message::inflate(Codec::Zlib, body, bytes_max),
-        (_, 1) => message::inflate(Codec::Lz4, body, bytes_max),
-        (_, 2) => message::inflate(Codec::Zstd, body, bytes_max),
+        (_, 0 | 3) => message::inflate(Codec::Zlib, body, bytes_max, memory),
+        (_, 1) => message::inflate(Codec::Lz4, body, bytes_max, memory),
+        (_, 2) => message::inflate(Codec::Zstd, body, bytes_max, memory),
         (_, other) => Err(Error::IllegalMessage(format!("the compression type {other} is unknown"))),
     }
 }

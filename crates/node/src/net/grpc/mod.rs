@@ -6,13 +6,13 @@
 //! Must not know: any particular head.
 
 mod call;
+mod frames;
 mod pipe;
 mod server;
 
 use bytes::{Bytes, BytesMut};
 use contract::grpc::Service;
 use contract::login::Question;
-use contract::memory::Budget;
 use contract::settings::Values;
 use contract::view::ClientView;
 use contract::{
@@ -31,7 +31,6 @@ const PREFACE: &[u8] = b"PRI ";
 #[derive(Clone)]
 pub struct WithGrpc<H> {
     head: H,
-    memory: Budget,
 }
 
 /// The session of a client of either layer.
@@ -58,7 +57,7 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
     type Stream = Either<H>;
 
     fn new(values: &Values, node: &NodeInfo) -> Self {
-        WithGrpc { head: H::new(values, node), memory: node.memory.clone() }
+        WithGrpc { head: H::new(values, node) }
     }
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
@@ -78,7 +77,7 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
     }
 
     fn open(&self, peer: &Peer) -> Either<H> {
-        let undecided = Undecided { opener: self.clone(), peer: *peer, certificate: None };
+        let undecided = Undecided { opener: self.clone(), peer: peer.clone(), certificate: None };
         Either { layer: Layer::Stream(self.head.open(peer)), undecided: Some(Box::new(undecided)) }
     }
 }
@@ -107,7 +106,7 @@ impl<H: MachineHead<Machine: Service>> Either<H> {
         if let Some(name) = certificate {
             service.handle_event(now, catalog, Event::Certificate(name));
         }
-        self.layer = Layer::Grpc(Box::new(Server::new(service, opener.memory.charge())));
+        self.layer = Layer::Grpc(Box::new(Server::new(service, peer.memory.charge())));
     }
 }
 
@@ -225,6 +224,10 @@ impl<H: MachineHead<Machine: Service>> Session for Either<H> {
 
     fn arriving_bytes(&self) -> usize {
         self.session().arriving_bytes() + self.server().map_or(0, Server::arriving_bytes)
+    }
+
+    fn unfinished_bytes(&self) -> usize {
+        self.session().unfinished_bytes() + self.server().map_or(0, Server::arriving_bytes)
     }
 
     fn held_bytes(&self) -> usize {

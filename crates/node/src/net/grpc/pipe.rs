@@ -30,6 +30,8 @@ pub struct Buffers {
     pub queued_bytes: usize,
     /// The payload bytes that the library has written since the caller last cleared this count.
     pub moved_bytes: usize,
+    /// The library has written payload since the caller last cleared this flag.
+    pub has_sent: bool,
 }
 
 impl Pipe {
@@ -95,7 +97,9 @@ impl Buf for Payload {
 
     fn advance(&mut self, count: usize) {
         self.rest.advance(count);
-        self.pipe.lock().moved_bytes += count;
+        let mut buffers = self.pipe.lock();
+        buffers.moved_bytes += count;
+        buffers.has_sent = true;
     }
 }
 

@@ -8,6 +8,8 @@
 //! | many streams | `STREAMS_MAX`; each stream is charged to the node's budget |
 //! | rapid reset (CVE-2023-44487) | a burst of `RESETS_MAX` and 100 resets a second, then GOAWAY |
 //! | endless headers | `HEADER_BYTES_MAX`, from which the library also limits CONTINUATION frames |
+//! | pings or settings (CVE-2019-9512, -9515) | a burst of `PINGS_MAX` and ten a second, then GOAWAY |
+//! | any small frames | each frame counts as a request against the connection's turn |
 //! | pings or settings without reading | input pauses at `OUTPUT_BYTES_MAX` |
 //! | tiny or closed windows | answers stay in the service; a stalled client is disconnected |
 //! | many incomplete messages | `ARRIVING_BYTES_MAX`, and the node's request memory |
@@ -15,10 +17,11 @@
 //! Must not know: sockets, TLS, any particular service. Source: RFC 9113, section 10.5.
 
 use super::call::{Abort, Call, MEDIA_TYPE};
+use super::frames::FrameCounter;
 use super::pipe::{Payload, Pipe};
 use bytes::{Bytes, BytesMut};
 use contract::grpc::{Code, MESSAGE_BYTES_MAX, Request, Service, Status};
-use contract::memory::Charge;
+use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::{CallId, Close, Part};
 use h2::server::{Builder, Connection, Handshake, SendResponse};
 use h2::{Reason, RecvStream};
@@ -33,12 +36,17 @@ const STREAMS_MAX: usize = 4096;
 /// A client may cancel all its calls at once.
 const RESETS_MAX: usize = STREAMS_MAX;
 const RESET_US: u64 = 10_000;
+/// Clients measure their bandwidth with a ping for each answer, so an answer to a user forgives all pings.
+const PINGS_MAX: u64 = 256;
+const PING_US: u64 = 100_000;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const ARRIVING_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// The library gets input in slices of this size, so no bound is exceeded by more than one slice.
 const SLICE_BYTES: usize = 16 * 1024;
+/// A slice can open a stream with every twelfth byte, before the service can ask for a login.
+const STRANGER_SLICE_BYTES: usize = 1024;
 /// The library's two frame buffers and two header tables.
 const CONNECTION_BYTES: usize = 40 * 1024;
 /// The state of a stream in the library and in this module.
@@ -62,6 +70,8 @@ pub struct Server<S: Service> {
     charge: Charge,
     /// Each reset moves this time `RESET_US` further into the future.
     resets_forgiven_us: u64,
+    pings_forgiven_us: u64,
+    frames: FrameCounter,
     /// Set while answers wait for flow-control credit.
     stall: Option<Stall>,
     /// The library has frames to write.
@@ -96,6 +106,8 @@ impl<S: Service> Server<S> {
             arriving_bytes: 0,
             charge,
             resets_forgiven_us: 0,
+            pings_forgiven_us: 0,
+            frames: FrameCounter::default(),
             stall: None,
             is_dirty: false,
         }
@@ -107,14 +119,15 @@ impl<S: Service> Server<S> {
     }
 
     pub fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
-        while self.wants_input() {
+        let slice_bytes = if self.service.is_established() { SLICE_BYTES } else { STRANGER_SLICE_BYTES };
+        while self.wants_input() && !self.charge.memory().is_spent() {
             match self.requests.pop_front() {
                 Some((id, request)) if self.calls.contains_key(&id) => {
                     self.service.handle_request(now, catalog, id, request);
                 }
                 Some(_) => {}
                 None if input.is_empty() => return self.requests.shrink_to(8),
-                None => self.read_slice(now, input.split_to(input.len().min(SLICE_BYTES)).freeze()),
+                None => self.read_slice(now, input.split_to(input.len().min(slice_bytes)).freeze()),
             }
         }
     }
@@ -185,13 +198,22 @@ impl<S: Service> Server<S> {
     }
 
     fn read_slice(&mut self, now: Now, slice: Bytes) {
+        let counts = self.frames.count(&slice);
+        self.charge.memory().spend(counts.frames * REQUEST_WORK_BYTES);
+        if counts.pings > 0 {
+            let has_answered = std::mem::take(&mut self.pipe.lock().has_sent) && self.service.is_established();
+            let from_us = if has_answered { now.mono_us } else { self.pings_forgiven_us.max(now.mono_us) };
+            self.pings_forgiven_us = from_us + counts.pings as u64 * PING_US;
+        }
         self.pipe.lock().input = slice;
         self.advance(now);
         let woken = std::mem::take(&mut self.pipe.lock().woken);
         woken.into_iter().for_each(|id| self.read_call(now, id));
         self.is_dirty = true;
         if self.resets_forgiven_us > now.mono_us + RESETS_MAX as u64 * RESET_US {
-            self.expel(now, "the client resets too many HTTP/2 streams");
+            self.expel(now, "HTTP/2 resets", "the client resets too many HTTP/2 streams");
+        } else if self.pings_forgiven_us > now.mono_us + PINGS_MAX * PING_US {
+            self.expel(now, "HTTP/2 pings", "the client sends too many HTTP/2 pings or settings");
         }
     }
 
@@ -270,12 +292,13 @@ impl<S: Service> Server<S> {
 
     fn expel_if_stalled(&mut self, now: Now, rounds_max: u32) {
         if self.stall.as_ref().is_some_and(|stall| stall.round_count >= rounds_max) {
-            self.expel(now, "the client keeps its HTTP/2 windows closed");
+            self.expel(now, "HTTP/2 windows", "the client keeps its HTTP/2 windows closed");
         }
     }
 
-    fn expel(&mut self, now: Now, reason: &str) {
+    fn expel(&mut self, now: Now, limit: &'static str, reason: &str) {
         if let Phase::Open(connection) = &mut self.phase {
+            self.charge.memory().refused("its connection", limit, format_args!("closed: {reason}"));
             connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
             self.advance(now);
             self.phase = Phase::Closed(Close::Fault(reason.to_owned()));

@@ -265,3 +265,30 @@ fn a_closed_window_holds_few_answers_and_a_window_of_one_byte_is_served() {
     assert_eq!(connect(&node).receive("bystander").body.len(), 1_000_000);
     assert!(node.resident_bytes() < before + 100_000_000, "all answers would take 500 MB");
 }
+
+#[test]
+fn floods_of_pings_and_settings_end_their_connection() {
+    let (node, _dir) = start(&[""]);
+    for flood in [frame(PING, 0, 0, &[0; 8]), frame(SETTINGS, 0, 0, &[])] {
+        let mut user = connect(&node);
+        user.send(b"a");
+        [user, connect(&node)].into_iter().for_each(|client| client.expect_expulsion(&flood.repeat(2_000)));
+    }
+}
+
+#[test]
+fn open_calls_of_strangers_take_little_memory_and_a_user_may_open_many_at_once() {
+    let (node, _dir) = start(&["", "require_login = true"]);
+    let opening = |stream| frame(HEADERS, END_HEADERS, stream, &headers("Heartbeat"));
+    let calls: Vec<u8> = (1..2_000).step_by(2).flat_map(opening).chain(frame(PING, 0, 0, &[0; 8])).collect();
+    let [_stranger, mut user] = [1, 0].map(|listener| {
+        let mut client = Client::over(socket(&node, listener), WIDE);
+        client.socket.write_all(&calls).unwrap();
+        while client.frame().unwrap().kind != PING {}
+        let held_bytes = node.figure("polylog_memory_bytes{owner=\"sessions\"}");
+        assert_eq!(held_bytes < 256 * 1024, listener == 1, "{held_bytes}");
+        client
+    });
+    user.socket.write_all(&frame(DATA, END_STREAM, 1_999, &framed(&()))).unwrap();
+    assert_eq!(user.answer::<StatusResponse>(1_999).len(), 1);
+}

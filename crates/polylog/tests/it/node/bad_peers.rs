@@ -254,10 +254,13 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     // A valid prefix of a Produce request.
     half.extend_from_slice(&[0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b't', 0]);
     half.resize(1_100_000, 0);
-    let mut peers = that_send(&node, &[], 2);
+    let log_in = |mut peer: Client| {
+        peer.make_topic("t");
+        peer.stream
+    };
+    let mut peers = [Client::connect(node.kafka), Client::connect(node.kafka)].map(log_in);
     // Only one connection may read beyond the budget, so peers that send at the same time would wait for each other.
-    // The last byte arrives while the budget is exceeded, which gives that privilege to the second peer.
-    for (peer, bytes) in [(0, &half[..300_000]), (1, &half[..]), (1, &[0][..])] {
+    for (peer, bytes) in [(0, &half[..300_000]), (1, &half[..])] {
         let received = node.figure(RECEIVED) + bytes.len() as u64;
         peers[peer].write_all(bytes).unwrap();
         while node.figure(RECEIVED) < received {}

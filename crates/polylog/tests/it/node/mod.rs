@@ -7,6 +7,7 @@ pub mod cells;
 mod cluster_forwarding;
 pub mod cluster_members;
 mod logins;
+mod owners;
 mod quotas;
 mod rights;
 mod tiered;

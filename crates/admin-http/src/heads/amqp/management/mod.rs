@@ -53,7 +53,7 @@ async fn run(pages: &Pages, rates: &Rates, request: axum::extract::Request) -> A
     let (head, body) = request.into_parts();
     let admin = pages.log_in(&head).await?;
     admin.require(Right::Manage)?;
-    let body = crate::body::read(&pages.about.memory, body).await?;
+    let body = crate::body::read(&pages.memory_of(&admin, &head), body).await?;
     let _turn = pages.turn().await?;
     let body = Value::Object(crate::body::parse(&body)?);
     let listing = Listing::new(head.uri.query().unwrap_or_default())?;
