@@ -145,10 +145,10 @@ impl Writer {
 
     /// Routes the records, of which there must be one at least, to the subscribers of their key.
     pub fn publish(self, key: Bytes, timing: Timing) -> Route {
-        let Timing { ttl_ms, delay_ms } = timing;
+        let Timing { ttl_ms, delay_ms, is_expendable } = timing;
         let batch = self.records.finish(ORIGIN.numbering());
         let route = Route::plain(topic::exchange(&key).into(), vec![key], batch, ORIGIN);
-        Route { ttl_ms, delay_ms, insists_on_delay: delay_ms.is_some(), ..route }
+        Route { ttl_ms, delay_ms, insists_on_delay: delay_ms.is_some(), is_expendable, ..route }
     }
 
     /// Routes the records, of which there must be one at least, to one queue.
@@ -158,18 +158,20 @@ impl Writer {
     }
 }
 
-/// The times that all records of a route share.
+/// The times and the promise that all records of a route share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     ttl_ms: Option<u64>,
     delay_ms: Option<u64>,
+    is_expendable: bool,
 }
 
 impl Timing {
     /// A QoS 2 message gets no TTL: the kernel would also drop a message whose handshake has begun.
     pub fn of(message: &Message<'_>, delay_s: u32) -> Timing {
         let ttl_ms = message.lifetime_ms().filter(|_| message.qos != Qos::ExactlyOnce);
-        Timing { ttl_ms, delay_ms: (delay_s > 0).then_some(u64::from(delay_s) * 1000) }
+        let delay_ms = (delay_s > 0).then_some(u64::from(delay_s) * 1000);
+        Timing { ttl_ms, delay_ms, is_expendable: message.qos == Qos::AtMostOnce }
     }
 }
 

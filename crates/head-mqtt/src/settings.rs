@@ -7,6 +7,9 @@ use core::net::SocketAddr;
 /// Unreleased QoS 2 publishes of one client. The bound keeps the end of a session within one decision.
 pub(crate) const RECEIVED_MAX: u64 = 16_384;
 
+/// The smallest limit of a queue holds two of the largest packets.
+pub(crate) const QUEUE_BYTES_MIN: u64 = 16 * MIB;
+
 contract::declare_settings! {
     pub struct Settings;
 
@@ -23,10 +26,12 @@ contract::declare_settings! {
         None, "An MQTT 5 client that asks for a longer keep alive gets this one. Older clients keep their own.";
     session_expiry_ms_max: u64 = "mqtt.session_expiry_ms_max", Kind::Time { min_ms: 0, max_ms: 36_500 * DAY }, "0",
         None, "Longest time that a session outlives its connection. 0 = no limit.";
-    queue_messages_max: u64 = "mqtt.queue_messages_max", Kind::Count { min: 1_000, max: 1 << 40 }, "100000", None,
-        "Messages that wait for one session or shared subscription. A full queue drops its oldest message.";
-    queue_bytes_max: u64 = "mqtt.queue_bytes_max", Kind::Size { min: 16 * MIB, max: TIB }, "64MiB", None,
-        "Size of the messages that wait for one session or shared subscription.";
+    queue_messages_max: Option<u64> = "mqtt.queue_messages_max", Kind::CountOrAuto { min: 1_000, max: 1 << 40 }, "auto",
+        None, "Messages that wait for one session or shared subscription. auto = one for each 128 bytes of \
+               mqtt.queue_bytes_max.";
+    queue_bytes_max: Option<u64> = "mqtt.queue_bytes_max", Kind::SizeOrAuto { min: QUEUE_BYTES_MIN, max: TIB }, "auto",
+        None, "Size of the payloads that wait for one session or shared subscription. A full queue drops its oldest \
+               message, but never for QoS 0. auto = a tenth of the disk.";
     queue_qos0: bool = "mqtt.queue_qos0", Kind::Switch, "true", None,
         "A returning client also gets the QoS 0 messages that the client missed.";
     retained_bytes_max: u64 = "mqtt.retained_bytes_max", Kind::Size { min: 0, max: TIB }, "256MiB", None,

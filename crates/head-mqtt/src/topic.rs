@@ -119,8 +119,13 @@ pub(crate) fn original_of(name: &str) -> Option<Original<'_>> {
     if name == LOG {
         return Some(Original::Topic(EXCHANGE));
     }
-    let (kind, _) = name.strip_prefix("mqtt")?.split_once('/')?;
-    matches!(kind, "" | "-digest" | "-share" | "-share-digest").then_some(Original::Unfiltered)
+    is_queue(name).then_some(Original::Unfiltered)
+}
+
+/// Whether a name belongs to the queue of a session or of a share.
+pub(crate) fn is_queue(name: &str) -> bool {
+    let parts = name.strip_prefix("mqtt").and_then(|rest| rest.split_once('/'));
+    matches!(parts, Some(("" | "-digest" | "-share" | "-share-digest", _)))
 }
 
 /// The queue of a client's session.

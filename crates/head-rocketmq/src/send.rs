@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::command::Publish;
 use kernel::error::PublishError;
-use kernel::queue::{Recall, Route};
+use kernel::queue::{Attributes, Recall, Route};
 use kernel::{Command, Reply};
 use model::PartitionId;
 use model::batch::Builder;
@@ -106,7 +106,8 @@ pub fn first_offset(reply: Reply) -> Result<u64, Error> {
 /// Routes one message to a queue of a topic, on any shard.
 pub(crate) fn route(topic: &str, queue: u32, message: &Message, store_ms: u64) -> Route {
     let plain = Route::plain(topic.into(), vec![message.routing_key()], message.to_batch(store_ms), ORIGIN);
-    Route { partition: Some(queue), ..plain }
+    // Bindings see the headers of an appended record, so they must see the headers of a routed record too.
+    Route { partition: Some(queue), attributes: Attributes::of_first(&plain.batch).map(Box::new), ..plain }
 }
 
 impl Broker {
@@ -255,10 +256,18 @@ fn clear_timing(properties: &mut Properties) {
 }
 
 /// Refuses a message now if the topic would refuse the message later, when no producer listens.
-fn check_storable(topic: &Topic, message: &Message, batch_bytes: usize) -> Result<(), PublishError> {
+fn check_storable(topic: &Topic, message: &Message, batch_bytes: usize) -> Result<(), Error> {
+    // The kernel stores the message later, and knows nothing of the copy in a lite topic.
+    if topic.message_type() == "LITE" && message.properties.get(properties::LITE_TOPIC).is_some() {
+        return Err(Error::IllegalMessage("a message for a lite topic can have no delay or transaction".to_owned()));
+    }
     let settings = &topic.stored.settings;
     if batch_bytes > settings.batch_bytes_max as usize {
-        return Err(PublishError::TooLarge { bytes_max: settings.batch_bytes_max });
+        return Err(PublishError::TooLarge { bytes_max: settings.batch_bytes_max }.into());
     }
-    if settings.compaction.is_some() && message.key().is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
+    if settings.compaction.is_some() && message.key().is_none() {
+        Err(PublishError::KeysUnknown.into())
+    } else {
+        Ok(())
+    }
 }

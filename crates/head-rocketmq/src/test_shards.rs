@@ -5,6 +5,7 @@ use crate::Declared;
 use crate::coordinator::Registry;
 use bytes::Bytes;
 use contract::{Event, Submission};
+use kernel::drops::DropReason;
 use kernel::error::CoordinatorError;
 use kernel::lease::LeaseError;
 use kernel::shard::{Loaded, ShardConfig};
@@ -64,6 +65,11 @@ impl Shards {
         };
         self.in_doubt.extend(in_doubt.map(|reply| ((ctx.holder, ticket), reply)));
         self.shards[shard.0 as usize].submit(self.now, &ctx, ticket, command);
+    }
+
+    /// The drops of all shards, by reason.
+    pub fn drops(&self) -> Vec<(DropReason, u64)> {
+        self.shards.iter().flat_map(|shard| shard.figures().drops.iter().collect::<Vec<_>>()).collect()
     }
 
     /// Moves the clock to the next timer of a shard, but not beyond `until_us`.

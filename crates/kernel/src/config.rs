@@ -13,6 +13,9 @@ pub const SHARED_BYTES_MIN: u64 = 16 * 1024;
 /// The default of [`ShardConfig::merged_bytes_max`].
 pub const MERGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 
+/// A bucket has no size. Limits that follow from the size of the disk use this figure instead.
+pub const BUCKET_BYTES: u64 = 1 << 40;
+
 /// Settings that are fixed when a shard opens.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
@@ -32,6 +35,8 @@ pub struct ShardConfig {
     pub is_tiered: bool,
     /// No segment grows beyond this size by merging.
     pub merged_bytes_max: u64,
+    /// The size of the disk. A bucket counts as [`BUCKET_BYTES`].
+    pub storage_bytes: u64,
     pub declared: DeclaredBudget,
     /// Memory budget for read-ahead.
     pub read_ahead_bytes_max: u64,
@@ -60,6 +65,7 @@ impl Default for ShardConfig {
             shared_bytes_min: SHARED_BYTES_MIN,
             is_tiered: false,
             merged_bytes_max: MERGED_BYTES_MAX,
+            storage_bytes: BUCKET_BYTES,
             declared: DeclaredBudget::new(u64::MAX, 1),
             read_ahead_bytes_max: 32 * 1024 * 1024,
             retention_check_ms: 5_000,

@@ -12,12 +12,15 @@
 
 use crate::auth::{Access, Action, OriginalOf, Resource};
 use crate::command::{Command, Ctx};
+use crate::drops::{DropReason, Dropped};
 use crate::lease::FilterOf;
+use crate::queue::Shedding;
 use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{HolderId, Now, Ticket, TopicId};
+use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A deterministic state machine whose durable state lives in a shard's WAL.
@@ -56,7 +59,23 @@ pub trait Coordinator: Any + Send {
     /// Tells how far `held_bytes` may grow in the next call of `handle`. The coordinator refuses a request that needs
     /// more, and still serves requests that free memory. `apply` never refuses.
     fn set_room(&mut self, _bytes: u64) {}
-    /// Takes the result of every act of the previous decision, in order, before any other call but `apply`.
+    /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
+    fn set_storage_bytes(&mut self, _bytes: u64) {}
+    /// Tells that a queue has dropped records, possibly during an act. The queue's maker returns the deciding setting.
+    fn dropped(&mut self, _: NamespaceId, _queue: &str, _: DropReason, _count: u64) -> Option<&'static str> {
+        None
+    }
+    /// Takes the records that the coordinator itself has dropped in its latest decisions.
+    fn take_drops(&mut self) -> Vec<Dropped> {
+        Vec::new()
+    }
+    /// Visits every group's position in these topics: the topic, the partition's index, and the first unread offset.
+    fn positions(&self, _topics: &BTreeSet<TopicId>, _visit: &mut dyn FnMut(TopicId, u32, Offset)) {}
+    /// The rule for expendable records, if the coordinator has made this queue. Other queues keep those records.
+    fn shedding(&self, _queue: &str) -> Option<Shedding> {
+        None
+    }
+    /// Takes the result of every act of the previous decision, in order, before any other decision.
     ///
     /// The returned decision joins the same frame, so a coordinator can act first and note only a success.
     /// A chain has at most [`DECISION_CHAIN_MAX`] decisions; the last decision must not act.

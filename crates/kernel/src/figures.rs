@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The counters and gauges that a shard reports.
 
+use crate::drops::Drops;
 use crate::survey::Flow;
 use model::Lsn;
 
@@ -74,6 +75,8 @@ pub struct ShardFigures {
     /// Totals over all queues, including deleted ones.
     pub queue_flow: Flow,
     pub queue_churn: Churn,
+    /// Totals over all queues and topics, including deleted ones.
+    pub drops: Drops,
 }
 
 /// Counts the changes to a shard's set of queues.

@@ -11,13 +11,14 @@
 //! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
 //! or deleted.
 
+use crate::drops::DropReason;
 use crate::error::Full;
 use crate::origin::Origin;
 use crate::queue_ledger::{self, ConsumerId, Handle, SettleReason};
 use crate::routing::{self, BindError, Kind};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::batch::Batch;
+use model::batch::{Batch, HEADER_BYTES, Record, Records};
 use model::{HolderId, PartitionId, TopicId};
 use std::io;
 use std::sync::Arc;
@@ -35,6 +36,17 @@ pub enum Lifetime {
     Volatile,
     /// Volatile and exclusive to the declaring holder. Deleted when that holder disconnects.
     Holder(HolderId),
+}
+
+impl Lifetime {
+    /// Expendable records fill at most this fraction of a queue's length limits, so the rest belongs to other records.
+    /// A durable queue has far higher limits, and needs a smaller fraction.
+    pub fn expendable_divisor(self) -> u64 {
+        match self {
+            Lifetime::Durable => 9,
+            Lifetime::Volatile | Lifetime::Holder(_) => 2,
+        }
+    }
 }
 
 /// A topic that routes records to queues and other topics through bindings.
@@ -198,6 +210,17 @@ pub struct Route {
     pub partition: Option<u32>,
     /// Names delayed records for a [`Recall`].
     pub id: Option<Bytes>,
+    /// The publisher was promised nothing. Such records displace no others in a queue that has a [`Shedding`] rule.
+    pub is_expendable: bool,
+}
+
+/// The condition under which a coordinator's queue leaves out expendable records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shedding {
+    /// The ready records fill the part of the length limits that [`Lifetime::expendable_divisor`] gives.
+    WhenCrowded,
+    /// Also while the queue has no consumer.
+    WhenCrowdedOrIdle,
 }
 
 impl Route {
@@ -215,6 +238,7 @@ impl Route {
             insists_on_delay: false,
             partition: None,
             id: None,
+            is_expendable: false,
         }
     }
 }
@@ -239,6 +263,23 @@ pub struct Attributes {
     pub correlation_id: Option<Bytes>,
     /// As decimal text.
     pub timestamp: Option<Bytes>,
+}
+
+impl Attributes {
+    /// A record's headers as routing inputs. The kernel does not know their types, so they match as bytes.
+    pub(crate) fn of(record: &Record<'_>) -> Attributes {
+        let owned = |(name, value): (&[u8], Option<&[u8]>)| {
+            let value =
+                value.map_or(AttributeValue::Void, |value| AttributeValue::Bytes(Bytes::copy_from_slice(value)));
+            (Bytes::copy_from_slice(name), value)
+        };
+        Attributes { headers: record.headers().map(owned).collect(), ..Attributes::default() }
+    }
+
+    /// The routing inputs that an append to a log would give the first record of an uncompressed batch.
+    pub fn of_first(batch: &Batch) -> Option<Attributes> {
+        Some(Attributes::of(&Records::of(batch.bytes().get(HEADER_BYTES..)?, batch.header()).next()?.ok()?))
+    }
 }
 
 /// [`routing::Value`], owned.
@@ -331,6 +372,8 @@ pub enum SettleAction {
     Release,
     /// Dead-letters the record, or drops it if the queue has no dead-letter topic.
     Reject,
+    /// Removes a record that the head cannot pass on, and counts the drop. Also for deliveries without acknowledgement.
+    Drop(DropReason),
 }
 
 /// Advances two-step acknowledgements. Between the steps a record is *received*: never delivered again, but unsettled.

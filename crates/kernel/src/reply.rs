@@ -2,6 +2,7 @@
 //! A shard's replies. A reply is released only once all state that it reflects is durable.
 
 use crate::command::Command;
+use crate::drops::Drops;
 use crate::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
     ReadError, TrimError,
@@ -154,6 +155,8 @@ pub struct Described {
     /// Dead bytes that this partition keeps from being freed: its trimmed run prefixes, plus a proportional share of
     /// its segments' dead bytes. The sum over all partitions equals the dead bytes of all live segments.
     pub pinned_bytes: u64,
+    /// `None` if the partition has dropped nothing.
+    pub drops: Option<Box<Drops>>,
     /// Sorted by id.
     pub producers: Vec<DescribedProducer>,
 }

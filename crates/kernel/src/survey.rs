@@ -5,6 +5,7 @@
 //! Owns: the query and result types.
 //! Must not know: how results are presented.
 
+use crate::drops::Drops;
 use crate::queue::{BindTo, Queue, RoutedTopic};
 use crate::queue_ledger::{ConsumerId, Depth};
 use crate::routing::BindingPosition;
@@ -68,6 +69,8 @@ pub struct QueueFigures {
     /// Time since the last consume, take or declare.
     pub unused_ms: u64,
     pub flow: Flow,
+    /// `None` if the queue has dropped nothing.
+    pub drops: Option<Box<Drops>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

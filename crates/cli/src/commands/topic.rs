@@ -6,7 +6,7 @@
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, NodeFlags, parse};
-use crate::terminal::output::{Column, Output, Table, counted, plain};
+use crate::terminal::output::{Column, Output, Table, counted, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::dialect::SettingChanges;
@@ -16,6 +16,7 @@ use ops::text::bytes;
 use ops::text::moment::{POSITION_FORMS, PositionArg, read_position};
 use ops::text::query::encoded;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 #[derive(Subcommand, Debug)]
 pub enum TopicCommand {
@@ -296,6 +297,15 @@ fn stored_bytes(topic: &TopicAnswer) -> u64 {
     topic.partitions.iter().map(|partition| partition.stored_bytes).sum()
 }
 
+/// The drops of all partitions, by reason.
+fn dropped(topic: &TopicAnswer) -> BTreeMap<&String, u64> {
+    let mut sums = BTreeMap::new();
+    for (reason, count) in topic.partitions.iter().flat_map(|partition| &partition.dropped) {
+        *sums.entry(reason).or_default() += count;
+    }
+    sums
+}
+
 fn to_json(topics: &[TopicAnswer], node_id: i32) -> Value {
     let row = |topic: &TopicAnswer| {
         let partitions = topic.partitions.iter().map(|partition| {
@@ -314,6 +324,7 @@ fn to_json(topics: &[TopicAnswer], node_id: i32) -> Value {
             "id": topic.topic_id,
             "internal": false,
             "size_bytes": stored_bytes(topic),
+            "dropped": dropped(topic),
             "settings": topic.settings.set,
             "partitions": partitions.collect::<Value>(),
         })
@@ -324,6 +335,10 @@ fn to_json(topics: &[TopicAnswer], node_id: i32) -> Value {
 fn to_text(topic: &TopicAnswer, node_id: i32) -> String {
     let size = bytes(stored_bytes(topic));
     let mut text = format!("topic     {}\nid        {}\nsize      {size}\n", plain(&topic.name), topic.topic_id);
+    let dropped = dropped(topic);
+    if !dropped.is_empty() {
+        text += &format!("dropped   {}\n", plain(&reasons(dropped)));
+    }
     for (at, (name, value)) in topic.settings.set.iter().enumerate() {
         text += &format!("{:<8}  {name}={}\n", if at == 0 { "settings" } else { "" }, plain(value));
     }

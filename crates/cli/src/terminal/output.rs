@@ -174,6 +174,11 @@ impl Progress {
     }
 }
 
+/// `3 expired, 1 overflow`. Empty without counts.
+pub fn reasons<'a>(counts: impl IntoIterator<Item = (&'a String, u64)>) -> String {
+    counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect::<Vec<_>>().join(", ")
+}
+
 /// `1 partition`, `3 partitions`.
 pub fn counted(number: u64, one: &str) -> String {
     format!("{number} {one}{}", if number == 1 { "" } else { "s" })

@@ -41,6 +41,7 @@ use contract::{Activity, Served, Tickets};
 use driver::NACKED;
 use kernel::catalog::Topic;
 use kernel::command::{self};
+use kernel::drops::DropReason;
 use kernel::error::PublishError;
 use kernel::queue::{self, Atomic, Credit, Lease, QueueError, Routed, Settle, SettleAction};
 use kernel::queue_ledger::ConsumerId;
@@ -623,7 +624,7 @@ impl Connection {
         };
         let lease = taken.delivery.lease;
         let Some(delivery) = self.message(&taken.delivery) else {
-            self.settle(vec![lease], SettleAction::Reject);
+            self.settle(vec![lease], SettleAction::Drop(DropReason::Unreadable));
             let refusal = Refusal::Internal { what: "a record cannot be read" };
             return self.refuse(now, channel, BasicGet::ID, refusal);
         };
@@ -643,7 +644,7 @@ impl Connection {
         let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
         let Some((channel, consumer)) = to else { return Some(lease) };
         let Some(message) = self.message(&delivery) else {
-            self.settle(vec![lease], SettleAction::Reject);
+            self.settle(vec![lease], SettleAction::Drop(DropReason::Unreadable));
             return None;
         };
         if self.tracer.is_on

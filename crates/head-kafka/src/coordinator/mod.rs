@@ -49,7 +49,7 @@ use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use messages::{
     Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
-use model::{HolderId, Now, Ticket, TopicId};
+use model::{HolderId, Now, Offset, Ticket, TopicId};
 use notes::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use std::collections::BTreeSet;
@@ -425,6 +425,10 @@ impl Coordinator for Groups {
 
     fn apply(&mut self, note: &Note) {
         self.asleep.extend(self.stored.apply(note));
+    }
+
+    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
+        self.stored.positions(topics, visit);
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {

@@ -13,9 +13,9 @@ use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
 use kernel::coordinator::Note;
-use model::TopicId;
 use model::planted::{Bug, planted};
-use std::collections::BTreeMap;
+use model::{Offset, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Memory overhead per offset, besides its metadata.
 const OFFSET_BYTES: usize = 128;
@@ -115,6 +115,16 @@ impl Stored {
 
     pub fn number(&self, name: &GroupName) -> Option<u64> {
         self.numbers.get(name).copied()
+    }
+
+    /// Visits every committed offset in these topics.
+    pub fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
+        let offsets = self.groups.values().flat_map(|group| &group.offsets);
+        for ((topic, partition), committed) in offsets.filter(|((topic, _), _)| topics.contains(topic)) {
+            if let (Ok(index), Ok(offset)) = (u32::try_from(*partition), u64::try_from(committed.offset)) {
+                visit(*topic, index, Offset(offset));
+            }
+        }
     }
 
     pub fn get(&self, number: u64) -> Option<&Group> {

@@ -237,6 +237,7 @@ impl Sessions {
             self.store.wake(session);
             return self.answer(request, reason, &[]);
         }
+        self.renew_limits(session.namespace(), results);
         // An operator ends a session by deleting its queue.
         let has_queue = matches!(&results[0].reply, Reply::Queue(Ok(declared)) if declared.existed);
         let opened = if is_stored && has_queue {

@@ -13,6 +13,7 @@
 //! - The connection has checked wills and filters. The kernel checks a publish, as the client's own act.
 
 mod lifecycle;
+mod limits;
 mod notes;
 mod publishing;
 mod purge;
@@ -22,14 +23,15 @@ mod subscribing;
 mod system;
 pub mod verb;
 
-use crate::Settings;
 use crate::wire::Reason;
+use crate::{Settings, topic};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
-use kernel::queue::{Lifetime, QueueSettings};
-use kernel::{Command, Ctx, queue_ledger};
+use kernel::drops::DropReason;
+use kernel::queue::{QueueSettings, Shedding};
+use kernel::{Command, Ctx};
 use lifecycle::Online;
 use model::time::JumpGuard;
 use model::{HolderId, NamespaceId, Now, Ticket};
@@ -87,16 +89,11 @@ pub struct Sessions {
     sys_interval_ms: u64,
     /// The settings that all queues of a [`Table`] share.
     queue_settings: [Arc<QueueSettings>; 2],
+    settings: Settings,
 }
 
 impl Sessions {
     pub fn new(settings: &Settings) -> Sessions {
-        let ledger = Arc::new(queue_ledger::Settings {
-            records_max: Some(settings.queue_messages_max),
-            bytes_max: Some(settings.queue_bytes_max),
-            ..queue_ledger::Settings::default()
-        });
-        let queue = |life| Arc::new(QueueSettings { life, ledger: ledger.clone(), ..QueueSettings::default() });
         Sessions {
             store: Store::default(),
             online: BTreeMap::new(),
@@ -111,7 +108,8 @@ impl Sessions {
             room_bytes: usize::MAX,
             retained_bytes_max: settings.retained_bytes_max as usize,
             sys_interval_ms: settings.sys_interval_ms,
-            queue_settings: [Lifetime::Durable, Lifetime::Volatile].map(queue),
+            queue_settings: limits::queue_settings(settings, 0),
+            settings: settings.clone(),
         }
     }
 
@@ -279,6 +277,23 @@ impl Coordinator for Sessions {
 
     fn set_room(&mut self, bytes: u64) {
         self.room_bytes = bytes as usize;
+    }
+
+    fn set_storage_bytes(&mut self, bytes: u64) {
+        self.queue_settings = limits::queue_settings(&self.settings, bytes);
+    }
+
+    fn shedding(&self, queue: &str) -> Option<Shedding> {
+        let rule = if self.settings.queue_qos0 { Shedding::WhenCrowded } else { Shedding::WhenCrowdedOrIdle };
+        topic::is_queue(queue).then_some(rule)
+    }
+
+    fn dropped(&mut self, namespace: NamespaceId, queue: &str, reason: DropReason, count: u64) -> Option<&'static str> {
+        if !topic::is_queue(queue) {
+            return None;
+        }
+        self.count_drop(namespace, count);
+        limits::setting_of(reason)
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {

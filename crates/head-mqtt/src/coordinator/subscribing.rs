@@ -83,6 +83,7 @@ impl Sessions {
         if results.iter().any(|acted| crate::errors::of_reply(&acted.reply) == Reason::SERVER_BUSY) {
             return self.answer(&request, Reason::SERVER_BUSY, &[]);
         }
+        self.renew_limits(session.namespace(), results);
         let cursors = bindings.into_iter().map(|Binding { subscription, is_new, acts }| {
             if let Some(reason) = acts.map_or(Some(Reason::QUOTA_EXCEEDED), |acts| first_failure(&results[acts])) {
                 return Err(reason);

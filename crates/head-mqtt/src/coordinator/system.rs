@@ -20,6 +20,8 @@ pub(super) struct Figures {
     connected: i64,
     connected_max: i64,
     traffic: Traffic,
+    /// Messages that the queues of sessions and shares have dropped, for any reason.
+    dropped: u64,
 }
 
 impl Sessions {
@@ -27,6 +29,10 @@ impl Sessions {
         let figures = self.figures.entry(namespace).or_default();
         figures.connected += change;
         figures.connected_max = figures.connected_max.max(figures.connected);
+    }
+
+    pub(super) fn count_drop(&mut self, namespace: NamespaceId, count: u64) {
+        self.figures.entry(namespace).or_default().dropped += count;
     }
 
     pub(super) fn report(&mut self, request: &Request, mut traffic: Traffic) {
@@ -72,8 +78,9 @@ impl Sessions {
 
     fn system_values(&self, namespace: NamespaceId) -> Vec<(&'static str, String)> {
         let counts = self.store.counts(namespace);
-        let Figures { connected, connected_max, traffic } = self.figures.get(&namespace).copied().unwrap_or_default();
-        let Traffic { received, sent, dropped } = traffic;
+        let Figures { connected, connected_max, traffic, dropped } =
+            self.figures.get(&namespace).copied().unwrap_or_default();
+        let Traffic { received, sent } = traffic;
         vec![
             ("version", format!("polylog version {}", env!("CARGO_PKG_VERSION"))),
             // The node's monotonic clock starts with the process.

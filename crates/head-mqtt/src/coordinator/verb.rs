@@ -76,16 +76,12 @@ pub struct Flow {
 pub struct Traffic {
     pub received: Flow,
     pub sent: Flow,
-    /// Messages that a client could not take: too large, expired, or without a valid topic name.
-    pub dropped: u64,
 }
 
 impl Traffic {
     pub fn counters(&mut self) -> impl Iterator<Item = &mut u64> {
         let flows = [&mut self.received, &mut self.sent].into_iter();
-        let counters = flows
-            .flat_map(|Flow { packets, bytes, publishes, payload_bytes }| [packets, bytes, publishes, payload_bytes]);
-        counters.chain([&mut self.dropped])
+        flows.flat_map(|Flow { packets, bytes, publishes, payload_bytes }| [packets, bytes, publishes, payload_bytes])
     }
 }
 

@@ -19,6 +19,7 @@ use crate::wire::properties::{self, SUBSCRIPTION_ID, TOPIC_ALIAS, Value};
 use crate::wire::{Qos, as_text};
 use kernel::Command;
 use kernel::auth::{Action, Resource};
+use kernel::drops::DropReason;
 use kernel::queue::{Atomic, Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::queue_ledger::ConsumerId;
 use model::Now;
@@ -59,6 +60,7 @@ struct Pass {
     permitted: Vec<u8>,
     share_credit: Vec<(u16, u64)>,
     released: Vec<Lease>,
+    dropped: Vec<(DropReason, Lease)>,
     transfers: Writer,
     transferred: Vec<Lease>,
 }
@@ -76,7 +78,7 @@ enum Outcome {
     /// The message is not for this client.
     Skipped,
     /// The client cannot take the message.
-    Dropped,
+    Dropped(DropReason),
     /// The window is full, or the packet id is in use.
     Blocked,
 }
@@ -142,10 +144,8 @@ impl Connection {
                     self.outbound.waiting.push_front(delivery);
                     break;
                 }
-                outcome @ (Outcome::Skipped | Outcome::Dropped) => {
-                    self.traffic.dropped += u64::from(matches!(outcome, Outcome::Dropped));
-                    self.flights.settled.extend(self.lease_of(&delivery));
-                }
+                Outcome::Skipped => self.flights.settled.extend(self.lease_of(&delivery)),
+                Outcome::Dropped(reason) => pass.dropped.push((reason, delivery.lease)),
             }
             self.owe_credit(&delivery, &mut pass);
         }
@@ -157,7 +157,7 @@ impl Connection {
             pass.released.push(delivery.lease);
             return Outcome::Taken;
         }
-        let Some(message) = Delivered::of(delivery) else { return Outcome::Dropped };
+        let Some(message) = Delivered::of(delivery) else { return Outcome::Dropped(DropReason::Unreadable) };
         let Terms { qos, retain } = match self.select(delivery, &message, pass) {
             Ok(terms) => terms,
             Err(outcome) => return outcome,
@@ -166,14 +166,14 @@ impl Connection {
         let dup = delivery.redelivered && !is_shared && qos != Qos::AtMostOnce;
         let has_expired = message.marks.expires_ms.is_some_and(|expires_ms| expires_ms <= now.wall_ms);
         if has_expired && !(dup && qos == Qos::ExactlyOnce) {
-            return Outcome::Dropped;
+            return Outcome::Dropped(DropReason::Expired);
         }
         let was_missed = message.is_own && !is_shared && delivery.timestamp_ms < self.outbound.since_ms as i64;
         let packet_id = match qos {
             Qos::AtMostOnce if was_missed && !self.settings.queue_qos0 => return Outcome::Skipped,
             // A crash can lose the settlement of a sent message. Only a message that came at QoS 1 may repeat.
             Qos::AtMostOnce if delivery.redelivered && message.marks.qos != Qos::AtLeastOnce => {
-                return Outcome::Dropped;
+                return Outcome::Dropped(DropReason::Shed);
             }
             Qos::AtMostOnce => Some(0),
             _ if self.flights.room() <= pass.transferred.len() => None,
@@ -192,7 +192,7 @@ impl Connection {
         let header =
             PublishHeader { dup, qos, retain, packet_id, topic: &[], properties: &[], payload_bytes: payload.len() };
         if !self.put_header(now, &message, header, pass) {
-            return Outcome::Dropped;
+            return Outcome::Dropped(DropReason::TooLarge);
         }
         self.output.put_payload(&delivery.record, payload);
         self.flights.start(packet_id, qos, self.lease_of(delivery));
@@ -210,23 +210,27 @@ impl Connection {
                 .matching(consumer_of(delivery), &pass.name)
                 .any(|one| one.pattern().starts_with(source))
         {
-            let terms = self.may_read(source, message.key).then(|| self.terms(delivery, message, pass));
-            return terms.flatten().ok_or(Outcome::Skipped);
+            if !self.may_read(source, message.key) {
+                return Err(Outcome::Dropped(DropReason::Denied));
+            }
+            return self.terms(delivery, message, pass).ok_or(Outcome::Skipped);
         }
         if !set_name(&mut pass.name, None, message) {
-            return Err(Outcome::Dropped);
+            return Err(Outcome::Dropped(DropReason::BadName));
         }
         if pass.permitted != pass.name {
             if !self.may_read(topic::exchange(message.key), message.key) {
-                return Err(Outcome::Skipped);
+                return Err(Outcome::Dropped(DropReason::Denied));
             }
             if !self.outbound.waiting.is_empty() {
                 pass.permitted.clone_from(&pass.name);
             }
         }
         // The session may have changed its user since a foreign topic was bound.
-        let is_readable = source.is_none_or(|source| self.may_read(source, message.key));
-        self.terms(delivery, message, pass).filter(|_| is_readable).ok_or(Outcome::Skipped)
+        if source.is_some_and(|source| !self.may_read(source, message.key)) {
+            return Err(Outcome::Dropped(DropReason::Denied));
+        }
+        self.terms(delivery, message, pass).ok_or(Outcome::Skipped)
     }
 
     fn may_read(&self, topic: &str, key: &[u8]) -> bool {
@@ -319,6 +323,10 @@ impl Connection {
         }
         if !pass.released.is_empty() {
             self.tell(Command::Settle(Settle { leases: pass.released, how: SettleAction::Release }));
+        }
+        for run in pass.dropped.chunk_by(|(one, _), (next, _)| one == next) {
+            let leases = run.iter().map(|(_, lease)| *lease).collect();
+            self.tell(Command::Settle(Settle { leases, how: SettleAction::Drop(run[0].0) }));
         }
         if !pass.transferred.is_empty() {
             // A clean session's queue delivers at once, but the share must have let go durably first.

@@ -4,6 +4,7 @@
 mod across;
 mod any_bytes;
 mod cluster;
+mod drops;
 mod lines;
 mod rig;
 mod scale;

@@ -74,8 +74,8 @@ fn a_replay_pauses_between_pages_even_for_a_fast_reader() {
 }
 
 #[test]
-fn a_subscriber_that_never_reads_loses_its_oldest_messages_and_harms_nobody() {
-    let mut rig = Rig::new(5, Settings { queue_messages_max: 1_000, ..Settings::default() });
+fn a_subscriber_that_never_reads_loses_its_newest_qos_0_messages_and_harms_nobody() {
+    let mut rig = Rig::new(5, Settings { queue_messages_max: Some(1_000), ..Settings::default() });
     for name in ["slow", "fast"] {
         rig.ask(name, &format!("connect id={name}; subscribe 1 t:0"));
     }
@@ -84,7 +84,7 @@ fn a_subscriber_that_never_reads_loses_its_oldest_messages_and_harms_nobody() {
         assert_eq!(rig.ask("fast", &many(100, |_| "publish t x^1000".to_owned())).len(), 100);
     }
     assert!(rig.client("slow").connection.held_bytes() < 400_000);
-    assert_eq!(backlog(&mut rig, "slow"), 1_000);
+    assert_eq!(backlog(&mut rig, "slow"), 991, "the next batch would exceed the limit");
     assert!(rig.ask("next", "connect id=slow")[0].starts_with("connack 00"), "a take-over needs no reader");
 }
 

@@ -22,6 +22,7 @@ use crate::{properties, send, topics};
 use bytes::Bytes;
 use kernel::auth::{Action, Principal};
 use kernel::coordinator::{Act, Acted, Note};
+use kernel::drops::{DropReason, Dropped};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
@@ -45,6 +46,8 @@ pub(super) struct Halves {
     stored_bytes: usize,
     /// The request that waits for the result of this decision's publish.
     committer: Option<(HolderId, Ticket)>,
+    /// The half messages that this decision has removed without storing them in their topics.
+    pub drops: Vec<Dropped>,
 }
 
 #[derive(Clone)]
@@ -150,7 +153,13 @@ impl Registry {
         if let (Ok(()) | Err(Error::NoTopic(_)), Some(entry)) = (&outcome, self.halves.by_number.get(&number))
             && !planted(Bug::CommittedHalfKept)
         {
-            self.remove(key(entry.namespace, number).into_bytes());
+            let (namespace, topic) = (entry.namespace, entry.half.topic.as_str().into());
+            match (&self.halves.committer, &outcome) {
+                (Some(_), Ok(())) => {}
+                (Some(_), Err(_)) => self.halves.drops.push(Dropped { namespace, topic, reason: DropReason::Deleted }),
+                (None, _) => self.halves.drops.push(Dropped { namespace, topic, reason: DropReason::Undecided }),
+            }
+            self.remove(key(namespace, number).into_bytes());
         }
         if let Some((holder, ticket)) = self.halves.committer.take() {
             self.out.replies.push((holder, ticket, verbs::seal(&outcome, &[])));

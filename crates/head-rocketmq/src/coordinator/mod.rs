@@ -30,9 +30,11 @@ use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Action, OriginalOf};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
-use model::{HolderId, Now, Ticket, TopicId};
+use model::{HolderId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// The interval between looks for silent clients, expired locks and unanswered calls.
 const SWEEP_MS: u64 = 5_000;
@@ -239,6 +241,14 @@ impl Coordinator for Registry {
     fn apply(&mut self, note: &Note) {
         self.index_half(note);
         self.notes.apply(note);
+    }
+
+    fn take_drops(&mut self) -> Vec<Dropped> {
+        std::mem::take(&mut self.halves.drops)
+    }
+
+    fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {
+        self.notes.positions(topics).for_each(|(topic, queue, offset)| visit(topic, queue, Offset(offset)));
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {

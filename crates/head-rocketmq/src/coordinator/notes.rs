@@ -17,7 +17,7 @@ use bytes::Bytes;
 use kernel::coordinator::Note;
 use model::{NamespaceId, TopicId};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// The kind and the namespace.
@@ -98,6 +98,15 @@ impl Notes {
         let notes = [Kind::Offset, Kind::Terms].into_iter().flat_map(|kind| self.under(Key(vec![kind as u8])));
         let is_of_topic = |key: &&Bytes| split(key).is_some_and(|(_, rest)| rest.starts_with(&topic.0));
         notes.map(|(key, _)| key).filter(is_of_topic).cloned().collect()
+    }
+
+    /// The topic, queue and offset of every group's position in these topics.
+    pub fn positions(&self, topics: &BTreeSet<TopicId>) -> impl Iterator<Item = (TopicId, u32, u64)> {
+        self.under(Key(vec![Kind::Offset as u8])).filter_map(|(key, value)| {
+            let (topic, queue) = split(key)?.1.split_first_chunk()?;
+            let topic = *topics.get(&TopicId(*topic))?;
+            Some((topic, u32::from_be_bytes(queue.try_into().ok()?), verbs::open(value)?.0))
+        })
     }
 
     pub fn all(&self) -> impl Iterator<Item = Note> {

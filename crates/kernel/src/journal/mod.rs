@@ -19,6 +19,7 @@
 mod borrowed;
 mod cold;
 mod deliveries;
+mod drops;
 mod find_line;
 mod finds;
 mod frame;
@@ -48,6 +49,7 @@ pub(crate) use open::open;
 pub(crate) use upkeep::Alarm;
 
 use crate::config::ShardConfig;
+use crate::drops::DropCounters;
 use crate::effect::Effect;
 use crate::figures::ShardFigures;
 use crate::log::tail::Tail;
@@ -86,6 +88,7 @@ pub(crate) struct Journal {
     failed: bool,
     /// The log's storage is full. The little room left in the log is kept for entries that free space.
     is_log_short: bool,
+    drops: DropCounters,
     figures: ShardFigures,
 }
 
@@ -173,6 +176,7 @@ impl Journal {
             self.merge_step(now);
         }
         self.set_settle_timer(now);
+        self.drops.set_time(now);
     }
 
     /// The partitions dropped since the last call.
@@ -229,6 +233,7 @@ impl Journal {
             storage_full: self.is_storage_full(),
             reserve_in_use: self.spill.reserve.is_in_use(),
             read_ahead_bytes: self.cold.ahead.bytes(),
+            drops: self.drops.total,
             ..self.figures
         }
     }

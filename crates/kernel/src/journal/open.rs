@@ -111,8 +111,12 @@ pub(crate) fn open(
         effects: VecDeque::<Effect>::new(),
         failed: false,
         is_log_short: false,
+        drops: Default::default(),
         figures: ShardFigures::default(),
     };
+    for hosted in journal.state.coordinators.values_mut() {
+        hosted.machine.set_storage_bytes(journal.config.storage_bytes);
+    }
     journal.start_upkeep(now);
     Ok(journal)
 }

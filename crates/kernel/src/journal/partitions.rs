@@ -5,6 +5,7 @@
 
 use crate::auth::Action;
 use crate::command::{Ctx, Describe, Locate, LocateBy, Read, Trim};
+use crate::drops::DropReason;
 use crate::error::{DescribeError, LocateError, ReadError, TrimError};
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
@@ -78,6 +79,7 @@ impl Journal {
                 self.reply_after(after, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start })));
             }
             Ok(before) => {
+                self.count_partition_drop(trim.partition, DropReason::Purged, before.0 - start.0);
                 let lsn = self.log(Entry::Trim { partition: trim.partition, before });
                 self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
             }
@@ -97,6 +99,7 @@ impl Journal {
                     high: partition.next,
                     stored_bytes: trim::stored_bytes(partition, &self.segments),
                     pinned_bytes: trim::pinned_bytes(partition, &self.segments),
+                    drops: self.drops_of(partition.id),
                     producers: producers::described(&partition.producers, describe.producers_max as usize),
                 };
                 (Ok(described), partition.last_lsn)

@@ -88,19 +88,23 @@ impl Journal {
         let now = self.upkeep.jump_guard.read(now);
         let from = self.upkeep.retention_from.take().unwrap_or(PartitionId(0));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
-        let mut pieces = PIECES_A_SLICE;
+        let (mut pieces, mut removals) = (PIECES_A_SLICE, Vec::new());
         for id in &ids {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, &mut pieces);
             if let Some(Removal { before, bytes }) = removal {
-                self.log(Entry::Trim { partition: *id, before });
+                removals.push((*id, partition.start..before));
                 self.figures.retention_bytes += bytes;
             }
             if pieces == 0 {
                 self.upkeep.retention_from = Some(*id);
                 break;
             }
+        }
+        self.count_unread(&removals);
+        for (partition, removed) in removals {
+            self.log(Entry::Trim { partition, before: removed.end });
         }
         let more_producers = self.forget_idle(now);
         if ids.len() == PARTITIONS_A_SLICE && pieces > 0 {

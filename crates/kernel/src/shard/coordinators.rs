@@ -7,6 +7,7 @@
 use crate::backpressure::batch_bytes;
 use crate::command::Ctx;
 use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
+use crate::drops::Dropped;
 use crate::error::CoordinatorError;
 use crate::format::v1::entry::{self, Entry};
 use crate::journal::Journal;
@@ -79,6 +80,10 @@ impl CoordinatorOps<'_> {
             decision = self.journal.coordinator(which).map(|machine| machine.acted(now, results)).unwrap_or_default();
         }
         self.journal.end_group();
+        let drops = self.journal.coordinator(which).map(|machine| machine.take_drops()).unwrap_or_default();
+        for Dropped { namespace, topic, reason } in drops {
+            self.journal.count_topic_drop(namespace, &topic, reason, 1);
+        }
         self.answer(which, chain);
     }
 

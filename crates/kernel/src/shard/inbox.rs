@@ -4,12 +4,13 @@
 //! Owns: the transfers that have arrived and wait for room. Must not know: why a sibling sent them.
 //!
 //! A transfer's effect and its number share one frame, so a repeated transfer is recognized after any crash. A transfer
-//! for a deleted partition has no effect.
+//! for a deleted partition is dropped.
 //!
 //! Bounds: a waiting transfer is unconfirmed, so the sender's outbox bounds the inbox. One drain takes about
 //! `DRAIN_BYTES_MAX` from each link.
 
 use crate::command::{Origin, Publish};
+use crate::drops::DropReason;
 use crate::journal::Journal;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
 use crate::shard::placements::Placements;
@@ -111,6 +112,7 @@ fn carry_out(
     };
     let log = journal.state().partitions.get(partition).filter(|log| log.queue.is_none());
     let Some(log) = log.filter(|log| namespace.is_none_or(|namespace| namespace == log.hosted.namespace)) else {
+        journal.count_partition_drop(partition, DropReason::Deleted, batch.header().record_count.max(0) as u64);
         return mark(journal);
     };
     let place = (log.next, log.leader_epoch(journal.epoch()));

@@ -23,7 +23,7 @@ mod placements;
 mod producers;
 mod queues;
 
-pub use crate::config::{DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig};
+pub use crate::config::{BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};

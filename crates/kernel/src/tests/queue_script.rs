@@ -67,7 +67,7 @@ fn pool(line: &Line<'_>) -> Option<Pool> {
 }
 
 fn figures(figures: &QueueFigures) -> String {
-    let QueueFigures { queue, depth, consumer_count, consumers, unused_ms, flow } = figures;
+    let QueueFigures { queue, depth, consumer_count, consumers, unused_ms, flow, .. } = figures;
     let mut text = format!(
         "{}: {} ready of {} B, {} leased, {consumer_count} consumers, unused for {unused_ms} ms",
         queue.name, depth.ready, depth.ready_bytes, depth.leased
@@ -97,6 +97,7 @@ impl Script {
             insists_on_delay: false,
             partition: None,
             id: None,
+            is_expendable: false,
         }
     }
 

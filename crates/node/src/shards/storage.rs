@@ -11,6 +11,7 @@
 //! Invariant: a start reads all shards before its first write, so the refusal of a newer format changes nothing.
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
+use super::volume;
 use crate::bucket::affiliation;
 use crate::bucket::tiering::Completion;
 use crate::heads::Heads;
@@ -19,7 +20,9 @@ use crate::settings::StorageMode;
 use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
-use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig, check_known};
+use kernel::shard::{
+    BUCKET_BYTES, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig, check_known,
+};
 use model::base64;
 use model::limits::BLOCK_BYTES;
 use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
@@ -265,8 +268,14 @@ impl Storage {
     pub fn shard_configs(&self) -> Vec<ShardConfig> {
         let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
         let is_tiered = self.tiered().is_some();
+        let storage_bytes = match &self.back_end {
+            BackEnd::Local { .. } if !is_tiered => volume::size_bytes(&self.settings.data_dir).unwrap_or(0),
+            BackEnd::Memory(_) => 0,
+            BackEnd::Local { .. } | BackEnd::Bucket { .. } => BUCKET_BYTES,
+        };
         let config = |shard| ShardConfig {
             shard,
+            storage_bytes,
             declared: declared.clone(),
             shard_count: self.shard_count,
             is_in_bucket: self.bucket().is_some(),

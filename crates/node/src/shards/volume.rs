@@ -25,6 +25,11 @@ pub fn start(runtime: &Runtime, dir: PathBuf, volume: Arc<Volume>) {
     });
 }
 
+/// The size of the file system that holds `dir`.
+pub(super) fn size_bytes(dir: &Path) -> Option<u64> {
+    rustix::fs::statvfs(dir).ok().map(|system| system.f_blocks.saturating_mul(system.f_frsize))
+}
+
 /// Updates the sizes. Keeps the old values if `statvfs` fails.
 fn tell(dir: &Path, volume: &Volume) {
     let Ok(system) = rustix::fs::statvfs(dir) else { return };

@@ -8,7 +8,7 @@ use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
 use super::policies::AppliedPolicies;
 use super::scope::surveyed;
-use super::topics::summaries;
+use super::topics::{by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
 use kernel::Command;
 use kernel::catalog::Topic;
@@ -17,6 +17,7 @@ use kernel::queue_ledger::Depth;
 use kernel::survey::{Flow, QueueFigures, Survey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A queue or a stream.
@@ -52,6 +53,9 @@ pub struct Queue {
     pub idle_since_ms: Option<u64>,
     /// The queue's counters; null until a message has moved.
     pub traffic: Option<Traffic>,
+    /// Messages that left without reaching a consumer since the node started, by reason.
+    #[serde(default)]
+    pub dropped: BTreeMap<String, u64>,
 }
 
 /// Message counters since the node started.
@@ -223,7 +227,7 @@ pub(super) fn stream(scope: &Scope, name: &str) -> Option<Arc<Topic>> {
 }
 
 fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
-    let QueueFigures { queue, depth, consumer_count, unused_ms, flow, .. } = figures;
+    let QueueFigures { queue, depth, consumer_count, unused_ms, flow, drops, .. } = figures;
     let declaration = scope.dialect().describe_queue(queue);
     Queue {
         namespace: scope.name.to_string(),
@@ -241,6 +245,7 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         consumers: Some(*consumer_count),
         idle_since_ms: (*consumer_count == 0).then(|| scope.host.now().wall_ms.saturating_sub(*unused_ms)),
         traffic: (*flow != Flow::default()).then(|| Traffic::from(*flow)),
+        dropped: by_reason(drops.as_deref()),
     }
 }
 
@@ -268,5 +273,6 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>) -> Result<Queue> {
         consumers: None,
         idle_since_ms: None,
         traffic: None,
+        dropped: BTreeMap::new(),
     })
 }

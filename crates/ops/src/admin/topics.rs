@@ -9,6 +9,7 @@ use super::{Admin, AdminError, Page, Query, Result, Scope};
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
+use kernel::drops::Drops;
 use kernel::reply::Described;
 use kernel::{Command, Reply};
 use model::TopicId;
@@ -84,6 +85,9 @@ pub struct PartitionShape {
     pub stored_bytes: u64,
     /// The partition's share of the dead bytes in segments that still hold its records.
     pub pinned_bytes: u64,
+    /// Messages that left without reaching a consumer since the node started, by reason.
+    #[serde(default)]
+    pub dropped: BTreeMap<String, u64>,
 }
 
 /// Creates or changes a topic. An absent field keeps its value or its default.
@@ -138,6 +142,7 @@ impl Admin {
                 end_offset: figures.high.0,
                 stored_bytes: figures.stored_bytes,
                 pinned_bytes: figures.pinned_bytes,
+                dropped: by_reason(figures.drops.as_deref()),
             })
         });
         Ok(TopicAnswer {
@@ -203,6 +208,11 @@ async fn settings_after(
     changes: &SettingChanges,
 ) -> Result<TopicSettings> {
     scope.host.log_dialect().topic_settings(&scope.acting_as(Principal::System), current, changes).await
+}
+
+/// The counts of the reasons that have occurred.
+pub(super) fn by_reason(drops: Option<&Drops>) -> BTreeMap<String, u64> {
+    drops.into_iter().flat_map(Drops::iter).map(|(reason, count)| (reason.word().to_owned(), count)).collect()
 }
 
 pub(super) fn find(scope: &Scope, name: &str) -> Result<Arc<Topic>> {

@@ -8,6 +8,7 @@ use super::bucket::RequestKind;
 use super::page::{Measure, Page, Samples, labelled, one, render};
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, Levels, Metrics};
 use crate::admin::cluster::{NodeWord, ShardWord};
+use kernel::drops::DropReason;
 use kernel::shard::ShardFigures;
 use std::fmt;
 use std::sync::Arc;
@@ -379,7 +380,9 @@ impl Scrape {
         for (name, of, help, figure) in counts {
             page.counts(name, of, help, per_shard(figure))?;
         }
-        Ok(())
+        let dropped = |reason| self.levels.shards.values().map(|figures| figures.drops.of(reason)).sum::<u64>();
+        let dropped = labelled("reason", DropReason::ALL.iter().map(|reason| (reason.word(), dropped(*reason))));
+        page.counts("dropped_messages", Measure::Count, "Messages that left without reaching a consumer", dropped)
     }
 }
 

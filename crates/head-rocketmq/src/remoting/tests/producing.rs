@@ -7,8 +7,11 @@ use crate::remoting::wire::{Frame, code, stored};
 use crate::{RocketMq, ids};
 use contract::{Event, Head, Session, Submission};
 use kernel::auth::{Action, Kind, Names, Principal, Rule};
+use kernel::drops::DropReason;
+use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, RoutedTopicSettings};
+use kernel::routing;
 use kernel::{Command, Ctx};
-use model::{NamespaceId, Ticket};
+use model::{NamespaceId, Ticket, TopicId};
 
 const HALF: &str = "TRAN_MSG:true,PGROUP:p";
 
@@ -111,6 +114,7 @@ fn an_undecided_message_is_checked_fifteen_times_and_can_be_resumed() {
         world.wait(30_000);
     }
     assert_eq!(world.pushes(0, 39).iter().map(bodies).collect::<Vec<_>>(), ["half"; 15]);
+    assert_eq!(world.shards.drops(), [(DropReason::Undecided, 1)]);
     let undecided = world.ok(pull("topic=TRANS_CHECK_MAX_TIME_TOPIC"));
     world.ok(request(323, &format!("msgId={:032X}", stored::read(&undecided.body).unwrap()[0].place.physical_offset)));
     world.wait(6_000);
@@ -191,5 +195,58 @@ fn an_operator_wipes_and_restores_the_write_permission_of_routes() {
         world.ok(request(code, &format!("brokerName={broker}")));
         let route: serde_json::Value = serde_json::from_slice(&world.ok(request(105, "")).body).unwrap();
         assert_eq!(route["queueDatas"][0]["perm"], perm);
+    }
+}
+
+/// The properties of an immediate, a delayed, a timed and a half message.
+const TIMINGS: [&str; 4] = ["", "DELAY:1", "TIMER_DELAY_MS:500", HALF];
+
+/// Sends a message, commits a half message, and waits for a delay. Returns the code of the send.
+fn send_and_wait(world: &mut World, timing: &str, properties: &str) -> i32 {
+    let sent = world.call(0, send("m", &format!("{properties},{timing}"), ""));
+    if sent.code == 0 && timing == HALF {
+        world.ok(end(&sent, 8));
+    }
+    world.wait(2_000);
+    sent.code
+}
+
+#[test]
+fn a_message_of_any_timing_reaches_its_lite_topic_or_is_refused() {
+    for timing in TIMINGS {
+        let mut world = World::new();
+        world.ok(request(17, "readQueueNums=4 writeQueueNums=4 perm=6 attributes=+message.type=LITE"));
+        let code = send_and_wait(&mut world, timing, "__LITE_TOPIC:a");
+        let expected = if timing.is_empty() { (0, "m") } else { (code::MESSAGE_ILLEGAL, "") };
+        assert_eq!((code, &*world.stored("")), expected, "{timing}");
+        assert_eq!(world.stored("topic=%LMQ%$t$a"), expected.1, "{timing}");
+    }
+}
+
+#[test]
+fn a_message_of_any_timing_reaches_the_queues_that_are_bound_by_a_header() {
+    for timing in TIMINGS {
+        let mut world = World::new();
+        let settings = Some(RoutedTopicSettings::plain(routing::Kind::Headers).into());
+        let id = TopicId([9; 16]);
+        let by_header = DeclareRoutedTopic { id, name: "h".into(), settings, by_policy: false, is_given: false };
+        let bind = |source: &str, destination, arguments| {
+            Command::Bind(Bind { source: source.into(), destination, key: (*b"#").into(), arguments })
+        };
+        let queue = |settings| Command::DeclareQueue(DeclareQueue { name: "q".into(), settings, by_policy: false });
+        let red = [(&b"colour"[..], routing::Value::Bytes(b"red"))];
+        let asked = routing::HeaderConditions::of(routing::Matching::All, red.into_iter());
+        for command in [
+            Command::DeclareRoutedTopic(by_header),
+            queue(Some(Default::default())),
+            bind("t", BindTo::Topic("h".into()), routing::Arguments::default()),
+            bind("h", BindTo::Queue("q".into()), routing::Arguments { asked, ..Default::default() }),
+        ] {
+            submit(&mut world, Principal::System, command);
+        }
+        assert_eq!(send_and_wait(&mut world, timing, "colour:red"), 0);
+        let events = submit(&mut world, Principal::System, queue(None));
+        let [Event::Reply(_, kernel::Reply::Queue(Ok(queue)))] = &events[..] else { panic!("no queue") };
+        assert_eq!(queue.ready, 1, "{timing}");
     }
 }

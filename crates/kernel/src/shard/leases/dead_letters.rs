@@ -8,6 +8,7 @@
 use super::LeaseOps;
 use super::reader::Stall;
 use crate::command::Publish;
+use crate::drops::DropReason;
 use crate::find::StoredRecord;
 use crate::lease::DeadLetters;
 use crate::origin::Origin;
@@ -23,6 +24,7 @@ const SETTLE_BYTES: usize = 2_048;
 
 impl LeaseOps<'_> {
     /// Settles a record and sends its dead letter. Returns false, and changes nothing, if the destination refuses.
+    /// Without a destination, the record has exceeded its delivery limit.
     pub(super) fn discard(
         &mut self,
         id: PartitionId,
@@ -31,6 +33,7 @@ impl LeaseOps<'_> {
         to: Option<&DeadLetters>,
     ) -> Result<bool, Stall> {
         let Some(to) = to else {
+            self.journal.count_partition_drop(id, DropReason::DeliveryLimit, 1);
             self.settle_dead(id, group, stored);
             return Ok(true);
         };

@@ -10,6 +10,7 @@ use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
 use crate::auth::Action;
 use crate::command::Ctx;
+use crate::drops::DropReason;
 use crate::group_ledger::{Log, Slot};
 use crate::lease::{LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
 use crate::reply::Reply;
@@ -71,7 +72,10 @@ impl LeaseOps<'_> {
             Resolution::Release { delay_ms, counts } => {
                 ledger.release(offset, entry, now_ms.saturating_add(*delay_ms), *counts);
             }
-            Resolution::Reject(None) => ledger.discard(offset),
+            Resolution::Reject(None) => {
+                ledger.discard(offset);
+                self.journal.count_partition_drop(receipt.partition, DropReason::Rejected, 1);
+            }
             Resolution::Reject(to) => match reader.at(offset)? {
                 Slot::Gap { .. } => ledger.discard(offset),
                 Slot::Record(stored) => {

@@ -159,7 +159,7 @@ impl QueueOps<'_> {
             let mut ended = 0;
             for Lease { handle, .. } in leases {
                 let is_ended = match settle.how {
-                    SettleAction::Ack => ledger.ack(*handle, decided),
+                    SettleAction::Ack | SettleAction::Drop(_) => ledger.ack(*handle, decided),
                     SettleAction::Release => ledger.release(*handle, Release { counts: true, due_ms: None }, decided),
                     SettleAction::Reject => ledger.reject(*handle, decided),
                 };
@@ -167,6 +167,12 @@ impl QueueOps<'_> {
             }
             if let (SettleAction::Ack, Some(lease)) = (settle.how, leases.first()) {
                 self.count_flow(lease.queue, Flow { acked: ended, ..Flow::default() });
+            }
+        }
+        // A delivery without acknowledgement has no lease left, so every named record counts.
+        if let SettleAction::Drop(reason) = settle.how {
+            for leases in settle.leases.chunk_by(|one, next| one.queue == next.queue) {
+                self.count_drop(leases[0].queue, reason, leases.len() as u64);
             }
         }
     }

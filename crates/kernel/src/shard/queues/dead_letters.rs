@@ -20,12 +20,14 @@
 //! If all copies together exceed one frame, they span several frames. A crash in between can then duplicate the dead
 //! letter.
 
+use crate::drops::{DropReason, Dropped};
 use crate::journal::RecordBytes;
 use crate::origin::Origin;
-use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Death, Queue, Route};
+use crate::queue::{Attributes, DeadLetter, DeadLetterRoute, Death, Queue, Route};
 use crate::queue_ledger::{Handle, RecordLookup, SettleReason};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::delays::{self, DelayTarget};
+use crate::shard::queues::dispatch::Discards;
 use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, WhenFull, batch_of_one};
 use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::FoundRecord;
@@ -86,7 +88,7 @@ struct Letter {
 
 impl Letter {
     fn batch(&self, origin: Origin) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen }
+        QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen, is_expendable: false }
     }
 }
 
@@ -95,6 +97,9 @@ enum Disposition {
     Goes(Letter),
     /// The destination has no space, so the record stays and is retried.
     Stays,
+    Dropped(DropReason),
+    /// A delayed record is dropped. The drop belongs to the record's topic, because nobody sees the internal queue.
+    Undeliverable(Dropped),
 }
 
 impl QueueOps<'_> {
@@ -119,11 +124,18 @@ impl QueueOps<'_> {
                 Err(RecordLookup::Absent | RecordLookup::Known(_)) => None,
             };
             let origin = found.as_ref().map(|found| found.origin);
-            let letter = match found.and_then(|found| self.fate(now, id, why, found)) {
-                // No destination accepts the record, so it is only settled.
-                None => None,
-                Some(Disposition::Goes(letter)) if self.can_reach(&letter.queues) => Some(letter),
-                Some(Disposition::Goes(_) | Disposition::Stays) => {
+            let fate = found.and_then(|found| self.fate(now, id, why, found));
+            let letter = match fate.unwrap_or(Disposition::Dropped(DropReason::Unreadable)) {
+                Disposition::Dropped(reason) => {
+                    self.count_drop(id, reason, 1);
+                    None
+                }
+                Disposition::Undeliverable(Dropped { namespace, topic, reason }) => {
+                    self.journal.count_topic_drop(namespace, &topic, reason, 1);
+                    None
+                }
+                Disposition::Goes(letter) if self.can_reach(&letter.queues) => Some(letter),
+                Disposition::Goes(_) | Disposition::Stays => {
                     self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
                     return is_any;
                 }
@@ -167,10 +179,10 @@ impl QueueOps<'_> {
         if let Some(live) = self.queue_with_turn(id) {
             let _is_known = live.ledger.left(handle, &mut live.decided);
         }
-        self.log_decided(id);
+        self.log_outcomes(id, Discards::AreHandled);
     }
 
-    /// Routes a discarded or delayed record. `None` if no destination accepts it.
+    /// Routes a discarded or delayed record. `None` if the record is malformed.
     fn fate(&mut self, now: Now, id: PartitionId, why: SettleReason, found: FoundRecord) -> Option<Disposition> {
         let live = self.queue(id)?;
         let (namespace, queue) = (live.namespace, live.queue.clone());
@@ -184,13 +196,22 @@ impl QueueOps<'_> {
             Some(DelayedRoute { due_ms, .. }) if delays::is_interval_queue(&queue) => {
                 self.move_between_intervals(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
-            Some(later) if self.is_recalled(delays::twin_namespace(namespace), &later, record_meta.arrival_ms) => None,
             Some(later) => {
+                let (namespace, topic) = (delays::twin_namespace(namespace), later.topic.clone());
+                let undeliverable = |reason| Disposition::Undeliverable(Dropped { namespace, topic, reason });
+                if self.is_recalled(namespace, &later, record_meta.arrival_ms) {
+                    return Some(undeliverable(DropReason::Recalled));
+                }
                 let asked = (later, record_meta.keys, record_meta.priority);
-                self.route_due_record(now, delays::twin_namespace(namespace), &record, found.origin, asked)
-                    .map(Disposition::Goes)
+                match self.route_due_record(now, namespace, &record, found.origin, asked) {
+                    Some(letter) if !letter.queues.is_empty() => Some(Disposition::Goes(letter)),
+                    _ => Some(undeliverable(DropReason::Unroutable)),
+                }
             }
-            None => self.build_dead_letter(now, namespace, &queue, why, (&record, found.origin)).map(Disposition::Goes),
+            None => {
+                let letter = self.build_dead_letter(now, namespace, &queue, why, (&record, found.origin));
+                Some(letter.map_or_else(Disposition::Dropped, Disposition::Goes))
+            }
         }
     }
 
@@ -226,7 +247,7 @@ impl QueueOps<'_> {
         // Retention counts from the timestamp, so a long delay would expire the record on arrival in its partition.
         let record = Record::of(&fields, later.partition.map_or(record.timestamp_ms, |_| now.wall_ms as i64))?;
         let DelayedRoute { topic, ttl_ms, partition, .. } = later;
-        let attributes = Some(Box::new(attributes(&record)));
+        let attributes = Some(Box::new(Attributes::of(&record)));
         let plain = Route::plain(topic, keys, batch_of_one(&record, origin), origin);
         let route = Route { attributes, priority, ttl_ms, partition, ..plain };
         let chosen = self.chosen_partition(namespace, &route).ok()?;
@@ -242,12 +263,12 @@ impl QueueOps<'_> {
         queue: &Queue,
         why: SettleReason,
         (record, origin): (&Record<'_>, Origin),
-    ) -> Option<Letter> {
-        let target @ DeadLetter { topic, key } = queue.settings.dead_letter.as_ref()?;
+    ) -> Result<Letter, DropReason> {
+        let target @ DeadLetter { topic, key } = queue.settings.dead_letter.as_ref().ok_or(DropReason::Unroutable)?;
         let record_meta = RecordMeta::read(record);
         let bare = if record_meta.is_empty() { None } else { Some(record.without_first_header()) };
         let record = match &bare {
-            Some(fields) => Record::of(fields, record.timestamp_ms)?,
+            Some(fields) => Record::of(fields, record.timestamp_ms).ok_or(DropReason::Unreadable)?,
             None => *record,
         };
         let keys = match (key, &record_meta.deaths) {
@@ -260,9 +281,12 @@ impl QueueOps<'_> {
         let priority = record_meta.priority;
         let record_meta =
             record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
-        let mut queues =
-            self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
+        let routed = self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&Attributes::of(&record)));
+        let mut queues = routed.ok().filter(|queues| !queues.is_empty()).ok_or(DropReason::Unroutable)?;
         self.keep_permitted((namespace, queue), (target, &keys), &mut queues);
+        if queues.is_empty() {
+            return Err(DropReason::Denied);
+        }
         if why != SettleReason::Rejected {
             queues.retain(|id| {
                 // A log mirrors the queue of the same name, so the same cycle check applies.
@@ -272,10 +296,10 @@ impl QueueOps<'_> {
             });
         }
         if queues.is_empty() {
-            return None;
+            return Err(DropReason::Cycle);
         }
-        let batch = record_meta.attach_to(&batch_of_one(&record, origin))?;
-        Some(Letter { batch, queues, priority, chosen: None, due_ms: None })
+        let batch = record_meta.attach_to(&batch_of_one(&record, origin)).ok_or(DropReason::Unreadable)?;
+        Ok(Letter { batch, queues, priority, chosen: None, due_ms: None })
     }
 
     /// Dead-letters the publishes that full queues rejected, if their overflow policy asks for that.
@@ -285,7 +309,7 @@ impl QueueOps<'_> {
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
-                let Some(letter) = letter.filter(|letter| self.can_reach(&letter.queues)) else { continue };
+                let Some(letter) = letter.ok().filter(|letter| self.can_reach(&letter.queues)) else { continue };
                 self.append_to_each(now, &letter.queues, letter.batch(origin), WhenFull::DispatchFirst);
             }
         }
@@ -331,13 +355,4 @@ impl QueueOps<'_> {
         let marked = if record_meta.is_empty() { None } else { record_meta.attach_to(batch) };
         marked.map_or(Cow::Borrowed(batch), Cow::Owned)
     }
-}
-
-/// A record's headers as routing inputs. The kernel does not know their types, so they match as bytes.
-pub(super) fn attributes(record: &Record<'_>) -> Attributes {
-    let owned = |(name, value): (&[u8], Option<&[u8]>)| {
-        let value = value.map_or(AttributeValue::Void, |value| AttributeValue::Bytes(Bytes::copy_from_slice(value)));
-        (Bytes::copy_from_slice(name), value)
-    };
-    Attributes { headers: record.headers().map(owned).collect(), ..Attributes::default() }
 }

@@ -12,6 +12,7 @@
 //! Nothing is dispatched while the WAL is full. A queue whose next record is unreadable stalls and retries every
 //! `READ_AGAIN_MS`, so no record is silently skipped.
 
+use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::format::v1::entry::Entry;
 use crate::journal::{Alarm, QueueIo, QueueRead};
@@ -38,6 +39,14 @@ const RESUMED_TURNS_MAX: usize = 512;
 const READ_AGAIN_MS: u64 = 1_000;
 /// Maximum ranges per `Settled` entry. More ranges use several entries.
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
+
+/// The fate of the records that a ledger has settled without an acknowledgement.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Discards {
+    AreDropped,
+    /// The caller has passed the records on as dead letters, or has counted their drop.
+    AreHandled,
+}
 
 impl QueueOps<'_> {
     pub(super) fn can_deliver(&self) -> bool {
@@ -271,10 +280,15 @@ impl QueueOps<'_> {
         self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
     }
 
-    /// Logs a ledger's pending outcomes. Returns the last frame that changed the queue.
+    /// Logs a ledger's pending outcomes, and counts the drops among them. Returns the queue's last frame.
     pub(super) fn log_decided(&mut self, id: PartitionId) -> Lsn {
+        self.log_outcomes(id, Discards::AreDropped)
+    }
+
+    pub(super) fn log_outcomes(&mut self, id: PartitionId, discards: Discards) -> Lsn {
         if id.0 >= VOLATILE_FROM {
-            self.free_settled(id);
+            let decided = self.free_settled(id);
+            self.count_discards(id, &decided, discards);
             return Lsn(0);
         }
         let mut decided = self.queue_uncaptured(id).map(|live| std::mem::take(&mut live.decided)).unwrap_or_default();
@@ -288,6 +302,7 @@ impl QueueOps<'_> {
         if decided.is_empty() {
             return self.queue_lsn(id);
         }
+        self.count_discards(id, &decided, discards);
         let grants = decided.iter().any(|outcome| matches!(outcome, Outcome::Granted { .. }));
         let mut last = Lsn(0);
         for mut outcome in decided {
@@ -303,6 +318,16 @@ impl QueueOps<'_> {
             self.queues.pieces.pass(id, start);
         }
         last
+    }
+
+    fn count_discards(&mut self, id: PartitionId, decided: &[Outcome], discards: Discards) {
+        for outcome in decided {
+            if let (Outcome::Settled { why, ranges, .. }, Discards::AreDropped) = (outcome, discards)
+                && let Some(reason) = DropReason::of_settled(*why)
+            {
+                self.count_drop(id, reason, ranges.iter().map(|(first, end)| end - first).sum());
+            }
+        }
     }
 
     fn log_outcome(&mut self, queue: PartitionId, outcome: Outcome) -> Lsn {
@@ -321,18 +346,19 @@ impl QueueOps<'_> {
         last
     }
 
-    /// Frees the settled records of a volatile queue.
-    fn free_settled(&mut self, id: PartitionId) {
-        let Some(queue) = self.queues.volatile.get_mut(&id) else { return };
+    /// Frees the settled records of a volatile queue, and returns the pending outcomes.
+    fn free_settled(&mut self, id: PartitionId) -> Vec<Outcome> {
+        let Some(queue) = self.queues.volatile.get_mut(&id) else { return Vec::new() };
         let VolatileQueue { live, held } = &mut **queue;
         let before = held.row_bytes();
         let away = held.free_settled(&live.decided, &mut self.queues.payloads, |key| live.ledger.is_done(key));
-        live.decided = Vec::new();
+        let decided = std::mem::take(&mut live.decided);
         self.queues.volatile_bytes -= before - held.row_bytes();
         self.queues.pieces.pass(id, live.ledger.start(u64::MAX));
         if !away.is_empty() {
             self.delete_scratch(away);
         }
+        decided
     }
 
     // Cold records.

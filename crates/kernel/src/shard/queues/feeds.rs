@@ -19,13 +19,13 @@
 //! Logs do not support transactions yet. Transactional records will have to be fed at commit.
 
 use crate::command::{Origin, Publish};
+use crate::drops::DropReason;
 use crate::format::v1::entry::entry_bytes;
 use crate::journal::Journal;
 use crate::outbox::{NOTE_BYTES, Stage, Transfer};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::dead_letters::attributes;
 use crate::shard::queues::intake::{QueueBatch, WhenFull};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
@@ -50,7 +50,13 @@ struct QueueCopy {
 
 impl QueueCopy {
     fn batch(&self) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin: Origin::of_stored(self.batch.header()), priority: 0, chosen: None }
+        QueueBatch {
+            batch: &self.batch,
+            origin: Origin::of_stored(self.batch.header()),
+            priority: 0,
+            chosen: None,
+            is_expendable: false,
+        }
     }
 }
 
@@ -65,6 +71,7 @@ struct OpenCopy {
 
 /// The topic that feeds.
 struct Source {
+    namespace: NamespaceId,
     name: Arc<str>,
     routed_topic: TopicId,
     /// The topic's own log, which already has the records.
@@ -198,13 +205,15 @@ impl QueueOps<'_> {
             None => None,
         };
         let origin = if writer == Origin::VERBATIM { Origin::COPIED } else { writer };
-        Some(Source { name: name.clone(), routed_topic, log, origin })
+        Some(Source { namespace, name: name.clone(), routed_topic, log, origin })
     }
 
     /// Builds the queue copies of a batch, in record order.
     fn copies(&mut self, now: Now, source: &Source, batch: &Batch) -> Vec<QueueCopy> {
         let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else {
             self.queues.totals.malformed_batches += 1;
+            let count = batch.header().record_count.max(0) as u64;
+            self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unreadable, count);
             return Vec::new();
         };
         let mut copies = Vec::new();
@@ -213,8 +222,11 @@ impl QueueOps<'_> {
             let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
-            let asked = if record.header_count > 0 { attributes(&record) } else { Attributes::default() };
-            let Ok(set) = self.route_set(source.routed_topic, &[subject], &asked) else { continue };
+            let asked = if record.header_count > 0 { Attributes::of(&record) } else { Attributes::default() };
+            let Ok(set) = self.route_set(source.routed_topic, &[subject], &asked) else {
+                self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unroutable, 1);
+                continue;
+            };
             if set.queues.iter().all(|queue| Some(*queue) == source.log) {
                 continue;
             }

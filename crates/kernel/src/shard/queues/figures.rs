@@ -6,6 +6,7 @@
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
+use crate::drops::DropReason;
 use crate::figures::{Churn, ShardFigures};
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{BindTo, QueueError, Route, Routed, VOLATILE_FROM};
@@ -73,6 +74,17 @@ impl QueueOps<'_> {
             if let Some(live) = self.queue_uncaptured(id) {
                 *live.flow() += flow;
             }
+        }
+    }
+
+    /// Counts records that leave a queue, or the log with this routing id, without reaching a consumer.
+    #[cold]
+    pub(super) fn count_drop(&mut self, id: PartitionId, reason: DropReason, count: u64) {
+        if let Some(live) = self.queue(id) {
+            let (namespace, queue) = (live.namespace, live.queue.clone());
+            self.journal.count_queue_drop(namespace, &queue, reason, count);
+        } else if let Some(log) = self.journal.state().topics.of_log(id).cloned() {
+            self.journal.count_topic_drop(log.namespace, &log.name, reason, count);
         }
     }
 
@@ -280,6 +292,7 @@ impl QueueOps<'_> {
                 consumers: consumers.collect(),
                 unused_ms: now.mono_us.saturating_sub(live.used_us) / 1_000,
                 flow: live.flow.as_deref().copied().unwrap_or_default(),
+                drops: self.journal.drops_of(live.queue.id),
             }
         })
     }

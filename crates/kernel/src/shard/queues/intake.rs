@@ -9,6 +9,7 @@
 
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Ctx, Origin};
+use crate::drops::DropReason;
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::queue_ledger::Overflow;
@@ -19,6 +20,7 @@ use crate::shard::queues::fanout::WHOLE_QUEUES_MAX;
 use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::{HELD_OVERHEAD_BYTES, VolatileRecords as HeldRecords};
 use crate::shard::queues::routes::Publisher;
+use crate::shard::queues::shedding::Intake;
 use crate::survey::Flow;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -39,6 +41,7 @@ pub(super) struct QueueBatch<'a> {
     pub origin: Origin,
     pub priority: u8,
     pub chosen: Option<ChosenPartition>,
+    pub is_expendable: bool,
 }
 
 /// The response of a full queue whose overflow setting rejects records.
@@ -58,18 +61,20 @@ pub(super) struct Plan<'a> {
     origin: Origin,
     priority: u8,
     chosen: Option<ChosenPartition>,
+    is_expendable: bool,
     /// Set if the records are delayed.
     held: Option<DelayTarget>,
 }
 
 impl Plan<'_> {
     fn into_owned(self) -> Plan<'static> {
-        let Plan { queues, batch, origin, priority, chosen, held } = self;
-        Plan { queues, batch: Cow::Owned(batch.into_owned()), origin, priority, chosen, held }
+        let Plan { queues, batch, origin, priority, chosen, is_expendable, held } = self;
+        Plan { queues, batch: Cow::Owned(batch.into_owned()), origin, priority, chosen, is_expendable, held }
     }
 
     pub(super) fn batch(&self) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority, chosen: self.chosen }
+        let Plan { origin, priority, chosen, is_expendable, .. } = *self;
+        QueueBatch { batch: &self.batch, origin, priority, chosen, is_expendable }
     }
 }
 
@@ -119,18 +124,26 @@ impl QueueOps<'_> {
     /// Authorizes and routes a publish without appending it.
     pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
-        let Route { origin, priority, .. } = route;
+        let Route { origin, priority, is_expendable, .. } = *route;
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx.namespace, route)? {
             let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
-            return Ok(Plan { queues, batch, origin: *origin, priority: 0, chosen: None, held: Some(held) });
+            return Ok(Plan {
+                queues,
+                batch,
+                origin,
+                priority: 0,
+                chosen: None,
+                is_expendable: false,
+                held: Some(held),
+            });
         }
         let queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
         if !self.can_reach(&queues) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
-        Ok(Plan { queues, batch, origin: *origin, priority: *priority, chosen, held: None })
+        Ok(Plan { queues, batch, origin, priority, chosen, is_expendable, held: None })
     }
 
     /// Executes a plan. The caller has reserved space in one frame.
@@ -154,7 +167,7 @@ impl QueueOps<'_> {
         let count = incoming.batch.header().record_count.max(0) as u32;
         let mut shares = Vec::new();
         if queues.len() > 1 {
-            shares.extend(queues.iter().filter_map(|id| self.share_of(*id, incoming.priority)));
+            shares.extend(queues.iter().filter_map(|id| self.share_of(*id, incoming)));
         }
         let is_shared = shares.len() > 1;
         for places in shares.chunks(SHARES_AN_ENTRY_MAX).filter(|_| is_shared) {
@@ -167,10 +180,18 @@ impl QueueOps<'_> {
         }
         let has_it = |id: &PartitionId| is_shared && shares.binary_search_by_key(id, |(shared, ..)| *shared).is_ok();
         for id in queues.iter().filter(|id| !has_it(id)) {
-            let (refused, lsn) = match self.may_refuse(*id) {
-                true => self.offer(now, *id, incoming, when_full),
-                false => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
+            let intake = self.queue(*id).map_or(Intake::Append, |live| self.intake_of(live, incoming));
+            let (refused, lsn) = match intake {
+                Intake::Append => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
+                Intake::Offer => self.offer(now, *id, incoming, when_full),
+                Intake::Shed(reason) => {
+                    reason.into_iter().for_each(|reason| self.count_drop(*id, reason, count.into()));
+                    (0, Lsn(0))
+                }
             };
+            if refused > 0 {
+                self.count_refusal(*id, intake, refused);
+            }
             routed.queues += u32::from(refused < count);
             routed.refused = routed.refused.max(refused);
             last = last.max(lsn);
@@ -182,7 +203,7 @@ impl QueueOps<'_> {
     pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], incoming: QueueBatch<'_>) -> usize {
         let logged = queues.iter().filter(|id| id.0 < VOLATILE_FROM);
         let (shares, others) =
-            logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, incoming.priority) {
+            logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, incoming) {
                 Some(_) => (shares + 1, others),
                 None => (shares, others + 1),
             });
@@ -195,14 +216,21 @@ impl QueueOps<'_> {
     }
 
     /// The records' position in a queue that can share them: one that is durable and never rejects publishes.
-    fn share_of(&self, id: PartitionId, priority: u8) -> Option<ShareTarget> {
+    fn share_of(&self, id: PartitionId, incoming: QueueBatch<'_>) -> Option<ShareTarget> {
         let partition = self.journal.state().partitions.get(id)?;
-        let live = partition.queue.as_deref().filter(|live| live.ledger.settings().overflow == Overflow::DropHead)?;
-        Some((id, priority.min(live.queue.settings.priority_max), partition.next))
+        let live = partition.queue.as_deref().filter(|live| self.intake_of(live, incoming) == Intake::Append)?;
+        Some((id, incoming.priority.min(live.queue.settings.priority_max), partition.next))
     }
 
-    fn may_refuse(&self, id: PartitionId) -> bool {
-        self.queue(id).is_some_and(|live| live.ledger.settings().overflow != Overflow::DropHead)
+    /// A refusal counts as a drop, because only some publishers learn of it: dead letters and feeds have none.
+    #[cold]
+    fn count_refusal(&mut self, id: PartitionId, intake: Intake, count: u32) {
+        let reason = match self.queue(id) {
+            None => DropReason::NoKey,
+            Some(_) if intake == Intake::Offer => DropReason::Refused,
+            Some(_) => DropReason::NoMemory,
+        };
+        self.count_drop(id, reason, count.into());
     }
 
     /// Appends records one by one until the queue is full. Returns the number rejected and the last frame.

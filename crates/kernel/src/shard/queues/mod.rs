@@ -34,11 +34,13 @@ mod records;
 mod rights;
 mod routes;
 mod scratch;
+mod shedding;
 mod spread;
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Command, Ctx, Origin};
+use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::footprint::Footprint;
 use crate::format::v1::entry::Entry;
@@ -471,6 +473,11 @@ impl QueueOps<'_> {
     /// Deletes a queue and notifies its consumers. Returns the number of ready records and the frame of the deletion.
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
         self.unregister_interval(id);
+        let depth = self.queue(id).map(|live| live.ledger.depth()).unwrap_or_default();
+        if let unsettled @ 1.. = depth.ready + depth.leased + depth.held {
+            self.count_drop(id, DropReason::Deleted, unsettled);
+        }
+        self.journal.forget_drops(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
         let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();

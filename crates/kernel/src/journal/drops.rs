@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Counts every dropped record for its object and for the shard, and writes the log line.
+//!
+//! Owns: the line, and the count of unread records that retention removes. Must not know: why a record is dropped.
+//!
+//! The counters are volatile, and replay never comes here.
+
+use crate::drops::{DropReason, Drops};
+use crate::journal::Journal;
+use crate::queue::Queue;
+use crate::refusal;
+use model::{NamespaceId, Offset, PartitionId, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::Range;
+
+impl Journal {
+    pub(crate) fn count_queue_drop(&mut self, namespace: NamespaceId, queue: &Queue, reason: DropReason, count: u64) {
+        let mut machines = self.state.coordinators.values_mut().map(|hosted| &mut hosted.machine);
+        let setting = machines.find_map(|machine| machine.dropped(namespace, &queue.name, reason, count));
+        let object = format_args!("queue {}", queue.name);
+        self.count_drop(Some(queue.id), (namespace, object), (reason, setting.unwrap_or(reason.setting())), count);
+    }
+
+    /// Counts a drop from a partition of a topic or of a durable queue. The partition may be gone.
+    pub(crate) fn count_partition_drop(&mut self, id: PartitionId, reason: DropReason, count: u64) {
+        let Some(partition) = self.state.partitions.get(id) else {
+            self.drops.total.add(reason, count);
+            return refusal::dropped(format_args!("partition {}", id.0), reason.word(), reason.setting(), count);
+        };
+        if let Some(live) = &partition.queue {
+            let (namespace, queue) = (live.namespace, live.queue.clone());
+            return self.count_queue_drop(namespace, &queue, reason, count);
+        }
+        let (hosted, index) = (partition.hosted.clone(), partition.index);
+        let object = format_args!("topic {}, partition {index}", hosted.name);
+        self.count_drop(Some(id), (hosted.namespace, object), (reason, reason.setting()), count);
+    }
+
+    /// Counts records that were on their way to a topic. The topic's first partition on this shard shows the count.
+    pub(crate) fn count_topic_drop(&mut self, namespace: NamespaceId, name: &str, reason: DropReason, count: u64) {
+        let topic = self.state.topics.catalog.named(namespace, name);
+        let mut ids = topic.iter().flat_map(|topic| topic.partitions.iter()).map(|placement| placement.partition);
+        let id = ids.find(|id| self.state.partitions.get(*id).is_some());
+        self.count_drop(id, (namespace, format_args!("topic {name}")), (reason, reason.setting()), count);
+    }
+
+    fn count_drop(
+        &mut self,
+        id: Option<PartitionId>,
+        (namespace, object): (NamespaceId, impl Display),
+        (reason, setting): (DropReason, &'static str),
+        count: u64,
+    ) {
+        self.drops.total.add(reason, count);
+        if count > 0 && id.is_none_or(|id| self.drops.add(id, reason, count)) {
+            match self.state.published_access.namespace_name(namespace) {
+                Some(vhost) => refusal::dropped(format_args!("{object} in {vhost}"), reason.word(), setting, count),
+                None => refusal::dropped(object, reason.word(), setting, count),
+            }
+        }
+    }
+
+    /// The drops of a queue or a partition. `None` if the object has dropped nothing.
+    pub(crate) fn drops_of(&self, id: PartitionId) -> Option<Box<Drops>> {
+        self.drops.of(id).map(Box::new)
+    }
+
+    pub(crate) fn forget_drops(&mut self, id: PartitionId) {
+        self.drops.forget(id);
+    }
+
+    /// Counts the offsets that retention is about to remove ahead of the slowest group. Call this before the trims.
+    pub(super) fn count_unread(&mut self, removals: &[(PartitionId, Range<Offset>)]) {
+        let place = |id: PartitionId| self.state.partitions.get(id).map(|found| (found.hosted.topic, found.index));
+        let topics: BTreeSet<TopicId> = removals.iter().filter_map(|(id, _)| Some(place(*id)?.0)).collect();
+        let mut slowest: BTreeMap<(TopicId, u32), u64> = BTreeMap::new();
+        for hosted in self.state.coordinators.values().filter(|_| !topics.is_empty()) {
+            hosted.machine.positions(&topics, &mut |topic, index, Offset(offset)| {
+                slowest.entry((topic, index)).and_modify(|known| *known = offset.min(*known)).or_insert(offset);
+            });
+        }
+        for (id, removed) in removals {
+            let Some(partition) = self.state.partitions.get(*id) else { continue };
+            let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.values());
+            let committed = slowest.get(&(partition.hosted.topic, partition.index)).copied();
+            if let Some(position) = ledgers.map(|hosted| hosted.ledger.floor()).chain(committed).min() {
+                let count = removed.end.0.saturating_sub(position.max(removed.start.0));
+                self.count_partition_drop(*id, DropReason::Retention, count);
+            }
+        }
+    }
+}

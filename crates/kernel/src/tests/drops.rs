@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Every reason for a drop, on durable and volatile queues: the object and the shard count exactly one message.
+
+use super::client::{batch, binding, declare, queue, route, routed_topic, send};
+use super::system::{System, ctx};
+use crate::command::{Command, Compaction, Describe, TopicSettings, Trim};
+use crate::drops::{DropReason, Drops};
+use crate::lease::{Acquire, Source, Start};
+use crate::queue::{DeadLetter, Lifetime, QueueSettings, Recall, Route, Settle, SettleAction};
+use crate::queue_ledger::{Overflow, Settings};
+use crate::reply::Reply;
+use crate::shard::ShardConfig;
+use crate::survey::Survey;
+use model::batch::{NewRecord, build};
+use std::sync::Arc;
+
+fn system() -> System {
+    System::with(1, ShardConfig { volatile_bytes_max: 1 << 16, tail_bytes_max: 1 << 22, ..ShardConfig::default() })
+}
+
+/// The queue `q` has taken one record. `target` is its dead-letter topic.
+fn filled(life: Lifetime, ledger: Settings, target: Option<&str>) -> System {
+    let dead_letter = target.map(|topic| DeadLetter { topic: topic.into(), key: None });
+    let ledger = Arc::new(Settings { has_dead_letters: target.is_some(), ..ledger });
+    let mut system = system();
+    system.call_all([queue("q", QueueSettings { life, ledger, dead_letter, ..QueueSettings::default() })]);
+    system.call_all([send(route("", "q"))]);
+    system
+}
+
+fn settled(mut system: System, how: SettleAction, no_ack: bool) -> System {
+    let leases = vec![system.take_from("q", no_ack).unwrap().lease];
+    system.call_shard(model::ShardId::META, Command::Settle(Settle { leases, how }));
+    system
+}
+
+fn after(mut system: System, command: Command) -> System {
+    system.call_all([command]);
+    system
+}
+
+fn later(mut system: System) -> System {
+    system.advance(6_000);
+    system.pump();
+    system
+}
+
+fn delayed(topic: &str) -> Command {
+    send(Route { delay_ms: Some(100), insists_on_delay: true, id: Some("id".into()), ..route(topic, "k") })
+}
+
+fn with_topic(settings: TopicSettings) -> System {
+    let mut system = system();
+    declare(&mut system, "t", 1, settings);
+    system
+}
+
+/// Systems that have dropped one record for this reason. The tests of the heads cover the reasons without a system.
+fn cases(reason: DropReason, life: Lifetime) -> Vec<System> {
+    let plain = || filled(life, Settings::default(), None);
+    let limited = |overflow| filled(life, Settings { records_max: Some(1), overflow, ..Settings::default() }, None);
+    let expiring = |target| later(filled(life, Settings { ttl_ms: Some(10), ..Settings::default() }, target));
+    let kept = TopicSettings { retention_ms: None, ..TopicSettings::default() };
+    match reason {
+        DropReason::Overflow => vec![after(limited(Overflow::DropHead), send(route("", "q")))],
+        DropReason::Refused => vec![after(limited(Overflow::Reject), send(route("", "q")))],
+        DropReason::NoMemory => {
+            let large = Route { batch: batch(&"x".repeat(1 << 16)), ..route("", "q") };
+            vec![after(filled(Lifetime::Volatile, Settings::default(), None), send(large))]
+        }
+        DropReason::Expired => vec![expiring(None)],
+        DropReason::DeliveryLimit => {
+            let ledger = Settings { counts_failures: true, failures_max: Some(0), ..Settings::default() };
+            vec![settled(filled(life, ledger, None), SettleAction::Release, false)]
+        }
+        DropReason::Rejected => vec![settled(plain(), SettleAction::Reject, false)],
+        DropReason::Unroutable => {
+            let unbound = after(after(system(), routed_topic("r")), delayed("r"));
+            vec![expiring(Some("missing")), later(unbound)]
+        }
+        DropReason::Cycle => vec![expiring(Some(""))],
+        DropReason::NoKey => {
+            let mut system = with_topic(TopicSettings { compaction: Some(Compaction::default()), ..kept });
+            system.call_all([routed_topic("r"), Command::Bind(binding("r", "t"))]);
+            let batch = build(&[NewRecord::default()], super::client::WRITER.numbering());
+            vec![after(system, send(Route { batch, ..route("r", "k") }))]
+        }
+        DropReason::Denied | DropReason::TooLarge | DropReason::BadName | DropReason::Unreadable => {
+            [false, true].map(|no_ack| settled(plain(), SettleAction::Drop(reason), no_ack)).into()
+        }
+        DropReason::Purged => {
+            let mut trimmed = with_topic(kept);
+            trimmed.append("t", 0, "k");
+            let trim = Command::Trim(Trim { partition: trimmed.placement("t", 0).partition, before: None });
+            vec![after(plain(), Command::Purge { queue: "q".into() }), after(trimmed, trim)]
+        }
+        DropReason::Deleted => {
+            vec![after(plain(), Command::DeleteQueue { name: "q".into(), if_unused: false, if_empty: false })]
+        }
+        DropReason::Retention => {
+            let mut system = with_topic(TopicSettings { retention_ms: Some(10), ..kept });
+            let sources = vec![Source::Partition(system.placement("t", 0).partition)];
+            let poll = Acquire { start: Start::First, ..Acquire::plain("g".into(), sources, 10) };
+            system.call_all([Command::Acquire(Box::new(poll))]);
+            system.append("t", 0, "k");
+            vec![later(system)]
+        }
+        DropReason::Recalled => {
+            let system = after(with_topic(kept), delayed("t"));
+            let recall = Recall { topic: "t".into(), id: "id".into(), due_ms: system.now.wall_ms + 100 };
+            vec![later(after(system, Command::Recall(recall)))]
+        }
+        DropReason::Shed | DropReason::Undecided | DropReason::StorageFull => Vec::new(),
+    }
+}
+
+/// The drops that the queue `q` or the topic `t` shows. `None` if neither exists.
+fn shown(system: &mut System) -> Option<Drops> {
+    if let Reply::Surveyed(Ok(surveyed)) = system.call(Command::Survey(Survey::Queue { name: "q".into() })) {
+        return Some(surveyed.queues[0].drops.as_deref().copied().unwrap_or_default());
+    }
+    let partition = system.catalog.by_name(&ctx(1), "t")?.partitions[0].partition;
+    let reply = system.call(Command::Describe(Describe { partition, producers_max: 0 }));
+    let Reply::Described(Ok(described)) = reply else { panic!("{reply:?}") };
+    Some(described.drops.as_deref().copied().unwrap_or_default())
+}
+
+#[test]
+fn every_drop_is_counted_once_under_its_reason_and_shown_on_its_object() {
+    for life in [Lifetime::Durable, Lifetime::Volatile] {
+        for &reason in DropReason::ALL {
+            for (number, mut system) in cases(reason, life).into_iter().enumerate() {
+                let total = system.members[0].shard.figures().drops;
+                assert_eq!(total.iter().collect::<Vec<_>>(), [(reason, 1)], "{reason:?}, {life:?}, case {number}");
+                assert_eq!(shown(&mut system).unwrap_or(total), total, "{reason:?}, {life:?}, case {number}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_delivered_dead_letter_and_retention_without_a_group_are_no_drops() {
+    let mut system = filled(Lifetime::Durable, Settings::default(), Some("r"));
+    system.call_all([routed_topic("r"), queue("dead", QueueSettings::default()), Command::Bind(binding("r", "dead"))]);
+    declare(&mut system, "t", 1, TopicSettings { retention_ms: Some(10), ..TopicSettings::default() });
+    system.append("t", 0, "k");
+    let mut system = later(settled(system, SettleAction::Reject, false));
+    assert_eq!(system.take_all("dead"), ["q"]);
+    let figures = system.members[0].shard.figures();
+    assert!(figures.retention_bytes > 0);
+    assert_eq!(figures.drops, Drops::default());
+}
+
+#[test]
+fn the_page_for_users_lists_every_reason() {
+    let page = include_str!("../../../../docs/user/dropped-messages.md");
+    let listed: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    assert_eq!(listed, DropReason::ALL.iter().map(|reason| reason.word()).collect::<Vec<_>>());
+}
