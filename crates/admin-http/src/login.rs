@@ -8,8 +8,10 @@ use crate::listener::Client;
 use axum::extract::ConnectInfo;
 use axum::http::header;
 use axum::http::request::Parts;
+use kernel::refusal::Requester;
 use model::base64;
 use node::Node;
+use node::access::failures::LoginFailure;
 use node::access::login_queue::Overloaded;
 use node::access::password_check;
 use ops::admin::host::Host;
@@ -25,18 +27,33 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
         return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
     };
     let (scheme, secret) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
+    let mut claimed = None;
     let user = match (scheme.to_ascii_lowercase().as_str(), secret.trim()) {
         ("bearer", token) if passwords::is_same(token.as_bytes(), node.logins.operator_token.as_bytes()) => {
-            return Ok(Admin::operator(host));
+            return Ok(Admin::operator(host, peer(head)));
         }
         ("bearer", token) => Ok(bearer(node, peer(head), token)),
-        ("basic", encoded) => basic(node, peer(head), encoded).await,
+        ("basic", encoded) => {
+            let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+            match login.split_once(':') {
+                Some((user, password)) => basic(node, peer(head), claimed.insert(user.to_owned()), password).await,
+                None => Ok(None),
+            }
+        }
         _ => Ok(None),
     };
+    let requester =
+        Requester { user: claimed.as_deref(), vhost: None, address: Some(peer(head)), protocol: Some("http") };
     match user {
         Ok(Some(user)) => Ok(Admin::new(host, user, peer(head))),
-        Ok(None) => Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed")),
-        Err(Overloaded) => Err(AdminError::unavailable("too many logins are waiting; try again later")),
+        Ok(None) => {
+            LoginFailure::Wrong.report(requester);
+            Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed"))
+        }
+        Err(Overloaded) => {
+            LoginFailure::Overloaded.report(requester);
+            Err(AdminError::unavailable("too many logins are waiting; try again later"))
+        }
     }
 }
 
@@ -50,9 +67,7 @@ fn bearer(node: &Node, peer: IpAddr, token: &str) -> Option<Arc<str>> {
     node.logins.admits(&user, peer).then_some(user)
 }
 
-async fn basic(node: &Arc<Node>, peer: IpAddr, encoded: &str) -> Result<Option<Arc<str>>, Overloaded> {
-    let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-    let Some((user, password)) = login.split_once(':') else { return Ok(None) };
+async fn basic(node: &Arc<Node>, peer: IpAddr, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
     let is_right =
         node.logins.admits(user, peer) && password_check::check(node, peer, user, password.as_bytes()).await?;
     Ok(is_right.then(|| user.into()))

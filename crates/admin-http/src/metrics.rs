@@ -48,6 +48,7 @@ async fn levels(pages: &Pages) -> Levels {
         forward: node.and_then(|node| node.forwarding.get()).map(|forwarding| forwarding.levels()),
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),
+        refusals: node::process::logging::refusal_counts(),
         resident_bytes: node::process::machine::resident_bytes(),
         machine: about::machine(pages),
         limits: pages.about.limits,

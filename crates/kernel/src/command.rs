@@ -52,6 +52,13 @@ impl Ctx {
         self.principal.requester().refused(object, setting, outcome);
     }
 
+    /// Writes the audit line of a deletion that a client asked for. The broker's own housekeeping gets no line.
+    pub fn audit(&self, object: impl Display, change: impl Display) {
+        if self.principal != Principal::System {
+            self.principal.requester().changed(object, change);
+        }
+    }
+
     /// Asks about a topic of the caller's namespace. The topic need not exist.
     pub fn may_topic(&self, name: &str, action: Action) -> bool {
         self.may(Resource::Topic { namespace: self.namespace, name }, action)

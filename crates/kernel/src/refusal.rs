@@ -1,18 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tells the operator about every limit, denial and drop: the user, the address, the object and the deciding setting.
+//! Audit lines name a client in the same way.
 //!
 //! Owns: the fields of those log lines. Must not know: where the lines go, or how many may pass.
 //!
 //! A report is a `tracing` event, which does no I/O by itself and changes no decision. The node counts the events and
-//! limits their rate (`node/src/process/logging/`), so a caller reports every case. Replay reports nothing.
+//! limits the rate of refusals (`node/src/process/logging/`), so a caller reports every case. Replay reports nothing.
 //!
-//! Invariant: a client cannot forge or inflate a line. Texts are cut at [`TEXT_BYTES_MAX`], and the log escapes them.
+//! Invariant: a client cannot forge or inflate a line. The log escapes all texts, and cuts the texts of a refusal.
 
 use core::fmt::{self, Display, Write};
 use core::net::IpAddr;
 
 /// The `tracing` target of all reports.
 pub const TARGET: &str = "refusal";
+/// The `tracing` target of audit lines, which have no rate limit.
+pub const AUDIT_TARGET: &str = "audit";
 /// A longer name is cut, and ends with `...`.
 pub const TEXT_BYTES_MAX: usize = 256;
 
@@ -44,6 +47,23 @@ impl Requester<'_> {
             setting,
             "{}",
             cut(outcome).replace(char::is_control, " "),
+        );
+    }
+
+    /// Writes the audit line of a change to users, grants, quotas or vhosts, or of a deletion.
+    ///
+    /// The line follows the decision, so a crash before the next sync can undo the change and leave the line.
+    #[cold]
+    pub fn changed(&self, object: impl Display, change: impl Display) {
+        tracing::info!(
+            target: AUDIT_TARGET,
+            user = self.user.map(cut),
+            vhost = self.vhost.map(cut),
+            address = self.address.map(tracing::field::display),
+            protocol = self.protocol,
+            object = object.to_string(),
+            "{}",
+            change.to_string().replace(char::is_control, " "),
         );
     }
 }

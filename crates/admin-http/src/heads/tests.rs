@@ -25,6 +25,7 @@ fn full() -> String {
     let levels = Levels {
         forward: Some(Default::default()),
         shards: [(0, ShardFigures::default())].into(),
+        refusals: vec![("login".to_owned(), 1)],
         resident_bytes: Some(1),
         disk: Some(DiskLevels::default()),
         ..Levels::default()

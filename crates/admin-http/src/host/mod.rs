@@ -9,10 +9,11 @@ mod nodes;
 
 use contract::view::ConnectionView;
 use dialects::Dialects;
+use kernel::auth::Principal;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx};
-use model::{HolderId, NodeId, Now, ShardId};
+use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
 use node::access::changes;
 use node::net::views;
@@ -69,8 +70,15 @@ impl Host for NodeHost {
         Box::pin(async { Box::new(mutex.lock().await) as Box<dyn Send> })
     }
 
-    fn change_registry(&self, seen: Vec<Change>, changes: Vec<Change>) -> Pending<'_, Result<Vec<Changed>>> {
-        Box::pin(async move { changes::change_access(&self.node, &seen, &changes).await })
+    fn change_registry(
+        &self,
+        by: Principal,
+        seen: Vec<Change>,
+        changes: Vec<Change>,
+    ) -> Pending<'_, Result<Vec<Changed>>> {
+        Box::pin(
+            async move { changes::change_access_as(&self.node, (by, NamespaceId::DEFAULT), &seen, &changes).await },
+        )
     }
 
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {

@@ -49,7 +49,7 @@ impl GroupContext<'_> {
         self.answer(requester, &Answer::Described(described));
     }
 
-    pub fn delete(&mut self, requester: Requester) {
+    pub fn delete(&mut self, who: &Ctx, requester: Requester, name: &Text) {
         let code = if self.live.state == State::Empty { ErrorCode::None } else { ErrorCode::NonEmptyGroup };
         if code == ErrorCode::None {
             let pending: Vec<Text> = self.live.pending.keys().cloned().collect();
@@ -57,6 +57,7 @@ impl GroupContext<'_> {
             let offsets: Vec<(TopicId, i32)> = self.offsets.keys().copied().collect();
             offsets.into_iter().for_each(|(topic, partition)| self.remove_offset(topic, partition));
             self.forget_group();
+            who.audit(format_args!("group {}", name.as_str()), "deleted");
         }
         self.answer(requester, &Answer::Deleted(Done { error_code: code.number() }));
     }

@@ -183,14 +183,14 @@ impl Groups {
                 let group = number.and_then(|number| self.stored.get(number));
                 answer(out, requester, &offsets::fetch(group, &fetch));
             }
-            Ask::DeleteOffsets(delete) => self.delete_offsets(now, &name(&delete.group), requester, &delete, out),
+            Ask::DeleteOffsets(delete) => self.delete_offsets(now, who, requester, &delete, out),
             Ask::Describe(describe) => match self.stored.number(&name(&describe.group)) {
                 Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
                 None => answer(out, requester, &administer::described_dead()),
             },
             Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
             Ask::Delete(delete) => match self.stored.number(&name(&delete.group)) {
-                Some(number) => self.visit(now, number, out, |turn| turn.delete(requester)),
+                Some(number) => self.visit(now, number, out, |turn| turn.delete(who, requester, &delete.group)),
                 None => {
                     answer(out, requester, &Answer::Deleted(Done { error_code: ErrorCode::GroupIdNotFound.number() }))
                 }
@@ -295,13 +295,14 @@ impl Groups {
     fn delete_offsets(
         &mut self,
         now: Now,
-        name: &GroupName,
+        who: &Ctx,
         requester: Requester,
         delete: &DeleteOffsets,
         out: &mut Decision,
     ) {
-        match self.known(name, ErrorCode::GroupIdNotFound) {
-            Ok(number) => self.visit(now, number, out, |turn| turn.delete_offsets(requester, delete)),
+        let name = GroupName { namespace: who.namespace, group: delete.group.clone() };
+        match self.known(&name, ErrorCode::GroupIdNotFound) {
+            Ok(number) => self.visit(now, number, out, |turn| turn.delete_offsets(who, requester, delete)),
             Err(code) => {
                 let refused = DeletedOffsets { error_code: code.number(), topics: Vec::new() };
                 answer(out, requester, &Answer::DeletedOffsets(refused));

@@ -18,6 +18,7 @@ use super::notes::{self, Key};
 use super::rebalance::GroupContext;
 use super::stored::{Committed, Group, offset_note, topic_note};
 use crate::wire::{ErrorCode, Text};
+use kernel::Ctx;
 use kernel::coordinator::{DECISION_BYTES_MAX, Note};
 use model::TopicId;
 use model::planted::{Bug, planted};
@@ -118,7 +119,7 @@ impl GroupContext<'_> {
     }
 
     /// OffsetDelete.
-    pub fn delete_offsets(&mut self, requester: Requester, delete: &DeleteOffsets) {
+    pub fn delete_offsets(&mut self, who: &Ctx, requester: Requester, delete: &DeleteOffsets) {
         let refused = self.live.state != State::Empty && !self.live.is_consumer();
         let done = if refused {
             DeletedOffsets { error_code: ErrorCode::NonEmptyGroup.number(), topics: Vec::new() }
@@ -137,6 +138,12 @@ impl GroupContext<'_> {
                 topics.push(CodesOfTopic { topic_id: topic.topic_id, partitions: partitions.collect() });
             }
             gone.retain(|key| self.offsets.contains_key(key));
+            if !gone.is_empty() {
+                who.audit(
+                    format_args!("group {}", delete.group.as_str()),
+                    format_args!("deleted {} offsets", gone.len()),
+                );
+            }
             gone.into_iter().for_each(|(topic, partition)| self.remove_offset(topic, partition));
             DeletedOffsets { error_code: ErrorCode::None.number(), topics }
         };

@@ -56,6 +56,9 @@ impl Registry {
         let kinds = [Kind::Group, Kind::Terms].into_iter().chain(with_offsets.then_some(Kind::Offset));
         let stored = kinds.flat_map(|kind| self.notes.under(key(kind, by, group)));
         let keys: Vec<Bytes> = stored.map(|(key, _)| key.clone()).collect();
+        if !keys.is_empty() {
+            by.ctx.audit(format_args!("group {group}"), "deleted");
+        }
         keys.into_iter().for_each(|key| self.remove(key));
         Ok(())
     }

@@ -8,6 +8,7 @@
 //! may connect. A user's rights (`rights.rs`) travel with each command, so a decision needs no lookup.
 
 pub mod access;
+mod audit;
 mod caller;
 pub mod cells;
 pub mod facts;
@@ -54,13 +55,18 @@ impl Principal {
         Principal::User(Arc::new(User { name: name.into(), rules: vec![Arc::new(own)], ..User::default() }))
     }
 
+    /// Creates a user who passes every check, for a caller whose rights were checked elsewhere. Audit lines show `name`.
+    pub fn trusted(name: &str) -> Principal {
+        Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()
+    }
+
     /// Adds the client's address. Without an address, a rule with a source always denies and never allows.
     #[must_use]
     pub fn with_address(self, address: IpAddr) -> Principal {
         self.edited(|user| user.client.address = Some(address.to_canonical()))
     }
 
-    /// Adds the names of the client's protocol and vhost, which only log lines show.
+    /// Adds the names of the client's protocol and vhost, which only log lines show. An empty vhost is left out.
     #[must_use]
     pub fn with_labels(self, protocol: &'static str, vhost: &str) -> Principal {
         self.edited(|user| user.client.labels = Some((protocol.into(), vhost.into())))
@@ -70,6 +76,7 @@ impl Principal {
     pub fn requester(&self) -> Requester<'_> {
         let Principal::User(user) = self else { return Requester::default() };
         let (protocol, vhost) = user.client.labels.as_ref().map(|(protocol, vhost)| (&**protocol, &**vhost)).unzip();
+        let vhost = vhost.filter(|vhost| !vhost.is_empty());
         Requester { user: Some(&user.name), vhost, address: user.client.address, protocol }
     }
 

@@ -91,6 +91,13 @@ pub type Part = (Party, Option<Arc<str>>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Subject(Vec<Part>);
 
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = self.0.iter().map(|(party, name)| format!("{party} {}", name.as_deref().unwrap_or("<default>")));
+        f.write_str(&parts.collect::<Vec<_>>().join(" with "))
+    }
+}
+
 /// The size of a quota, in the unit of its measure. Equality compares bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Amount(pub(super) u64);

@@ -15,7 +15,7 @@
 use super::access::Access;
 use super::facts::{Fact, FactKey, Grant};
 use super::rights::Expressions;
-use super::{Action, OriginalOf, Pattern, Resource, Rule};
+use super::{Action, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
@@ -144,9 +144,9 @@ impl Registry {
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
-    fn decide(&self, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
+    fn decide(&self, ctx: &Ctx, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
         let mut after = self.clone();
-        let (mut notes, mut outcomes) = (Vec::new(), Vec::new());
+        let (mut notes, mut outcomes, mut audit_lines) = (Vec::new(), Vec::new(), Vec::new());
         for (key, fact) in changes {
             let before = after.access.fact(&key);
             outcomes.push(match (&before, &fact) {
@@ -165,6 +165,7 @@ impl Registry {
             if before == fact {
                 continue;
             }
+            audit_lines.push(audit::describe(&after.access, &key, fact.as_ref()));
             if fact.is_none() {
                 for grant in after.grants_of(&key) {
                     notes.push(after.note_of(grant, None));
@@ -181,10 +182,11 @@ impl Registry {
         if after.facts > self.facts && after.bytes.saturating_sub(self.bytes) > self.room_bytes {
             return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
         }
-        match after.facts > FACTS_MAX && after.facts > self.facts {
-            true => Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached")),
-            false => Ok((notes, outcomes)),
+        if after.facts > FACTS_MAX && after.facts > self.facts {
+            return Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached"));
         }
+        audit_lines.into_iter().for_each(|(object, change)| ctx.principal.requester().changed(object, change));
+        Ok((notes, outcomes))
     }
 
     /// Applies a change to this working copy and returns its note.
@@ -325,7 +327,7 @@ impl Coordinator for Registry {
             Some((seen, _)) if seen.iter().any(|(key, fact)| self.access.fact(key) != *fact) => {
                 Err("a concurrent request changed the object".to_owned())
             }
-            Some((_, changes)) => self.decide(changes),
+            Some((_, changes)) => self.decide(ctx, changes),
         };
         let mut answer = vec![u8::from(decided.is_err())];
         let notes = match decided {

@@ -311,6 +311,7 @@ impl PlacementOps<'_> {
                 return self.journal.reply_after(after, ctx.holder, ticket, Reply::Deleted(Err(error)));
             }
         };
+        ctx.audit(format_args!("topic {}", topic.name), "deleted");
         let mut entries = vec![Entry::TopicDelete(id)];
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         for placement in topic.partitions.iter() {

@@ -27,7 +27,7 @@ pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]
 }
 
 /// Like [`change_access`], but the meta shard checks the caller's rights against the newest tables.
-pub(super) async fn change_access_as(
+pub async fn change_access_as(
     node: &Arc<Node>,
     (caller, namespace): (Principal, NamespaceId),
     seen: &[Change],

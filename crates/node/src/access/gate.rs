@@ -9,6 +9,7 @@
 //! - Every wrong proof gets its refusal after the same delay.
 
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
+use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
 use super::{edits, password_check};
 use crate::net::listener::Endpoint;
@@ -130,6 +131,7 @@ impl Gate {
 
     pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, question: Question) -> Step {
         let refusal_time = node.logins.refusal_time();
+        let claimed = self.claimed_user(&question);
         let step = match question {
             Question::Login(proof) => {
                 self.scram = None;
@@ -152,7 +154,10 @@ impl Gate {
                 Some(Step::Later(Box::pin(async move { Checked::Edited(edits::run(&node, request).await) })))
             }
         };
-        let step = step.unwrap_or_else(|| Step::Later(Box::pin(refuse_at(refusal_time))));
+        let step = step.unwrap_or_else(|| {
+            self.report(LoginFailure::Wrong, claimed.as_deref(), None);
+            Step::Later(Box::pin(refuse_at(refusal_time)))
+        });
         self.is_busy = matches!(step, Step::Later(_));
         step
     }
@@ -176,13 +181,40 @@ impl Gate {
         Some(login::renew(&entered.ctx, access))
     }
 
+    /// The name that a proof claims, for the log. A token claims no name before its check.
+    fn claimed_user(&self, question: &Question) -> Option<Arc<str>> {
+        let proof = match question {
+            Question::Login(proof) | Question::Request { proof, .. } => proof,
+            Question::Respond(_) => return Some(self.scram.as_ref()?.user.clone()),
+            Question::Enter { .. } | Question::Visit | Question::EditUser(_) => return None,
+        };
+        match proof {
+            Proof::Absent | Proof::Certificate => self.certificate.clone(),
+            Proof::Password { user, .. } | Proof::Signature { user, .. } => Some(user.clone()),
+            Proof::Sasl { mechanism: Mechanism::Plain, message } => Some(sasl::plain(message)?.0),
+            Proof::Sasl { .. } => None,
+        }
+    }
+
+    fn report(&self, failure: LoginFailure, user: Option<&str>, vhost: Option<&str>) {
+        failure.report(Requester {
+            user,
+            vhost,
+            address: Some(self.peer),
+            protocol: Some(self.endpoint.protocol.name),
+        });
+    }
+
     /// `None` means that the proof is malformed or wrong.
     fn prove(&mut self, node: &Arc<Node>, access: &Access, proof: Proof, purpose: Purpose) -> Option<Step> {
         let identity = match proof {
             Proof::Absent if self.certificate.is_none() => {
                 let user = node.logins.implicit_user(access, self.peer, &self.endpoint.login);
                 // The client guessed nothing, so this refusal needs no delay.
-                let Some(user) = user else { return Some(Step::Done(REFUSED)) };
+                let Some(user) = user else {
+                    self.report(LoginFailure::Absent, None, None);
+                    return Some(Step::Done(REFUSED));
+                };
                 Identity::of(user.into())
             }
             Proof::Absent | Proof::Certificate => Identity::of(self.certificate.clone()?),
@@ -219,12 +251,16 @@ impl Gate {
             return self.accept(access, identity, purpose, Secret::default()).map(Step::Done);
         }
         self.checking = Some(Box::new((identity, purpose)));
+        let protocol = Some(self.endpoint.protocol.name);
         Some(Step::Later(Box::pin(async move {
-            match password_check::check(&node, peer, &user, &password.0).await {
-                Ok(true) => Checked::RightPassword,
-                // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
-                Ok(false) | Err(_) => refuse_at(refusal_time).await,
-            }
+            let failure = match password_check::check(&node, peer, &user, &password.0).await {
+                Ok(true) => return Checked::RightPassword,
+                Ok(false) => LoginFailure::Wrong,
+                Err(_) => LoginFailure::Overloaded,
+            };
+            failure.report(Requester { user: Some(&user), vhost: None, address: Some(peer), protocol });
+            // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
+            refuse_at(refusal_time).await
         })))
     }
 
@@ -270,8 +306,13 @@ impl Gate {
     }
 
     fn context(&self, access: &Access, user: &str, namespace: &str, admit: Admit) -> Result<Arc<Ctx>, Refusal> {
-        let id = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
-        let principal = admit(access, id, user).ok_or(Refusal::NoAccess)?;
+        let refuse = |failure, refusal| {
+            self.report(failure, Some(user), Some(namespace));
+            refusal
+        };
+        let id =
+            access.namespace(namespace).ok_or_else(|| refuse(LoginFailure::NoSuchVhost, Refusal::NoSuchNamespace))?.id;
+        let principal = admit(access, id, user).ok_or_else(|| refuse(LoginFailure::NoAccess, Refusal::NoAccess))?;
         let principal = principal.with_address(self.peer).with_labels(self.endpoint.protocol.name, namespace);
         Ok(Arc::new(Ctx { principal, namespace: id, holder: self.holder }))
     }

@@ -6,6 +6,7 @@
 pub mod changes;
 pub mod connection_limits;
 mod edits;
+pub mod failures;
 pub mod first_users;
 pub mod gate;
 pub mod jwks;

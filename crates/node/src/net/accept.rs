@@ -13,7 +13,6 @@ use crate::net::driver::{Arrival, Driver};
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::linger;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
-use crate::net::log_limit::LogLimit;
 use crate::net::request_memory::RequestMemory;
 use crate::net::tls::{Offer, Tls};
 use crate::node::Node;
@@ -52,7 +51,6 @@ pub struct Shared {
     pub request_us_max: u64,
     /// One permit for each socket that may linger after its connection.
     pub lingering: Semaphore,
-    pub fault_log: LogLimit,
     /// Turns true when the listeners must close.
     pub stop: watch::Sender<bool>,
 }
@@ -260,12 +258,7 @@ impl AdmissionGuard {
             }
             End::Fault(reason) => {
                 metrics.closed(CloseReason::Fault);
-                // The reason can quote the client, so the log escapes the text.
-                if self.shared.fault_log.admits(self.shared.node.clock.mono_us()) {
-                    tracing::info!(%peer, reason = reason.as_str(), "closed a connection");
-                } else {
-                    tracing::debug!(%peer, reason = reason.as_str(), "closed a connection");
-                }
+                self.entrant.memory.refused("a connection", "protocol", format_args!("closed: {reason}"));
             }
         }
     }

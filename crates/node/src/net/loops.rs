@@ -316,7 +316,6 @@ mod tests {
             write_stall_us: u64::MAX,
             request_us_max: u64::MAX,
             lingering: Semaphore::new(1),
-            fault_log: Default::default(),
             stop: watch::Sender::new(false),
         };
         accept::spawn(&Kafka(Arc::default()), vec![listener], &Arc::new(shared));

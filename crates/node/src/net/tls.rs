@@ -8,22 +8,26 @@
 //! gets a handshake alert.
 
 use crate::settings::TlsFiles;
+use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
 use std::io::{BufRead, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The first byte of a TLS connection: the type of a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;
 
-/// The TLS of one listener.
+/// The TLS of one listener. A reload reaches all clones.
 #[derive(Clone)]
 pub struct Offer {
-    config: Arc<ServerConfig>,
+    config: Arc<ArcSwap<ServerConfig>>,
+    /// The files, and their versions at the start. A self-signed certificate has no files.
+    source: Option<Arc<(TlsFiles, Versions)>>,
     allows_plaintext: bool,
 }
 
@@ -33,13 +37,45 @@ impl Offer {
     /// # Errors
     /// A file is unreadable or invalid. The message names the file.
     pub fn new(files: Option<&TlsFiles>, serves_grpc: bool) -> Result<Option<Offer>, String> {
+        let source = files.map(|files| Arc::new((files.clone(), Versions::of(files))));
         let mut config = match files {
             Some(files) => load(files)?,
             None if serves_grpc => self_signed().map_err(|error| format!("cannot make a certificate: {error}"))?,
             None => return Ok(None),
         };
         config.alpn_protocols.extend(serves_grpc.then(|| b"h2".to_vec()));
-        Ok(Some(Offer { config: Arc::new(config), allows_plaintext: files.is_none_or(|files| files.allows_plaintext) }))
+        let allows_plaintext = files.is_none_or(|files| files.allows_plaintext);
+        Ok(Some(Offer { config: Arc::new(ArcSwap::from_pointee(config)), source, allows_plaintext }))
+    }
+
+    /// The listener's files, and their versions at the start.
+    pub fn source(&self) -> Option<&(TlsFiles, Versions)> {
+        self.source.as_deref()
+    }
+
+    /// Reads the files again for new connections. No client can resume a session from before the reload.
+    ///
+    /// # Errors
+    /// A file is unreadable or invalid, or the key does not fit the certificate. The offer stays as it was.
+    pub fn reload(&self) -> Result<(), String> {
+        let Some((files, _)) = self.source() else { return Ok(()) };
+        let mut config = load(files)?;
+        config.alpn_protocols.clone_from(&self.config.load().alpn_protocols);
+        self.config.store(Arc::new(config));
+        Ok(())
+    }
+}
+
+/// The inode of each file and the time of its last change. `None` stands for a missing file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Versions(Vec<Option<(u64, i64, i64)>>);
+
+impl Versions {
+    /// Call this before reading the files, so that no later change goes unnoticed.
+    pub fn of(files: &TlsFiles) -> Versions {
+        let found =
+            [&files.certificate, &files.key].into_iter().chain(&files.client_ca).map(|file| file.metadata().ok());
+        Versions(found.map(|found| found.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).collect())
     }
 }
 
@@ -99,7 +135,7 @@ pub struct Tls {
 impl Tls {
     /// Returns `None` if rustls rejects the configuration.
     pub fn new(offer: &Offer) -> Option<Tls> {
-        let mut connection = ServerConnection::new(offer.config.clone()).ok()?;
+        let mut connection = ServerConnection::new(offer.config.load_full()).ok()?;
         // The caller drains the output after each write, so no limit is needed.
         connection.set_buffer_limit(None);
         Some(Tls { connection, is_optional: offer.allows_plaintext, held_bytes: 0 })

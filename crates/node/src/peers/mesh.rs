@@ -9,13 +9,12 @@
 
 use super::handshake::{Caller, Credentials, Lane, Stream};
 use super::link::{Bounds, Link, LinkHandler};
-use crate::net::log_limit::LogLimit;
 use bytes::Bytes;
 use cluster::members::{Message, Profile, View};
+use kernel::refusal::Requester;
 use model::NodeId;
 use ops::Metrics;
 use parking_lot::Mutex;
-use s3::now_us;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
@@ -62,7 +61,6 @@ pub struct Mesh {
     peer_added: Notify,
     /// A data link holds its peer's lock from `up` to `down`, so the links of two processes with one id cannot overlap.
     data_turns: Mutex<HashMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
-    log_limit: LogLimit,
 }
 
 /// The connections to one process. Dropping the value closes the connections.
@@ -81,13 +79,8 @@ struct Closer<'a>(&'a Link, Option<&'a dyn LinkHandler>);
 
 impl Mesh {
     pub fn start(wiring: Wiring, listener: TcpListener) -> Arc<Mesh> {
-        let mesh = Arc::new(Mesh {
-            wiring,
-            peers: Mutex::default(),
-            peer_added: Notify::new(),
-            data_turns: Mutex::default(),
-            log_limit: LogLimit::default(),
-        });
+        let mesh =
+            Arc::new(Mesh { wiring, peers: Mutex::default(), peer_added: Notify::new(), data_turns: Mutex::default() });
         tokio::spawn(mesh.clone().accept(listener));
         mesh
     }
@@ -182,9 +175,8 @@ impl Mesh {
             }
             Err(error) => {
                 self.wiring.metrics.cluster.refusals.add(1);
-                if self.log_limit.admits(now_us()) {
-                    tracing::info!(%address, %error, "refused a connection to the cluster port");
-                }
+                let caller = Requester { address: Some(address.ip()), ..Requester::default() };
+                caller.refused("the cluster port", "cluster membership", format_args!("refused: {error}"));
             }
         }
     }

@@ -169,6 +169,7 @@ impl Admin {
         if view.user.as_ref() != Some(&self.user) {
             self.require(Right::Administer)?;
         }
+        self.trusted("").requester().changed(format_args!("connection {id} from {}", view.peer), "closed");
         self.host.close_connection(view.holder, reason);
         Ok(())
     }

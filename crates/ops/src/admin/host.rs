@@ -7,6 +7,7 @@ use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, LogDialect, QueueDialect};
 use contract::view::ConnectionView;
+use kernel::auth::Principal;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -40,8 +41,13 @@ pub trait Host: Send + Sync {
     /// Waits for the lock. Dropping the returned guard releases the lock.
     fn lock(&self, lock: Lock) -> Pending<'_, Box<dyn Send + '_>>;
 
-    /// Applies all `changes` or none, provided that the `seen` facts still hold.
-    fn change_registry(&self, seen: Vec<Change>, changes: Vec<Change>) -> Pending<'_, Result<Vec<Changed>>>;
+    /// Applies all `changes` or none, provided that the `seen` facts still hold. The audit lines name `by`.
+    fn change_registry(
+        &self,
+        by: Principal,
+        seen: Vec<Change>,
+        changes: Vec<Change>,
+    ) -> Pending<'_, Result<Vec<Changed>>>;
 
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;

@@ -165,7 +165,7 @@ impl Admin {
             }
             changes.push((FactKey::Quota(subject.clone(), measure), amount.map(Fact::Quota)));
         }
-        self.host.change_registry(Vec::new(), changes).await.map(drop)
+        self.host.change_registry(self.trusted(""), Vec::new(), changes).await.map(drop)
     }
 }
 

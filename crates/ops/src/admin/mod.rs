@@ -46,7 +46,7 @@ pub use scope::Scope;
 use host::Host;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Named values whose meaning a protocol defines, such as the arguments of a queue.
@@ -70,8 +70,8 @@ impl Admin {
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
-    pub fn operator(host: Arc<dyn Host>) -> Admin {
-        Admin { host, user: "".into(), skips_permissions: true, address: Ipv4Addr::LOCALHOST.into() }
+    pub fn operator(host: Arc<dyn Host>, address: IpAddr) -> Admin {
+        Admin { host, user: "".into(), skips_permissions: true, address }
     }
 
     /// The user's name, which is empty for the operator.

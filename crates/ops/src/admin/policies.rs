@@ -138,7 +138,7 @@ impl Admin {
             settings.insert(PENDING.into(), "".into());
             edit(settings)
         };
-        let outcome = registry::update_namespace(&*self.host, namespace, edit).await?;
+        let outcome = registry::update_namespace(&*self.host, &self.trusted(namespace), namespace, edit).await?;
         enforce(&self.host, namespace).await.map_err(|cause| {
             AdminError::unavailable(format!("the change is stored, but some objects do not follow it yet: {cause}"))
         })?;
@@ -176,7 +176,9 @@ async fn enforce(host: &Arc<dyn Host>, namespace: &str) -> Result<()> {
             break;
         }
     }
-    registry::update_namespace(&**host, namespace, |settings| Ok(settings.remove(PENDING))).await.map(drop)
+    registry::update_namespace(&**host, &scope.ctx.principal, namespace, |settings| Ok(settings.remove(PENDING)))
+        .await
+        .map(drop)
 }
 
 /// Visits every object once and returns the number of changed objects.

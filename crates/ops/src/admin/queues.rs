@@ -212,7 +212,12 @@ impl Admin {
     }
 
     pub(super) async fn apply(&self, namespace: &str, change: QueueChange<'_>) -> Result<()> {
+        use QueueChange::{Bind, DeclareExchange, DeclareQueue, DeleteExchange, DeleteQueue, PurgeQueue, Unbind};
         let scope = self.enter_routing(namespace).await?;
+        let scope = match change {
+            DeleteQueue { .. } | PurgeQueue { .. } | DeleteExchange { .. } => self.enter_to_delete(namespace)?,
+            DeclareQueue { .. } | DeclareExchange { .. } | Bind(_) | Unbind(_) => scope,
+        };
         scope.dialect().apply(&scope, change).await
     }
 }

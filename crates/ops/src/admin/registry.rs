@@ -9,6 +9,7 @@
 
 use super::host::{Host, Lock};
 use super::{Admin, AdminError, Result, Right};
+use kernel::auth::Principal;
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, Namespace, Settings};
 use kernel::auth::registry::{Change, Changed};
 use model::NamespaceId;
@@ -48,7 +49,7 @@ pub(super) async fn change_as(admin: &Admin, seen: Vec<Change>, changes: Vec<Cha
         let caller = current();
         admin.require(Right::Administer)?;
         let seen = [seen.as_slice(), caller.as_slice()].concat();
-        match admin.host.change_registry(seen, changes.clone()).await {
+        match admin.host.change_registry(admin.trusted(""), seen, changes.clone()).await {
             Err(_) if current() != caller => {}
             result => return result,
         }
@@ -89,6 +90,7 @@ async fn update_with<R: Record, T, F: Future<Output = Result<Vec<Changed>>>>(
 /// Edits the settings of a namespace that exists.
 pub(super) async fn update_namespace<T>(
     host: &dyn Host,
+    by: &Principal,
     name: &str,
     edit: impl Fn(&mut Settings) -> Result<T>,
 ) -> Result<T> {
@@ -96,7 +98,13 @@ pub(super) async fn update_namespace<T>(
         Some(namespace) => edit(&mut namespace.settings),
         None => Err(AdminError::not_found("namespace", name)),
     };
-    update_with(host, |seen, changes| host.change_registry(seen, changes), FactKey::Namespace(name.into()), edit).await
+    update_with(
+        host,
+        |seen, changes| host.change_registry(by.clone(), seen, changes),
+        FactKey::Namespace(name.into()),
+        edit,
+    )
+    .await
 }
 
 /// Removes every grant and rule in a namespace, so that no client can enter the namespace.

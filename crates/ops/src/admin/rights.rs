@@ -8,8 +8,13 @@
 //! Must not know: how a user logged in.
 
 use super::{Admin, AdminError, Result, Scope};
+use kernel::auth::Principal;
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};
 use std::sync::Arc;
+
+/// The log's name for the holder of the operator's token.
+const OPERATOR: &str = "<operator>";
+const PROTOCOL: &str = "http";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
@@ -41,13 +46,13 @@ impl Admin {
     /// # Errors
     /// `Forbidden` without a fitting tag.
     pub fn require(&self, right: Right) -> Result<&Arc<str>> {
-        let user = &self.user;
-        let catalog = self.host.catalog();
-        let mut tags = catalog.access.user(user).into_iter().flat_map(|account| &account.tags);
-        match self.is_operator() || tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag)) {
-            true => Ok(user),
-            false => Err(AdminError::forbidden(format!("user {user:?} needs the tag {}", right.tags()[0]))),
+        let (user, tag) = (&self.user, right.tags()[0]);
+        if self.has(right) {
+            return Ok(user);
         }
+        let outcome = format_args!("access denied: the user lacks the tag {tag}");
+        self.trusted("").requester().refused(format_args!("the right {right:?}"), "tag", outcome);
+        Err(AdminError::forbidden(format!("user {user:?} needs the tag {tag}")))
     }
 
     /// Returns a handle that needs no permission in any namespace, so that a backup or a restore is complete.
@@ -62,28 +67,49 @@ impl Admin {
     }
 
     pub(super) fn has(&self, right: Right) -> bool {
-        self.require(right).is_ok()
+        let catalog = self.host.catalog();
+        let mut tags = catalog.access.user(&self.user).into_iter().flat_map(|account| &account.tags);
+        self.is_operator() || tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag))
+    }
+
+    /// The caller as the log names it, with every right. Use this principal only after the checks of this file.
+    pub(super) fn trusted(&self, namespace: &str) -> Principal {
+        let name = if self.is_operator() { OPERATOR } else { &self.user };
+        Principal::trusted(name).with_address(self.address).with_labels(PROTOCOL, namespace)
+    }
+
+    /// Like [`Admin::enter`], but the audit line also names a caller who otherwise acts as the broker itself.
+    pub(super) fn enter_to_delete(&self, namespace: &str) -> Result<Scope> {
+        let scope = self.enter(namespace)?;
+        Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace)) } else { scope })
     }
 
     /// Enters a namespace in which the caller has a permission.
     pub(super) fn enter(&self, namespace: &str) -> Result<Scope> {
         let user = self.require(Right::Manage)?;
-        let scope = Scope::system(&self.host, namespace)?;
+        self.admitted(Scope::system(&self.host, namespace)?).ok_or_else(|| {
+            let outcome = "access denied: the user has no permission in the vhost";
+            self.trusted(namespace).requester().refused("the vhost", "permission", outcome);
+            AdminError::forbidden(format!("user {user:?} has no permission in namespace {namespace:?}"))
+        })
+    }
+
+    /// Narrows the system's scope to the caller's permissions, if the caller has any.
+    fn admitted(&self, scope: Scope) -> Option<Scope> {
         if self.skips_permissions {
-            return Ok(scope);
+            return Some(scope);
         }
-        match self.host.catalog().access.principal(scope.ctx.namespace, user) {
-            Some(principal) => Ok(scope.acting_as(principal.with_address(self.address))),
-            None => Err(AdminError::forbidden(format!("user {user:?} has no permission in namespace {namespace:?}"))),
-        }
+        let principal = self.host.catalog().access.principal(scope.ctx.namespace, &self.user)?;
+        Some(scope.acting_as(principal.with_address(self.address).with_labels(PROTOCOL, &scope.name)))
     }
 
     /// Enters the named namespace, or else every namespace in which the caller has a permission.
     pub(super) fn enter_each(&self, namespace: Option<&str>) -> Result<Vec<Scope>> {
         self.require(Right::Manage)?;
+        let admitted = |name: &str| self.admitted(Scope::system(&self.host, name).ok()?);
         match namespace {
             Some(namespace) => Ok(vec![self.enter(namespace)?]),
-            None => Ok(self.host.catalog().access.namespaces().filter_map(|(name, _)| self.enter(name).ok()).collect()),
+            None => Ok(self.host.catalog().access.namespaces().filter_map(|(name, _)| admitted(name)).collect()),
         }
     }
 }

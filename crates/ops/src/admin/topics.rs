@@ -193,7 +193,7 @@ impl Admin {
     }
 
     pub async fn delete_topic(&self, namespace: &str, name: &str) -> Result<()> {
-        let scope = self.enter(namespace)?;
+        let scope = self.enter_to_delete(namespace)?;
         match scope.ask(Command::DeleteTopic { topic: find(&scope, name)?.id }).await? {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(AdminError::wrong_reply()),
@@ -216,7 +216,10 @@ pub(super) fn by_reason(drops: Option<&Drops>) -> BTreeMap<String, u64> {
 }
 
 pub(super) fn find(scope: &Scope, name: &str) -> Result<Arc<Topic>> {
-    scope.catalog().by_name(&scope.ctx, name).cloned().ok_or_else(|| AdminError::not_found("topic", name))
+    // A topic that the caller may not see does not exist for the caller, but the log tells the true reason.
+    let is_seen = scope.ctx.may_topic(name, kernel::auth::Action::Describe);
+    let topic = scope.catalog().by_name(&scope.ctx, name).filter(|_| is_seen).cloned();
+    topic.ok_or_else(|| AdminError::not_found("topic", name))
 }
 
 pub(super) fn placement(topic: &Topic, partition: u32) -> Result<Placement> {

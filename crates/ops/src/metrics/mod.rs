@@ -222,6 +222,8 @@ pub struct Levels {
     pub session_bytes: u64,
     /// Times that the session memory refused a client.
     pub session_refusals: u64,
+    /// Refusals, denials and drops by the setting that decided.
+    pub refusals: Vec<(String, u64)>,
     pub resident_bytes: Option<u64>,
     pub machine: MachineLevels,
     pub limits: Limits,

@@ -52,6 +52,8 @@ impl Scrape {
         page.levels("build_info", Measure::Count, "Always 1; the version is the label", version)?;
         let started = one(self.levels.started_at_s);
         page.levels("start_time", Measure::Seconds, "Process start time, in Unix seconds", started)?;
+        let refusals = labelled("setting", self.levels.refusals.iter().cloned());
+        page.counts("refusals", Measure::Count, "Refusals, denials and drops, by the setting that decides", refusals)?;
         page.counts("scrapes", Measure::Count, "Scrapes of this page", one(self.metrics.scrapes.get()))
     }
 

@@ -76,7 +76,6 @@ pub fn share(
         write_stall_us: settings.connections_write_stall_ms * 1000,
         request_us_max: settings.connections_request_ms_max * 1000,
         lingering: Semaphore::new(linger::SOCKETS_MAX),
-        fault_log: Default::default(),
         stop: watch::Sender::new(false),
     });
     node.runtime.spawn(accept::reclaim(shared.clone()));

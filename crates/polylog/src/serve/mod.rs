@@ -25,10 +25,11 @@ use node::budget;
 use node::heads::Heads;
 use node::net::listener::local_address;
 use node::net::loops::Loops;
+use node::net::renewal;
 use node::process::clock::Clock;
 use node::process::failure::Failure;
 use node::process::notify::Notify;
-use node::process::{machine, spare_memory};
+use node::process::{logging, machine, spare_memory};
 use node::quotas::fairness;
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
@@ -57,7 +58,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let open_files_max = machine::raise_open_files();
     let runtime = runtime()?;
     let _inside = runtime.enter();
-    let mut signals = Signals::listen()?;
+    let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
     let parts = parts(loaded.heads, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
@@ -109,6 +110,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
 
     let shared = listeners::share(&node, settings, info, memory, limits, open_files_max);
     listeners::accept(loaded, sockets, &shared)?;
+    runtime.spawn(renewal::run(hangups, protocols.iter().flat_map(|listening| listening.endpoints.clone()).collect()));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {
@@ -214,6 +216,7 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
         node.runtime.spawn(jwks::refresh(issuer.keys.clone()));
     }
     node.runtime.spawn(node.clock.log_jumps());
+    node.runtime.spawn(logging::renew_limit());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });
     for mailbox in &node.shards {

@@ -112,6 +112,11 @@ impl Signals {
     }
 }
 
+/// From this call on, SIGHUP no longer ends the process.
+pub fn hangups() -> Result<Signal, String> {
+    signal(SignalKind::hangup()).map_err(|error| format!("cannot listen for signals: {error}"))
+}
+
 /// Keeps forwarding for the clients that learn only by polling that this node leaves, if another node stays.
 async fn outlast_routes(node: &Node, loaded: &Loaded) {
     let began = Instant::now();

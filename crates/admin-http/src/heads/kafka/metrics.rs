@@ -25,7 +25,7 @@ impl Exporter for LagExporter {
         Box::pin(async {
             let Some(host) = scrape.host else { return text(None) };
             let count = async {
-                let admin = Admin::operator(host.clone());
+                let admin = Admin::operator(host.clone(), std::net::Ipv4Addr::LOCALHOST.into());
                 let lags = timeout(COUNT_TIME_MAX, admin.lags(DEFAULT_NAMESPACE)).await.ok()?.ok()?;
                 Some(Groups::of(lags, scrape.series_max))
             };

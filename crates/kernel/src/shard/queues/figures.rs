@@ -132,7 +132,8 @@ impl QueueOps<'_> {
     pub(super) fn survey(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, survey: &Survey) {
         let surveyed = match survey {
             Survey::Queue { name } => {
-                let id = self.queue_id(ctx.namespace, name);
+                let queue = Resource::Queue { namespace: ctx.namespace, name };
+                let id = self.queue_id(ctx.namespace, name).filter(|_| ctx.may(queue, Action::Describe));
                 let figures = id.and_then(|id| self.queue(id)).and_then(|live| self.figures_of(now, ctx, live));
                 figures
                     .ok_or(QueueError::NoQueue)

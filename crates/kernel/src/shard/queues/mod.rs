@@ -467,7 +467,13 @@ impl QueueOps<'_> {
         if if_empty && live.ledger.depth().ready > 0 {
             return Err(QueueError::NotEmpty);
         }
-        Ok(self.remove_queue(id))
+        // An exclusive queue is its connection's private state, and some clients make one for each call.
+        let is_private = matches!(live.queue.settings.life, Lifetime::Holder(_));
+        let (ready, lsn) = self.remove_queue(id);
+        if !is_private {
+            ctx.audit(format_args!("queue {name}"), format_args!("deleted with {ready} ready messages"));
+        }
+        Ok((ready, lsn))
     }
 
     /// Deletes a queue and notifies its consumers. Returns the number of ready records and the frame of the deletion.
@@ -521,6 +527,7 @@ impl QueueOps<'_> {
         let id = self.find_queue(ctx, name, Action::Read)?;
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
         let purged = live.ledger.purge(now, &mut live.decided);
+        ctx.audit(format_args!("queue {name}"), format_args!("purged {purged} messages"));
         Ok((purged, self.log_decided(id)))
     }
 }

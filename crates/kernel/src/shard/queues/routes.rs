@@ -136,6 +136,7 @@ impl QueueOps<'_> {
         if if_unused && self.journal.state().routes.router().bindings_from(routed_topic.id) > 0 {
             return Err(QueueError::InUse);
         }
+        ctx.audit(format_args!("exchange {name}"), "deleted");
         Ok((0, self.journal.change_routes(self.deletes(routed_topic.id))))
     }
 

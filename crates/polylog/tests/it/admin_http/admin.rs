@@ -3,7 +3,7 @@
 
 use crate::support::amqp_client::AmqpClient;
 use crate::support::kafka_client::Client;
-use crate::support::process::{LONG, Node, TestDir};
+use crate::support::process::{LONG, Node, TestDir, until};
 use crate::support::schema;
 use head_amqp::wire::methods::{ChannelOpen, QueueDeclare};
 use model::base64;
@@ -82,6 +82,27 @@ fn contains(found: &Value, expected: &Value) -> bool {
     }
 }
 
+/// The changes that delete nothing, and that concern no user, grant, quota or vhost. Every other change has an audit line.
+const UNAUDITED: &[&str] = &[
+    "move_shard",
+    "create_topic",
+    "alter_topic",
+    "reset_group",
+    "resend",
+    "declare_queue",
+    "take",
+    "publish",
+    "declare_exchange",
+    "bind",
+    "unbind",
+    "import_definitions",
+];
+
+fn audit_lines(node: &Node, user: &str) -> Vec<Value> {
+    let expected = json!({ "target": "audit", "user": user, "address": "127.0.0.1", "protocol": "http" });
+    node.log().into_iter().filter(|line| contains(line, &expected)).collect()
+}
+
 /// Finds the documented operation of a request.
 fn operation<'a>(document: &'a Value, request: &str) -> &'a Value {
     let mut words = request.split([' ', '?']);
@@ -127,12 +148,19 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
             };
             assert!(refusals.contains(&broker.status(weaker, request)), "{weaker:?} may {request}");
         }
+        let audit_count = || audit_lines(&broker.node, user).len();
+        let audit_count_before = audit_count();
         let (found, answer) = broker.send(user, JSON, request);
         assert_eq!(found.to_string(), status, "{request}: {answer}");
         assert!(expected.is_empty() || contains(&answer, &expected.parse().unwrap()), "{request}: {answer}");
         let operation = operation(&document, request);
         if found < 300 {
             succeeded.insert(operation["operationId"].to_string());
+            let is_exempt = UNAUDITED.iter().any(|name| operation["operationId"] == *name);
+            if !(request.starts_with("GET") || request.contains("dry_run") || is_exempt) {
+                println!("waiting for the audit line of {request}");
+                until(|| audit_count() > audit_count_before);
+            }
             let schema_of = |part: &Value| part["content"]["application/json"]["schema"].clone();
             if operation["responses"][status].as_object().unwrap().contains_key("content") {
                 schema::check(&document, &schema_of(&operation["responses"][status]), &answer);

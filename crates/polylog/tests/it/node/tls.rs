@@ -2,7 +2,7 @@
 //! TLS and client certificates on the listeners of every protocol. The keys in `testdata/tls/` are for tests only.
 
 use crate::support::kafka_client::frame;
-use crate::support::process::{LONG, Node, TestDir, polylog, serve};
+use crate::support::process::{LONG, Node, TestDir, polylog, serve, until};
 use bytes::BytesMut;
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame as amqp};
@@ -179,4 +179,58 @@ fn an_expired_or_foreign_certificate_or_one_without_a_user_gets_no_answer() {
     assert!(is_served(&trusted, "guest", 3000));
     assert!(!is_served(&trusted, "guest", 2000) && !is_served(&foreign, "guest", 3000));
     assert!(!is_served(&trusted, "nobody", 3000), "an unknown name must not fall back to guest");
+}
+
+#[test]
+fn every_listener_takes_a_renewed_certificate_and_keeps_the_old_one_after_a_bad_file() {
+    let dir = TestDir::new();
+    let (settings, certificate, key) =
+        ["polylog.toml", "server.pem", "server.key"].map(|name| dir.path().join(name)).into();
+    fs::copy(file("server.pem"), &certificate).unwrap();
+    fs::copy(file("server.key"), &key).unwrap();
+    let protocols = ["kafka", "amqp", "rocketmq", "mqtt"];
+    let keys = format!("tls_certificate = {certificate:?}\ntls_key = {key:?}\n");
+    let listener = |protocol| format!("[[{protocol}.listener]]\nname = \"tls\"\nbind = \"127.0.0.1:0\"\n{keys}");
+    fs::write(&settings, protocols.map(listener).concat()).unwrap();
+    let mut command = polylog();
+    command.args([
+        "serve",
+        "--storage",
+        "memory",
+        "--http",
+        "127.0.0.1:0",
+        "--log-format",
+        "json",
+        "--ready-json",
+        "1",
+    ]);
+    command.arg("--config").arg(&settings);
+    let node = Node::from(command);
+    // The client trusts only the first certificate.
+    let has_first_certificate = |protocol: &str| {
+        let StreamOwned { mut conn, mut sock } =
+            connect(node.ready[protocol][0]["address"].as_str().unwrap().parse().unwrap(), false);
+        match conn.complete_io(&mut sock) {
+            Err(error) => assert!(error.to_string().contains("UnknownIssuer"), "{error}"),
+            Ok(_) => return true,
+        }
+        false
+    };
+    let mut old_client = connect(node.kafka, false);
+    old_client.conn.complete_io(&mut old_client.sock).unwrap();
+
+    node.signal("-HUP");
+    for protocol in protocols {
+        node.logged(&[("protocol", protocol), ("message", "reloaded the certificate")]);
+    }
+    let renewed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    fs::write(&certificate, renewed.cert.pem()).unwrap();
+    for protocol in protocols {
+        node.logged(&[("protocol", protocol), ("message", "keeps its old certificate"), ("error", "server.pem")]);
+        assert!(has_first_certificate(protocol), "{protocol} took a certificate that does not fit its key");
+    }
+    fs::write(&key, renewed.signing_key.serialize_pem()).unwrap();
+    until(|| protocols.iter().all(|protocol| !has_first_certificate(protocol)));
+    old_client.write_all(&frame(0, 1, &ApiVersionsRequest::default())).unwrap();
+    old_client.read_exact(&mut [0; 8]).unwrap();
 }

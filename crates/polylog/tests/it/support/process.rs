@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A timeout that only a real failure reaches, even on a busy machine.
@@ -78,6 +79,7 @@ pub struct Node {
     pub kafka: SocketAddr,
     pub http: SocketAddr,
     pub ready: serde_json::Value,
+    log: Arc<Mutex<Vec<serde_json::Value>>>,
 }
 
 /// The base command for a node with free ports and a small WAL. With JSON logs, standard output carries only the ready
@@ -132,19 +134,43 @@ impl Node {
         }
         let stderr = child.stderr.take();
         // Drain the pipe, so the node never blocks on it. A failing test shows the output.
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let lines = log.clone();
         std::thread::spawn(move || {
-            let mut text = String::new();
-            let _ = stderr.map(|mut pipe| pipe.read_to_string(&mut text));
-            eprint!("{text}");
+            for line in stderr.into_iter().flat_map(|pipe| BufReader::new(pipe).lines().map_while(Result::ok)) {
+                eprintln!("{line}");
+                lines.lock().unwrap().extend(serde_json::from_str::<serde_json::Value>(&line).ok());
+            }
         });
         let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
         let address = |value: &serde_json::Value| value.as_str().unwrap().parse().unwrap();
-        Node { kafka: address(&ready["kafka"][0]["address"]), http: address(&ready["http"]), ready, child }
+        Node { kafka: address(&ready["kafka"][0]["address"]), http: address(&ready["http"]), ready, child, log }
     }
 
     /// The first AMQP listener's address.
     pub fn amqp(&self) -> SocketAddr {
         self.ready["amqp"][0]["address"].as_str().unwrap().parse().unwrap()
+    }
+
+    /// The lines that the node has logged so far.
+    pub fn log(&self) -> Vec<serde_json::Value> {
+        self.log.lock().unwrap().clone()
+    }
+
+    /// Waits for a log line in which each of these fields contains its text, and returns the line.
+    #[track_caller]
+    pub fn logged(&self, fields: &[(&str, &str)]) -> serde_json::Value {
+        let fits = |line: &serde_json::Value| {
+            fields.iter().all(|(name, text)| line[name].as_str().is_some_and(|value| value.contains(text)))
+        };
+        let began = std::time::Instant::now();
+        loop {
+            if let Some(line) = self.log.lock().unwrap().iter().find(|line| fits(line)) {
+                return line.clone();
+            }
+            assert!(began.elapsed() < LONG, "the log has no line with {fields:?}");
+            std::thread::sleep(Duration::from_millis(5));
+        }
     }
 
     pub fn pid(&self) -> u32 {
@@ -200,6 +226,13 @@ impl Node {
         let line = text.lines().filter(|line| !line.starts_with('#')).find(is_it);
         let line = line.unwrap_or_else(|| panic!("{name} is not in:\n{text}"));
         line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
+    /// The number of refusals, denials and drops that the node has reported, whatever the log's rate limit left out.
+    pub fn refusal_count(&self) -> u64 {
+        let (_, text) = self.get("/metrics");
+        let series = text.lines().filter(|line| line.starts_with("polylog_refusals_total{"));
+        series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     }
 
     /// The node's resident set size.

@@ -7,6 +7,7 @@ mod amqp;
 mod grpc;
 mod http;
 mod kafka;
+mod log;
 mod mqtt;
 mod remoting;
 mod views;
@@ -125,6 +126,7 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
     populate(node);
     let (rows, mut wrong) = (lines(protocol), Vec::new());
     assert!(!rows.is_empty());
+    let mut refusal_count = node.refusal_count();
     for (row, [objects, operation, allowed]) in rows.into_iter().enumerate() {
         let mut allowed = members(allowed);
         // A refusal must change nothing, so the next user meets the same objects.
@@ -139,6 +141,10 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
                 grant(node, user, &words.replace("NAME", &name));
             }
             let outcome = attempt(&Case { node, user, operation, name: &name, own: &name.replace("app", "own") });
+            let is_reported = std::mem::replace(&mut refusal_count, node.refusal_count()) < refusal_count;
+            if outcome == Ok(is_reported) && !is_list(operation) {
+                wrong.push(format!("{operation} ({objects}) as {user}: {outcome:?}, but logged is {is_reported}"));
+            }
             if outcome != Ok(allowed.remove(user)) {
                 wrong.push(format!("{operation} ({objects}) as {user}: {outcome:?}"));
             }
@@ -147,6 +153,12 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
         assert!(allowed.is_empty(), "{operation} names unknown users: {allowed:?}");
     }
     assert!(wrong.is_empty(), "wrong verdicts, where Ok(true) is a wrong allow:\n{}", wrong.join("\n"));
+}
+
+/// A list leaves out what the user may not see, and so refuses no request.
+fn is_list(operation: &str) -> bool {
+    let lists = ["?contains=", "Metadata of all topics", "ListGroups", "DescribeCluster", "list topics"];
+    lists.iter().any(|list| operation.contains(list))
 }
 
 fn start() -> (TestDir, Node) {

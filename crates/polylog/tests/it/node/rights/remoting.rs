@@ -15,7 +15,7 @@ const USUAL: &str = "topic=own-topic consumerGroup=own-group group=own-group que
     writeQueueNums=1 perm=6 key=k maxNum=1 beginTimestamp=0 endTimestamp=1";
 
 /// An empty user leaves the request unsigned.
-fn request(user: &str, row: &str) -> Frame {
+pub fn request(user: &str, row: &str) -> Frame {
     let row = row.replace("^A", "\u{1}").replace("^B", "\u{2}");
     let pairs = USUAL.split(' ').chain(row.split(' ')).filter_map(|pair| pair.split_once('='));
     let fields: BTreeMap<&str, &str> = pairs.chain([("AccessKey", user)]).collect();
