@@ -69,7 +69,7 @@ pub trait Session: Send + 'static {
     /// False applies backpressure: the driver stops reading from the client.
     fn wants_input(&self) -> bool;
 
-    /// True once the peer has behaved like a client. Until then the node hides it from operators and may evict it.
+    /// True once the peer has behaved like a client. Until then the node hides the peer from operators.
     fn is_established(&self) -> bool;
 
     /// The protocol's part of the operator's view of this client.

@@ -284,3 +284,20 @@ fn property_of<'a>((header, value): (&'a [u8], Option<&'a [u8]>)) -> Option<(&'a
     };
     properties::is_expressible(name, value).then_some((name, value))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inflated_body_counts_as_work_even_if_the_body_is_too_large() {
+        let mut bomb = Vec::new();
+        flate2::read::ZlibEncoder::new(&[0; 100_000][..], flate2::Compression::fast()).read_to_end(&mut bomb).unwrap();
+        for bytes_max in [100_000, 99_999] {
+            let memory = ClientMemory::default();
+            memory.set_work_left(50_000);
+            assert_eq!(inflate(Codec::Zlib, &bomb, bytes_max, &memory).is_ok(), bytes_max == 100_000);
+            assert!(memory.is_spent());
+        }
+    }
+}

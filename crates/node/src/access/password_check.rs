@@ -10,7 +10,6 @@ use crate::access::login_queue::Overloaded;
 use crate::node::Node;
 use contract::{memory, users};
 use kernel::auth::facts::{Account, Fact, FactKey};
-use kernel::refusal::Requester;
 use secrets::passwords;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,11 +29,7 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
     if account.as_ref().is_some_and(|account| logins.is_known(name, account, password)) {
         return Ok(true);
     }
-    let turn = logins.queue.thread(memory::network(peer)).await.inspect_err(|_| {
-        // The name is unproven, and may be a mistyped password.
-        let requester = Requester { address: Some(peer), ..Requester::default() };
-        requester.refused("a login", "waiting password checks", "refused: too many logins are waiting");
-    })?;
+    let turn = logins.queue.thread(memory::network(peer)).await?;
     let (checked, secret) = (account.clone(), password.to_vec());
     let checking = node.runtime.spawn_blocking(move || {
         let _turn = turn;

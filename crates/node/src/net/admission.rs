@@ -4,7 +4,7 @@
 //! Owns: the counts, and the choice of the connection to evict.
 //! Must not know: sockets.
 //!
-//! At a limit, a *silent* (not yet established) connection is evicted, so silent connections cannot lock out real
+//! At a limit, a *silent* connection, which has no login, is evicted. Strangers therefore cannot lock out real
 //! clients. The oldest goes first; an address that holds much evicts its own connections.
 //!
 //! The same limits refuse a client at its login (`access/connection_limits.rs`), where its protocol can say why.
@@ -58,7 +58,7 @@ struct AddressState {
     silent: SilentConnections,
 }
 
-/// Connections that were not established at the last sweep, oldest first.
+/// Connections that had no login at the last sweep, oldest first.
 #[derive(Debug, Default)]
 struct SilentConnections {
     queue: VecDeque<Entrant>,
@@ -68,7 +68,7 @@ struct SilentConnections {
 
 impl Entrant {
     fn is_silent(&self) -> bool {
-        !self.mailbox.is_established() && self.memory.is_stranger()
+        self.memory.is_stranger()
     }
 
     fn evict(&self, setting: &'static str) {
@@ -176,6 +176,7 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use contract::memory::Owner;
 
     fn entrant(last: u8) -> Entrant {
         Entrant { network: IpAddr::from([127, 0, 0, last]), mailbox: Arc::default(), memory: ClientMemory::default() }
@@ -186,8 +187,12 @@ mod tests {
         (admission.enter(&entrant, Counts::default(), None), entrant)
     }
 
+    fn log_in(entrant: &Entrant) {
+        entrant.memory.try_assign(Owner::User { name: "ann".into(), vhost: "/".into() }).unwrap();
+    }
+
     fn fill(admission: &Admission, last: u8, count: usize) -> Vec<Entrant> {
-        (0..count).map(|_| enter(admission, last).1).inspect(|one| one.mailbox.set_established()).collect()
+        (0..count).map(|_| enter(admission, last).1).inspect(log_in).collect()
     }
 
     #[test]
@@ -200,8 +205,8 @@ mod tests {
         assert_eq!(verdict, Verdict::AdmittedByEviction);
         let released = [&talking[0], &second, &third].map(|one| one.mailbox.is_released());
         assert_eq!(released, [false, true, false], "the oldest silent connection is evicted");
-        third.mailbox.set_established();
-        fourth.mailbox.set_established();
+        log_in(&third);
+        log_in(&fourth);
         assert_eq!(enter(&admission, 4).0, Verdict::Refused);
         admission.leave(&second);
         assert_eq!(enter(&admission, 4).0, Verdict::Refused, "an evicted connection is not subtracted twice");

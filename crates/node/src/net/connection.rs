@@ -152,7 +152,7 @@ pub struct Connection<S: Stream> {
     moved_since_us: Option<u64>,
     /// The node has refused to read during the current progress window, so a stall is not the client's fault.
     read_held: bool,
-    /// The progress windows in a row at whose end others waited for this connection's privilege.
+    /// The progress windows in a row at whose end others waited for the privilege that this connection still has.
     privileged_holds: u8,
     /// Commands that await a reply.
     unanswered: usize,
@@ -331,6 +331,7 @@ impl<S: Stream> Connection<S> {
                 continue;
             }
             if self.mailbox_full() {
+                self.excuse_client();
                 tokio::time::sleep(MAILBOX_WAIT).await;
                 continue;
             }
@@ -455,6 +456,15 @@ impl<S: Stream> Connection<S> {
         if self.share.set(held).is_err() {
             self.closing = Some((End::Evicted, now.mono_us));
         }
+        if !self.share.is_privileged() {
+            self.privileged_holds = 0;
+        }
+    }
+
+    /// The node does not read for now, so the rest of the client's request may be waiting in the socket.
+    fn excuse_client(&mut self) {
+        self.read_held = true;
+        self.unfinished.forget();
     }
 
     /// Completes a long poll with the records that it has, if other connections wait for memory.
@@ -818,9 +828,7 @@ impl<S: Stream> Connection<S> {
         let wants_read =
             !self.input_ended && self.may_take_input() && !self.driver.is_paused(now) && !self.has_backlog();
         if !wants_read {
-            // The rest of the request may be waiting in the socket.
-            self.read_held = true;
-            self.unfinished.forget();
+            self.excuse_client();
         }
         let is_limited = self.driver.is_limited() || self.driver.memory().is_stranger();
         let step_bytes = if is_limited { READ_BYTES_MIN } else { 2 * READ_BYTES_MAX };

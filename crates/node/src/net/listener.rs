@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// Length of the listen queue.
-const BACKLOG: i32 = 1024;
+/// Length of the listen queue. The system lowers this length to its own limit, `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
 /// The system probes a peer after this much silence, and by default gives up after nine probes.
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);

@@ -61,7 +61,7 @@ struct Inner {
 #[derive(Debug, Default)]
 pub struct ConnectionMailbox {
     inner: Mutex<Inner>,
-    /// The session is established, which protects the connection from eviction.
+    /// The session is established, which shows the connection to operators.
     established: AtomicBool,
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,

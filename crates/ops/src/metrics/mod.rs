@@ -150,8 +150,9 @@ pub struct Metrics {
     pub connections_accepted: Counter,
     /// Connections rejected at a connection limit or for lack of file descriptors.
     pub connections_refused: Counter,
-    /// Connections without a request, evicted to make room for new ones.
+    /// Connections without a login, evicted to make room.
     pub connections_evicted: Counter,
+    pub connections_limit: Gauge,
     pub connection_panics: Counter,
     pub accept_failures: Counter,
     closed: [Counter; CLOSE_REASONS.len()],

@@ -90,12 +90,14 @@ impl Scrape {
     fn connections(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
         page.levels("connections", Measure::Count, "Open client connections", one(metrics.connections()))?;
+        let limit = one(metrics.connections_limit.get());
+        page.levels("connections_limit", Measure::Count, "The value of connections.max on this machine", limit)?;
         let counts: [(&str, &str, &Counter); 5] = [
             ("connections_accepted", "Connections accepted", &metrics.connections_accepted),
             ("connections_refused", "Connections rejected at a connection limit", &metrics.connections_refused),
             (
                 "connections_evicted",
-                "Connections evicted to make room before their first request",
+                "Connections evicted to make room before their login",
                 &metrics.connections_evicted,
             ),
             ("connection_panics", "Connections ended by a bug in the server", &metrics.connection_panics),

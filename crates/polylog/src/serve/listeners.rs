@@ -62,9 +62,8 @@ pub fn share(
             open_files_max,
             "lowered the connection limit to fit the open-file limit"
         );
-    } else {
-        tracing::debug!(connections_max = counts.total, open_files_max, "the connection limit");
     }
+    node.metrics.connections_limit.set(counts.total as u64);
     node.connection_limits.of_node.get_or_init(|| counts);
     let shared = Arc::new(Shared {
         node: node.clone(),

@@ -110,6 +110,15 @@ fn a_full_node_refuses_in_the_words_of_each_protocol_and_no_protocol_takes_all()
 }
 
 #[test]
+fn the_default_limit_of_connections_follows_from_the_memory() {
+    for (memory, limit) in [("6MiB", 1_024), ("3MiB", 512)] {
+        let dir = TestDir::new();
+        let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_SESSION_BYTES_MAX", memory)]);
+        assert_eq!(node.figure("polylog_connections_limit"), limit);
+    }
+}
+
+#[test]
 fn a_client_that_still_writes_reads_its_last_answer_and_no_reset() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
@@ -147,4 +156,34 @@ fn publishes_under_the_alias_of_a_long_topic_take_turns_with_other_clients() {
     }
     costly.stream.set_nonblocking(true).unwrap();
     assert_eq!(costly.stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock, "the flood ran in one go");
+}
+
+#[test]
+fn a_slow_holder_with_an_open_command_is_evicted_while_others_wait() {
+    let logged = Logged::start(&[("POLYLOG_MEMORY_REQUEST_BYTES_MAX", "1MiB")]);
+    let node = &logged.node;
+    // Every MQTT connection keeps a watch open.
+    let mut slow = MqttClient::connect(node, "id=slow");
+    slow.stream.write_all(&lines::encode("publish t x^2000000", 5)[..1_900_000]).unwrap();
+    until(|| node.figure("polylog_received_bytes_total{protocol=\"mqtt\"}") >= 1_900_000);
+    assert!(MqttClient::connect(node, "id=fast").ask("publish t x^2000000 qos=1 id=1").starts_with("puback 1"));
+    assert_eq!(slow.hear(), "closed");
+    logged.expect_line("memory.request_bytes_max");
+}
+
+#[test]
+fn senders_far_beyond_the_budget_take_turns_and_none_is_evicted() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_REQUEST_BYTES_MAX", "1MiB")]);
+    let publishes: Vec<u8> =
+        (1..=3).flat_map(|id| lines::encode(&format!("publish t x^700000 qos=1 id={id}"), 5)).collect();
+    std::thread::scope(|scope| {
+        for number in 0..8 {
+            let (mut device, publishes) = (MqttClient::connect(&node, &format!("id=d{number}")), &publishes);
+            scope.spawn(move || {
+                device.stream.write_all(publishes).unwrap();
+                (1..=3).for_each(|id| assert!(device.hear().starts_with(&format!("puback {id}"))));
+            });
+        }
+    });
 }
