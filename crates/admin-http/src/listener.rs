@@ -9,7 +9,7 @@
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
-use contract::memory::{Budget, Charge, Exhausted, Owner};
+use contract::memory::{Budget, Charge, ClientMemory, Exhausted, Owner};
 use node::net::linger;
 use ops::Metrics;
 use ops::metrics::ProtocolMetrics;
@@ -96,6 +96,10 @@ impl Client {
     pub fn note_login(&self, user: &Arc<str>) {
         // After a refusal the former owner keeps paying.
         let _ = self.buffers.lock().memory().try_assign(Owner::Administrator(user.clone()));
+    }
+
+    pub fn memory(&self) -> ClientMemory {
+        self.buffers.lock().memory().clone()
     }
 
     /// Reports that the fixed `limit` refused or evicted this client.

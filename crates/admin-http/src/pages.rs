@@ -90,10 +90,9 @@ impl Pages {
             return Err(AdminError::unavailable(self.health.phase().to_string()));
         };
         let admin = login::log_in(node, host.clone(), head).await?;
-        if let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() {
-            client.note_login(admin.caller());
-        }
-        Ok(admin)
+        let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() else { return Ok(admin) };
+        client.note_login(admin.caller());
+        Ok(admin.paying_from(client.memory()))
     }
 
     /// The memory that pays for the body of one request.

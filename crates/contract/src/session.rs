@@ -8,6 +8,7 @@
 //! ```
 //! A driver follows four rules:
 //! 1. After any `handle_*` it drains questions, commands, output and served requests. Taking output can yield commands.
+//!    It reports the output that has left.
 //! 2. It hands commands to their shards before it sends output that the session produced later.
 //! 3. It offers input only while `wants_input` is true, and offers leftover input again when that turns true.
 //! 4. When the client leaves, it sends [`Command::Gone`] to every shard.
@@ -124,6 +125,10 @@ pub trait Stream: Session {
 
     /// The next bytes for the client.
     fn poll_output(&mut self, now: Now) -> Option<Bytes>;
+
+    /// All output so far has left the node, except for the last `unsent_count` pieces.
+    /// [`Session::handle_end`] treats those pieces as dropped.
+    fn handle_sent(&mut self, _unsent_count: usize) {}
 }
 
 /// The decoded layer, for protocols whose transport does the framing, such as gRPC.
@@ -137,7 +142,12 @@ pub trait Machine: Session {
     fn handle_request(&mut self, now: Now, catalog: &Catalog, call: CallId, request: Self::Request);
 
     /// The client abandoned a call. The machine emits no further part for it. Unknown calls are ignored.
+    ///
+    /// This may follow the call's last part, if the transport has dropped that part.
     fn handle_cancel(&mut self, now: Now, call: CallId);
+
+    /// The last part of this call has left the node.
+    fn handle_delivered(&mut self, _call: CallId) {}
 
     /// The next part. The driver polls only as fast as the client reads, and the machine must throttle on the rest.
     fn poll_answer(&mut self) -> Option<Part<Self::Answer>>;

@@ -181,6 +181,10 @@ pub enum Command {
     Settle(Settle),
     /// Lists objects for operators. Replies with [`crate::Reply::Surveyed`].
     Survey(Survey),
+
+    /// From a driver, never from a head: memory for the holder's [`crate::queue::Demand`] of this number is reserved.
+    /// Replies with [`crate::Reply::Done`] behind the answers that the memory was for.
+    Reserved { demand: u64, bytes: u64 },
 }
 
 /// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
@@ -211,6 +215,7 @@ impl Command {
             | Command::Gone
             | Command::Cancel { .. }
             | Command::Credit(_)
+            | Command::Reserved { .. }
             | Command::Settle(_) => Owner::Addressee,
             Command::InitProducer
             | Command::Coordinator { which: crate::auth::ACCESS, .. }

@@ -16,6 +16,9 @@ pub const MERGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// A bucket has no size. Limits that follow from the size of the disk use this figure instead.
 pub const BUCKET_BYTES: u64 = 1 << 40;
 
+/// The default of [`ShardConfig::queue_cache_bytes_max`].
+pub const QUEUE_CACHE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
 /// Settings that are fixed when a shard opens.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
@@ -40,6 +43,8 @@ pub struct ShardConfig {
     pub declared: DeclaredBudget,
     /// Memory budget for read-ahead.
     pub read_ahead_bytes_max: u64,
+    /// Memory budget for records that queues have read from storage and not yet delivered.
+    pub queue_cache_bytes_max: u64,
     /// Interval between retention passes.
     pub retention_check_ms: u64,
     /// Memory budget for volatile queues. At the limit they reject publishes.
@@ -68,6 +73,7 @@ impl Default for ShardConfig {
             storage_bytes: BUCKET_BYTES,
             declared: DeclaredBudget::new(u64::MAX, 1),
             read_ahead_bytes_max: 32 * 1024 * 1024,
+            queue_cache_bytes_max: QUEUE_CACHE_BYTES_MAX,
             retention_check_ms: 5_000,
             volatile_bytes_max: 256 * 1024 * 1024,
             lease_bytes_max: 96 * 1024 * 1024,

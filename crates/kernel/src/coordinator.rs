@@ -44,6 +44,11 @@ pub trait Coordinator: Any + Send {
     fn only_reads(&self, _input: &Bytes) -> bool {
         false
     }
+    /// True if the request changes nothing at all and gets its reply at once. Without fetch memory for that reply, the
+    /// shard drops the reply and repeats the request later. Every request that can have a large reply should qualify.
+    fn is_query(&self, _input: &Bytes) -> bool {
+        false
+    }
     /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
     fn poll_timeout(&self) -> Option<u64> {
         None

@@ -10,6 +10,7 @@ pub mod catalog;
 pub mod command;
 mod config;
 pub mod coordinator;
+pub mod demand;
 pub mod drops;
 pub mod effect;
 pub mod error;

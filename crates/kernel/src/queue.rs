@@ -19,7 +19,7 @@ use crate::routing::{self, BindError, Kind};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
-use model::{HolderId, PartitionId, TopicId};
+use model::{HolderId, PartitionId, ShardId, TopicId};
 use std::io;
 use std::sync::Arc;
 
@@ -454,6 +454,16 @@ pub enum Notice {
     ConsumerGone(ConsumerId),
     /// A lease exceeded the queue's acknowledgement timeout.
     Late { consumer: Option<ConsumerId>, lease: Lease, lease_ms_max: u64 },
+    /// For the driver, which never passes a demand on to a session.
+    Demand(Demand),
+}
+
+/// Work for a holder waits in a shard until the holder's driver has reserved `bytes` (`demand.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Demand {
+    pub shard: ShardId,
+    pub number: u64,
+    pub bytes: u64,
 }
 
 /// Publishes and settlements that commit together or not at all.

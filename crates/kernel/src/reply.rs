@@ -80,6 +80,7 @@ impl Reply {
             | Command::Bind(_)
             | Command::Unbind(_)
             | Command::Consume(_)
+            | Command::Reserved { .. }
             | Command::Cancel { .. } => Reply::Done(Err(QueueError::NotOwner)),
             Command::Route(_) => Reply::Routed(Err(QueueError::NotOwner)),
             Command::Handshake(_) => Reply::Received(Err(QueueError::NotOwner)),

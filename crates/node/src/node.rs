@@ -7,6 +7,7 @@ use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
 use crate::bucket::tiering::Tiering;
 use crate::heads::Heads;
+use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::peers::Peers;
@@ -31,6 +32,7 @@ pub struct Node {
     pub health: Arc<Health>,
     pub failure: Failure,
     pub holders: Holders,
+    pub fetch_memory: Arc<FetchMemory>,
     /// Set in a cluster, where every command goes through the router, even to a local shard.
     pub forwarding: OnceLock<Arc<Forwarding>>,
     /// The latest published catalog, against which heads resolve names.
@@ -64,18 +66,21 @@ pub struct Parts {
     pub failure: Failure,
     pub runtime: tokio::runtime::Handle,
     pub loops: Loops,
+    pub fetch_bytes_max: u64,
 }
 
 impl Node {
     /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
     pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
+        let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         Arc::new(Node {
             heads: parts.heads,
             clock: parts.clock,
             metrics: parts.metrics,
             health: parts.health,
             failure: parts.failure,
-            holders: Holders::default(),
+            holders: Holders::new(fetch_memory.clone()),
+            fetch_memory,
             forwarding: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default()),
             shards: shards
@@ -100,6 +105,12 @@ impl Node {
     /// The router of a cluster member.
     pub fn router(&self) -> &Forwarding {
         self.forwarding.get().expect("a node joins its cluster before it takes a shard")
+    }
+
+    /// The fetch memory that one shard may use in its next drain without a reservation.
+    pub fn spare_bytes(&self) -> u64 {
+        let window_bytes = self.forwarding.get().map_or(u64::MAX, |forwarding| forwarding.window_bytes());
+        self.fetch_memory.spare_bytes().min(window_bytes) / self.shards.len() as u64
     }
 
     /// Names the shards that are damaged or stand still, with the reasons.

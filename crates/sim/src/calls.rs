@@ -116,7 +116,12 @@ impl<S: Stream, M: Service> Stream for Connection<S, M> {
             Ok(messages) => write(&mut out, call.0, if is_last { LAST } else { DATA }, &messages.0),
             Err(status) => write(&mut out, call.0, FAILED, status.message.as_bytes()),
         }
+        self.machine.handle_delivered(call);
         Some(out.0.freeze())
+    }
+
+    fn handle_sent(&mut self, unsent_count: usize) {
+        self.stream.handle_sent(unsent_count);
     }
 }
 

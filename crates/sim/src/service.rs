@@ -352,6 +352,7 @@ impl<H: Head> Service<H> {
                 link.down.send(now_us, link.profile, &mut self.net, bytes);
                 is_any = true;
             }
+            server.session.handle_sent(0);
             if !is_any {
                 break;
             }

@@ -56,6 +56,10 @@ pub enum Message {
         shard: ShardId,
         version: Version,
     },
+    /// The sender has fetch memory again for this many bytes of the answers that it has received.
+    Room {
+        bytes: u64,
+    },
 }
 
 /// One shard under one owner.

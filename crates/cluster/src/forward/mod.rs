@@ -23,6 +23,7 @@ mod message;
 mod replicas;
 #[cfg(test)]
 mod tests;
+mod windows;
 
 pub use message::{Event, Message, Request, Tenure, VERSION, Version};
 
@@ -36,6 +37,7 @@ use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use replicas::Replicas;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use windows::Windows;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
@@ -143,6 +145,7 @@ struct Port {
     outputs: VecDeque<Output>,
     /// The link from this node to itself, which is empty between calls.
     looped: VecDeque<Message>,
+    windows: Windows,
     figures: Figures,
 }
 
@@ -151,6 +154,7 @@ impl Port {
         if to == self.config.node {
             self.looped.push_back(message);
         } else {
+            self.windows.note_sent(to, &message);
             self.outputs.push_back(Output::Send(to, message));
         }
     }
@@ -179,6 +183,7 @@ impl Router {
                 access_version: Version::default(),
                 outputs: VecDeque::new(),
                 looped: VecDeque::new(),
+                windows: Windows::default(),
                 figures: Figures::default(),
             },
             gateway: Gateway::new(config.shard_count),
@@ -377,6 +382,7 @@ impl Router {
 
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         if self.port.peers.remove(&peer) {
+            self.port.windows.link_down(peer);
             self.gateway.link_down(now, &mut self.port, peer);
             self.hosting.link_down(&mut self.port, peer);
             self.hosting.release_held(now, &mut self.port);
@@ -395,9 +401,27 @@ impl Router {
 
     pub fn handle_message(&mut self, now: Now, peer: NodeId, message: Message) {
         if self.port.peers.contains(&peer) {
+            self.port.windows.note_received(peer, &message);
             self.dispatch(now, peer, message);
             self.settle(now);
         }
+    }
+
+    /// The bytes of answers that the local shards may still send to any peer, if all peers share `bytes_max`.
+    pub fn window_bytes(&self, bytes_max: u64) -> u64 {
+        let each_bytes = bytes_max.checked_div(self.port.peers.len() as u64).unwrap_or(u64::MAX);
+        each_bytes.saturating_sub(self.port.windows.fullest_bytes())
+    }
+
+    /// True if a peer waits for [`Router::return_room`].
+    pub fn owes_room(&self) -> bool {
+        self.port.windows.owes_room()
+    }
+
+    /// Opens the peers' windows again. The driver calls this while the node has spare fetch memory.
+    pub fn return_room(&mut self) {
+        let Port { outputs, windows, .. } = &mut self.port;
+        outputs.extend(windows.take_owed().map(|(peer, message)| Output::Send(peer, message)));
     }
 
     fn disconnect(&mut self, now: Now, peer: NodeId, why: &'static str) {
@@ -435,6 +459,8 @@ impl Router {
                 self.hosting.applied(node, shard, version);
                 self.hosting.release_held(now, port);
             }
+            // `handle_message` has told the windows.
+            Message::Room { .. } => {}
         }
     }
 

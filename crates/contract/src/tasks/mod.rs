@@ -10,9 +10,14 @@
 //! Invariant: a task runs only inside [`Tasks::poll_done`]. An owner that stops calling builds no further answers.
 //! Bound: the owner limits [`Tasks::count`] and [`Tasks::held_bytes`], and stops reading requests at its limits.
 
+mod leases;
+
+pub use leases::Unsent;
+
 use crate::login::{self, Question, Verdict};
 use crate::{Limits, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
+use leases::Leases;
 use model::random::Random;
 use model::{Now, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +32,8 @@ pub const TICKET_MIN: u64 = 1 << 62;
 pub const OWN_WATCH_MIN: u64 = 1 << 63;
 /// Reads leave in waves of this size, and a wave waits until tasks have taken the last wave's records.
 const WAVE_READS_MAX: usize = 16;
+/// A task that waits with records has them in up to two forms, such as a message and the batch of its retry.
+const WORKING_COPIES: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskId(u64);
@@ -34,7 +41,18 @@ pub struct TaskId(u64);
 /// The running tasks of one session or service. Each task ends with a `T`.
 pub struct Tasks<T> {
     state: Shared<State>,
-    running: BTreeMap<TaskId, Pin<Box<dyn Future<Output = T> + Send>>>,
+    running: BTreeMap<TaskId, Running<T>>,
+    /// The sum over `running`.
+    taken_bytes: usize,
+    leases: Leases,
+    /// The task that ended last.
+    ended: Option<TaskId>,
+}
+
+struct Running<T> {
+    future: Pin<Box<dyn Future<Output = T> + Send>>,
+    /// The records that the task works with: its last read or poll, or all its searches since then.
+    taken_bytes: usize,
 }
 
 /// A task's access to the kernel, the time and the driver. Clones belong to the same task.
@@ -83,6 +101,8 @@ struct State {
     asks: BTreeMap<Ticket, (TaskId, Option<Reply>)>,
     /// Record bytes in the replies of `asks`.
     held_bytes: usize,
+    /// [`Running::taken_bytes`] of the task that runs.
+    taken_bytes: usize,
     watches: BTreeSet<(u64, TaskId)>,
     timers: BTreeMap<(u64, u64), TaskId>,
     questions: VecDeque<(TaskId, Question)>,
@@ -104,12 +124,14 @@ impl<T> Tasks<T> {
             wave: BTreeSet::new(),
             asks: BTreeMap::new(),
             held_bytes: 0,
+            taken_bytes: 0,
             watches: BTreeSet::new(),
             timers: BTreeMap::new(),
             questions: VecDeque::new(),
             verdicts: BTreeMap::new(),
         };
-        Tasks { state: Shared::new(state), running: BTreeMap::new() }
+        let (running, leases) = Default::default();
+        Tasks { state: Shared::new(state), running, taken_bytes: 0, leases, ended: None }
     }
 
     /// Adds a task that acts as `ctx`. The future first runs in the next [`Tasks::poll_done`].
@@ -118,7 +140,8 @@ impl<T> Tasks<T> {
         F: Future<Output = T> + Send + 'static,
     {
         let id = TaskId(self.state.lock().next_number());
-        self.running.insert(id, Box::pin(start(Task { ctx, id, state: self.state.clone() })));
+        let future = Box::pin(start(Task { ctx, id, state: self.state.clone() }));
+        self.running.insert(id, Running { future, taken_bytes: 0 });
         self.state.lock().ready.insert(id);
         id
     }
@@ -130,10 +153,29 @@ impl<T> Tasks<T> {
         state.commands.push_back(Submission { shard, ctx, ticket, command });
     }
 
-    /// Drops a task where the task waits. The task's commands still take effect.
+    /// Drops a task where the task waits. The task's commands still take effect, but its leases return.
     pub fn cancel(&mut self, task: TaskId) {
-        self.running.remove(&task);
+        self.taken_bytes -= self.running.remove(&task).map_or(0, |running| running.taken_bytes);
         self.state.lock().verdicts.remove(&task);
+        let unsent = self.leases.take(task);
+        self.give_back(unsent);
+    }
+
+    /// Takes the leases of the task that [`Tasks::poll_done`] has just returned. Keep them until the answer has left.
+    pub fn take_unsent(&mut self) -> Unsent {
+        self.ended.take().map(|task| self.leases.take(task)).unwrap_or_default()
+    }
+
+    /// Releases the leases of an answer that will never reach its client. The deliveries do not count.
+    pub fn give_back(&mut self, unsent: Unsent) {
+        self.leases.give_back(unsent);
+    }
+
+    /// The client is gone. Returns the commands that release every lease which the client has not got.
+    pub fn handle_end(&mut self) -> Vec<Submission> {
+        self.take_unsent();
+        self.leases.give_all_back();
+        std::mem::take(&mut self.leases.releases).into()
     }
 
     /// Shows tasks the time and the catalog, and fires due timers. Call this in every `handle_*` of the owner.
@@ -151,7 +193,9 @@ impl<T> Tasks<T> {
     /// Passes a reply to its task. Ignores a ticket that no task waits for.
     pub fn handle_reply(&mut self, ticket: Ticket, reply: Reply) {
         let state = &mut *self.state.lock();
-        if let Some((task, place)) = state.asks.get_mut(&ticket) {
+        let ask = state.asks.get_mut(&ticket);
+        self.leases.note_reply(ticket, ask.as_ref().map(|(task, _)| *task), &reply);
+        if let Some((task, place)) = ask {
             state.held_bytes += record_bytes(&reply);
             *place = Some(reply);
             state.ready.insert(*task);
@@ -200,23 +244,38 @@ impl<T> Tasks<T> {
     /// Runs ready tasks until one task ends. `None` means that every task waits.
     pub fn poll_done(&mut self) -> Option<(TaskId, T)> {
         loop {
-            let task = self.state.lock().ready.pop_first()?;
-            let Some(future) = self.running.get_mut(&task) else { continue };
-            if let Poll::Ready(outcome) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            let mut state = self.state.lock();
+            let task = state.ready.pop_first()?;
+            let Some(running) = self.running.get_mut(&task) else { continue };
+            state.taken_bytes = running.taken_bytes;
+            self.taken_bytes -= running.taken_bytes;
+            drop(state);
+            if let Poll::Ready(outcome) = running.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 self.running.remove(&task);
+                // An owner that does not ask for the leases has taken over their care.
+                self.take_unsent();
+                self.ended = Some(task);
                 return Some((task, outcome));
             }
+            running.taken_bytes = self.state.lock().taken_bytes;
+            self.taken_bytes += running.taken_bytes;
         }
     }
 
     /// Returns the next command. Commands leave in the order of their submission, but reads wait for their wave.
     pub fn poll_command(&mut self) -> Option<Submission> {
+        if let Some(release) = self.leases.releases.pop_front() {
+            return Some(release);
+        }
         let state = &mut *self.state.lock();
         if state.wave.is_empty() {
             while state.wave.len() < WAVE_READS_MAX
                 && let Some(read) = state.waiting_reads.pop_front()
             {
                 if state.asks.contains_key(&read.ticket) {
+                    if let Command::Acquire(acquire) = &read.command {
+                        self.leases.note_poll(read.ticket, read.shard, &read.ctx, acquire);
+                    }
                     state.wave.insert(read.ticket);
                     state.commands.push_back(read);
                 }
@@ -235,9 +294,9 @@ impl<T> Tasks<T> {
         self.state.lock().timers.first_key_value().map(|((due_us, _), _)| *due_us)
     }
 
-    /// Bytes of records that have arrived and that no task has taken yet.
+    /// Bytes of records that wait for their task, or that a waiting task works with.
     pub fn held_bytes(&self) -> usize {
-        self.state.lock().held_bytes
+        self.state.lock().held_bytes + WORKING_COPIES * self.taken_bytes
     }
 
     pub fn count(&self) -> usize {
@@ -397,7 +456,13 @@ impl Future for Asked {
     fn poll(self: Pin<&mut Asked>, _: &mut Context<'_>) -> Poll<Reply> {
         let mut state = self.state.lock();
         let has_arrived = matches!(state.asks.get(&self.ticket), Some((_, Some(_))));
-        has_arrived.then(|| state.end_ask(self.ticket)).flatten().map_or(Poll::Pending, Poll::Ready)
+        let Some(reply) = has_arrived.then(|| state.end_ask(self.ticket)).flatten() else { return Poll::Pending };
+        match reply {
+            Reply::Found(_) => state.taken_bytes += record_bytes(&reply),
+            Reply::Read(_) | Reply::Acquired(_) => state.taken_bytes = record_bytes(&reply),
+            _ => {}
+        }
+        Poll::Ready(reply)
     }
 }
 

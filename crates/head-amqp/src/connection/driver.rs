@@ -194,6 +194,7 @@ impl Connection {
 
     fn handle_notice(&mut self, now: Now, notice: Notice) {
         match notice {
+            Notice::Demand(_) => {}
             Notice::ConsumerGone(consumer) => {
                 if let Some((channel, number)) = self.consumers.remove(consumer) {
                     self.forget_reply_to(channel, number);

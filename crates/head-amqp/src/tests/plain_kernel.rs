@@ -542,7 +542,7 @@ impl PlainKernel {
             assert_eq!(holder, me, "somebody else's");
             let name = line.queue.name.clone();
             match settle.how {
-                SettleAction::Ack => {}
+                SettleAction::Ack | SettleAction::Drop(_) => {}
                 SettleAction::Reject => self.dead_letter(&name, kept, SettleReason::Rejected),
                 SettleAction::Release => {
                     let ledger = &line.queue.settings.ledger;

@@ -284,6 +284,10 @@ impl Coordinator for Configs {
         matches!(input.first(), Some(0 | 2))
     }
 
+    fn is_query(&self, input: &Bytes) -> bool {
+        self.only_reads(input)
+    }
+
     fn note(&self, key: &Bytes) -> Option<Bytes> {
         let key = read_key(key)?;
         note(&key, self.given.get(&key)?).value

@@ -368,6 +368,11 @@ impl Ask {
         // Heartbeat, FetchOffsets, Describe, List.
         matches!(bytes.first(), Some(2 | 5 | 7 | 8))
     }
+
+    /// True for FetchOffsets, Describe and List, which change not even a timer.
+    pub fn is_query(bytes: &Bytes) -> bool {
+        matches!(bytes.first(), Some(5 | 7 | 8))
+    }
 }
 
 #[cfg(test)]

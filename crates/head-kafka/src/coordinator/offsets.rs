@@ -24,6 +24,9 @@ use model::TopicId;
 use model::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A request may name a partition again, at 4 bytes for up to 4 KiB of metadata. More repetition fails the request.
+const REPEATED_BYTES_MAX: usize = 256 * 1024;
+
 /// Limit on the notes of one commit or group deletion. Leaves room for the decision's other notes.
 pub const NOTES_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
 
@@ -204,6 +207,10 @@ pub fn commit_codes(commit: &Commit, code: impl Fn(i32, &Text) -> ErrorCode) -> 
     Answer::Committed(CommitDone { topics: commit.topics.iter().map(of_topic).collect() })
 }
 
+fn metadata_bytes<'a>(offsets: impl Iterator<Item = &'a Committed>) -> usize {
+    offsets.map(|committed| committed.metadata.as_str().len()).sum()
+}
+
 /// OffsetFetch. A missing group has no offsets. The classic protocol does not check the caller's membership.
 pub fn fetch(group: Option<&Group>, fetch: &FetchOffsets) -> Answer {
     let of_partition = |partition: i32, committed: Option<&Committed>| OffsetOfPartition {
@@ -217,6 +224,13 @@ pub fn fetch(group: Option<&Group>, fetch: &FetchOffsets) -> Answer {
             let find = |topic: &PartitionsOfTopic, partition: i32| {
                 group.and_then(|group| group.offsets.get(&(TopicId(topic.topic_id), partition)))
             };
+            let asked = topics.iter().flat_map(|topic| topic.partitions.iter().filter_map(|index| find(topic, *index)));
+            if let Some(repeated_bytes) = metadata_bytes(asked).checked_sub(REPEATED_BYTES_MAX)
+                && repeated_bytes > metadata_bytes(group.into_iter().flat_map(|group| group.offsets.values()))
+            {
+                let error_code = ErrorCode::PolicyViolation.number();
+                return Answer::FetchedOffsets(FetchedOffsets { error_code, topics: Vec::new() });
+            }
             let of_topic = |topic: &PartitionsOfTopic| OffsetsOfTopic {
                 topic_id: topic.topic_id,
                 partitions: topic

@@ -546,6 +546,18 @@ fn groups_are_described_listed_and_deleted() {
 }
 
 #[test]
+fn a_repeated_partition_cannot_multiply_its_metadata() {
+    let [mut a, _] = members(1);
+    assert_eq!(commit(&mut a, NEWEST, "g", (-1, ""), &[("t", 0, 1)]), [0]);
+    for (count, code) in [(2, 0), (70_000, 44)] {
+        let topic = OffsetFetchRequestTopics::default().with_name(text("t").into());
+        let topics = Some(vec![topic.with_partition_indexes(vec![0; count])]);
+        let group = OffsetFetchRequestGroup::default().with_group_id(text("g").into()).with_topics(topics);
+        assert_eq!(a.call(8, &OffsetFetchRequest::default().with_groups(vec![group])).groups[0].error_code, code);
+    }
+}
+
+#[test]
 fn offsets_of_topics_that_nobody_subscribes_to_can_be_deleted() {
     let [mut a, _] = members(1);
     assert_eq!(commit(&mut a, NEWEST, "g", (-1, ""), &[("t", 0, 1), ("t", 1, 2)]), [0, 0]);

@@ -19,6 +19,7 @@ use crate::wire::properties::{self, SUBSCRIPTION_ID, TOPIC_ALIAS, Value};
 use crate::wire::{Qos, as_text};
 use kernel::Command;
 use kernel::auth::{Action, Resource};
+use kernel::demand::{deliveries_price, record_price};
 use kernel::drops::DropReason;
 use kernel::queue::{Atomic, Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::queue_ledger::ConsumerId;
@@ -120,7 +121,7 @@ impl Connection {
         }
         self.replay.note_delivery();
         let outbound = &mut self.outbound;
-        outbound.waiting_bytes += deliveries.iter().map(|delivery| delivery.room_bytes as usize).sum::<usize>();
+        outbound.waiting_bytes += deliveries_price(&deliveries) as usize;
         if outbound.waiting.is_empty() {
             outbound.waiting = deliveries.into()
         } else {
@@ -307,7 +308,7 @@ impl Connection {
 
     fn owe_credit(&mut self, delivery: &Delivery, pass: &mut Pass) {
         let bytes = u64::from(delivery.room_bytes);
-        self.outbound.waiting_bytes -= bytes as usize;
+        self.outbound.waiting_bytes -= record_price(delivery.record.len()) as usize;
         match (consumer_of(delivery), pass.share_credit.last_mut()) {
             (0, _) => self.outbound.owed_bytes += bytes,
             (consumer, Some((last, owed))) if *last == consumer => *owed += bytes,

@@ -193,7 +193,11 @@ impl Coordinator for Registry {
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
-        input.first() == Some(&1)
+        matches!(input.first(), Some(&(1 | verbs::QUERY)))
+    }
+
+    fn is_query(&self, input: &Bytes) -> bool {
+        input.first() == Some(&verbs::QUERY)
     }
 
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

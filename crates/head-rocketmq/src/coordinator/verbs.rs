@@ -161,6 +161,9 @@ pub struct Half {
     pub immunity_ms: Option<u64>,
 }
 
+/// Marks a verb that changes nothing, and whose answer may be large.
+pub(super) const QUERY: u8 = 2;
+
 impl Verb {
     /// Verbs that store nothing are served on a full disk too, so consumers can still join and read.
     fn stores(&self) -> bool {
@@ -180,9 +183,17 @@ impl Verb {
         )
     }
 
-    /// The input of a [`Command::Coordinator`].
+    fn is_query(&self) -> bool {
+        use Verb::{Clients, Group, Groups, Members, Offsets, Subscription, Values};
+        matches!(
+            self,
+            Group { .. } | Groups | Offsets { .. } | Clients(_) | Members { .. } | Subscription { .. } | Values { .. }
+        )
+    }
+
+    /// The input of a [`Command::Coordinator`]. The first byte is 0 for a verb that stores, [`QUERY`], or else 1.
     pub fn encode(&self, attachment: &[u8]) -> Bytes {
-        seal_after(vec![u8::from(!self.stores())], self, attachment)
+        seal_after(vec![if self.is_query() { QUERY } else { u8::from(!self.stores()) }], self, attachment)
     }
 }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use contract::grpc::{self, Answer, Framed, Request, Service};
 use contract::login::{Question, Verdict};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
-use contract::tasks::{Shared, TaskId};
+use contract::tasks::{Shared, TaskId, Unsent};
 use contract::view::ClientView;
 use contract::{CallId, Close, Event, Limits, Machine, Part, Peer, Served, Submission};
 use core::net::SocketAddr;
@@ -64,6 +64,8 @@ pub struct Session {
     asking: VecDeque<(TaskId, bool)>,
     answers: VecDeque<Part<Answer>>,
     answer_bytes: usize,
+    /// The leases in the answers that have not left the node.
+    unsent: BTreeMap<CallId, Unsent>,
     /// Tasks may be ready, but had to wait for the client to read.
     is_paused: bool,
     served: VecDeque<Served>,
@@ -132,6 +134,13 @@ impl Machine for Session {
         self.remove_call(now, id);
         self.answers.retain(|part| part.call != id);
         self.answer_bytes = self.answers.iter().map(part_bytes).sum();
+        if let Some(unsent) = self.unsent.remove(&id) {
+            self.give_back(unsent);
+        }
+    }
+
+    fn handle_delivered(&mut self, id: CallId) {
+        self.unsent.remove(&id);
     }
 
     fn poll_answer(&mut self) -> Option<Part<Answer>> {
@@ -200,9 +209,11 @@ impl contract::Session for Session {
         true
     }
 
-    /// Consumers outlive a restart of the node, so a stop keeps their leases.
+    /// Consumers outlive a restart of the node, so a stop keeps the leases that they have got.
     fn handle_end(&mut self) -> Vec<Submission> {
-        if self.is_stopping { Vec::new() } else { self.members.lock().parting_commands() }
+        std::mem::take(&mut self.unsent).into_values().for_each(|unsent| self.give_back(unsent));
+        let parting = if self.is_stopping { Vec::new() } else { self.members.lock().parting_commands() };
+        parting.into_iter().chain(self.tasks.handle_end()).collect()
     }
 
     fn poll_question(&mut self) -> Option<Question> {
@@ -277,6 +288,7 @@ impl Session {
             asking: VecDeque::new(),
             answers: VecDeque::new(),
             answer_bytes: 0,
+            unsent: BTreeMap::new(),
             is_paused: false,
             served: VecDeque::new(),
             heard_us: peer.now.mono_us,
@@ -375,6 +387,11 @@ impl Session {
 
     fn finish(&mut self, now: Now, catalog: &Catalog, task: TaskId, outcome: Result<Response, Status>) {
         let Some(running) = self.release(task) else { return };
+        match self.tasks.take_unsent() {
+            unsent if unsent.is_empty() => {}
+            unsent if outcome.is_ok() => drop(self.unsent.insert(running.call, unsent)),
+            unsent => self.give_back(unsent),
+        }
         let Some(call) = self.calls.get_mut(&running.call) else { return };
         call.tasks.remove(&task);
         if matches!(running.method, Method::Telemetry | Method::Heartbeat) {
@@ -399,6 +416,14 @@ impl Session {
         if is_last {
             self.remove_call(now, running.call);
         }
+    }
+
+    /// Ends the renewal and the leases of an answer that the client will never get.
+    fn give_back(&mut self, unsent: Unsent) {
+        for member in self.members.lock().by_id.values_mut().filter(|member| !member.leases.is_empty()) {
+            unsent.receipts().for_each(|receipt| drop(member.leases.remove(receipt)));
+        }
+        self.tasks.give_back(unsent);
     }
 
     fn listen(&mut self, cell: ShardId, ctx: Arc<Ctx>) {

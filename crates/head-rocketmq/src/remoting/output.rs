@@ -4,6 +4,7 @@
 use super::refusal::Refusal;
 use super::wire::{FRAME_BYTES_MAX, Frame, RESPONSE, ReturnAddress, code};
 use bytes::Bytes;
+use contract::tasks::Unsent;
 use std::collections::VecDeque;
 
 /// At this size the session stops reading requests and stops building responses.
@@ -18,6 +19,10 @@ pub(super) struct Output {
     piece_bytes: usize,
     /// Follows `pieces`.
     open: Vec<u8>,
+    /// The number of pieces that the driver has taken.
+    taken_count: usize,
+    /// The leases of responses that have not left the node, each with the number of pieces up to the response's end.
+    leases: VecDeque<(usize, Unsent)>,
 }
 
 impl Output {
@@ -42,15 +47,30 @@ impl Output {
 
     pub fn pop(&mut self) -> Option<Bytes> {
         let piece = self.pieces.pop_front().inspect(|piece| self.piece_bytes -= piece.len());
-        piece.or_else(|| (!self.open.is_empty()).then(|| std::mem::take(&mut self.open).into()))
+        let piece = piece.or_else(|| (!self.open.is_empty()).then(|| std::mem::take(&mut self.open).into()));
+        piece.inspect(|_| self.taken_count += 1)
     }
 
-    /// The size of the frames with large bodies.
-    pub fn record_bytes(&self) -> usize {
-        self.piece_bytes
+    /// Keeps the leases of the last response until that response has left the node.
+    pub fn keep_leases(&mut self, unsent: Unsent) {
+        if !unsent.is_empty() {
+            self.leases.push_back((self.taken_count + self.pieces.len() + usize::from(!self.open.is_empty()), unsent));
+        }
+    }
+
+    pub fn handle_sent(&mut self, unsent_count: usize) {
+        while self.leases.pop_front_if(|(end, _)| *end + unsent_count <= self.taken_count).is_some() {}
+    }
+
+    pub fn take_leases(&mut self) -> impl Iterator<Item = Unsent> {
+        self.leases.drain(..).map(|(_, unsent)| unsent)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.piece_bytes + self.open.len()
     }
 
     pub fn is_full(&self) -> bool {
-        self.piece_bytes + self.open.len() >= BYTES_MAX
+        self.bytes() >= BYTES_MAX
     }
 }

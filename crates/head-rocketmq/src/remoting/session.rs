@@ -195,7 +195,12 @@ impl Session {
             match (done, self.open.remove(&task)) {
                 (Done::Responded(response), Some(open)) => {
                     self.load.remove(open);
-                    self.respond(now, open, response);
+                    let unsent = self.tasks.take_unsent();
+                    if self.send_response(now, open, response) == code::SUCCESS && !open.to.is_one_way {
+                        self.output.keep_leases(unsent);
+                    } else {
+                        self.tasks.give_back(unsent);
+                    }
                 }
                 (Done::Pushed(broker, pushed), _) => self.handle_push(now, &broker, pushed),
                 (Done::Responded(_), None) => unreachable!("every request's task is in `open`"),
@@ -207,10 +212,16 @@ impl Session {
     }
 
     fn respond(&mut self, now: Now, open: Open, response: Response) {
+        self.send_response(now, open, response);
+    }
+
+    /// Returns the code that the client gets.
+    fn send_response(&mut self, now: Now, open: Open, response: Response) -> i32 {
         let mut frame = response.unwrap_or_else(Refusal::into_frame);
         self.output.respond(open.to, &mut frame);
         let took_us = now.mono_us.saturating_sub(open.began_us);
         self.served.push_back(Served { api: open.api, error_code: frame.code, count: 1, took_us });
+        frame.code
     }
 
     fn handle_push(&mut self, now: Now, broker: &Broker, pushed: Result<Pushed, Error>) {
@@ -306,6 +317,10 @@ impl Stream for Session {
         // Paused tasks resume in the call that makes room, because the driver looks for commands after taking output.
         self.output.pop().inspect(|_| self.run_tasks(now))
     }
+
+    fn handle_sent(&mut self, unsent_count: usize) {
+        self.output.handle_sent(unsent_count);
+    }
 }
 
 impl contract::Session for Session {
@@ -349,6 +364,11 @@ impl contract::Session for Session {
 
     fn handle_throttle(&mut self, until_us: u64) {
         self.heard_us = self.heard_us.max(until_us);
+    }
+
+    fn handle_end(&mut self) -> Vec<Submission> {
+        self.output.take_leases().for_each(|unsent| self.tasks.give_back(unsent));
+        self.tasks.handle_end()
     }
 
     fn poll_question(&mut self) -> Option<Question> {
@@ -400,7 +420,7 @@ impl contract::Session for Session {
     }
 
     fn held_bytes(&self) -> usize {
-        self.tasks.held_bytes() + self.output.record_bytes()
+        self.tasks.held_bytes() + self.output.bytes()
     }
 
     fn waits_for_others(&self) -> bool {

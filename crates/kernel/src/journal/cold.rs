@@ -173,6 +173,7 @@ struct Lane {
     tags: BTreeSet<u64>,
     bytes: u64,
     waiting: VecDeque<Fetch>,
+    waiting_bytes: u64,
 }
 
 impl Lane {
@@ -193,7 +194,8 @@ impl Lane {
     }
 
     fn take_fitting(&mut self) -> Option<Fetch> {
-        if self.fits(&self.waiting.front()?.range) { self.waiting.pop_front() } else { None }
+        let fetch = if self.fits(&self.waiting.front()?.range) { self.waiting.pop_front() } else { None };
+        fetch.inspect(|fetch| self.waiting_bytes -= u64::from(fetch.range.bytes()))
     }
 }
 
@@ -204,6 +206,8 @@ pub(crate) struct Cold {
     under_way: BTreeMap<u64, BlobUse>,
     /// The second lane reads evicted segments.
     lanes: [Lane; 2],
+    /// The size of the scratch files that are being read.
+    scratch_bytes: u64,
     aheads: usize,
     pub(super) ahead: ReadAhead,
     /// The read-ahead expiry timer is armed.
@@ -216,10 +220,16 @@ impl Cold {
             next_tag: 0,
             under_way: BTreeMap::new(),
             lanes: Default::default(),
+            scratch_bytes: 0,
             aheads: 0,
             ahead: ReadAhead::new(read_ahead_bytes_max),
             timer_set: false,
         }
+    }
+
+    /// The size of the reads that are queued or in flight, without prefetches.
+    pub(super) fn reading_bytes(&self) -> u64 {
+        self.scratch_bytes + self.lanes.iter().map(|lane| lane.bytes + lane.waiting_bytes).sum::<u64>()
     }
 
     fn waiting(&self) -> impl Iterator<Item = &Fetch> {
@@ -245,6 +255,7 @@ impl Cold {
         // A search holds a slot that only the end of the search frees.
         for lane in &mut self.lanes {
             lane.waiting.retain(|fetch| fetch.holder != holder || matches!(fetch.ask, FetchPurpose::Search { .. }));
+            lane.waiting_bytes = lane.waiting.iter().map(|fetch| u64::from(fetch.range.bytes())).sum();
         }
         for what in self.under_way.values_mut() {
             if let BlobUse::Fetch(Fetch { holder: of, ask: FetchPurpose::Read(read), .. }) = what
@@ -319,10 +330,14 @@ impl Journal {
         self.fetch(Fetch { holder, ticket, range, ask: FetchPurpose::Read(read), goes_on, ahead_bytes: 0 });
     }
 
+    /// The blocks of a durable queue from `key` on: as many as fit into `bytes_max`, and at least one.
+    pub(crate) fn queue_blocks(&self, id: PartitionId, key: u64, bytes_max: u64) -> Option<BlockRange> {
+        read::blocks_from(self.state.partitions.get(id)?, &self.segments, Offset(key), bytes_max)
+    }
+
     /// Reads a durable queue's records from segments, starting at `key`.
-    pub(crate) fn read_for_queue(&mut self, id: PartitionId, key: u64) -> QueueRead {
-        let blocks = |partition| read::blocks_from(partition, &self.segments, Offset(key), COLD_READ_BYTES_MAX);
-        let Some(range) = self.state.partitions.get(id).and_then(blocks) else { return QueueRead::NothingStored };
+    pub(crate) fn read_for_queue(&mut self, id: PartitionId, key: u64, bytes_max: u64) -> QueueRead {
+        let Some(range) = self.queue_blocks(id, key, bytes_max) else { return QueueRead::NothingStored };
         self.fetch_for(range.one_piece(), FetchPurpose::Queue { key })
     }
 
@@ -356,6 +371,7 @@ impl Journal {
     /// Reads a scratch file; [`QueueIo::ScratchGot`] follows.
     pub(crate) fn get_scratch(&mut self, away: ScratchFile) {
         let get = BlobOp::Get { name: self.scratch_name(away.number), at: 0, len: away.bytes };
+        self.cold.scratch_bytes += u64::from(away.bytes);
         self.start_blob(BlobUse::ScratchGet(away), get);
     }
 
@@ -374,6 +390,7 @@ impl Journal {
         } else if lane.waiting.len() >= WAITING_MAX {
             self.answer_fetch_error(&fetch, ReadError::Storage);
         } else {
+            lane.waiting_bytes += u64::from(fetch.range.bytes());
             lane.waiting.push_back(fetch);
         }
     }
@@ -463,7 +480,10 @@ impl Journal {
             (BlobUse::ScratchPut { number }, BlobDone::Put(outcome)) => {
                 return Some(QueueIo::ScratchPut { number, is_written: outcome.is_ok() });
             }
-            (BlobUse::ScratchGet(away), BlobDone::Got(got)) => return Some(QueueIo::ScratchGot { away, got }),
+            (BlobUse::ScratchGet(away), BlobDone::Got(got)) => {
+                self.cold.scratch_bytes -= u64::from(away.bytes);
+                return Some(QueueIo::ScratchGot { away, got });
+            }
             (BlobUse::Reserve, BlobDone::Reserved(outcome)) => self.reserved(now, outcome),
             (BlobUse::UseReserve, BlobDone::Reserved(_)) => {}
             (what, done) => debug_assert!(false, "{what:?} was answered with {done:?}"),

@@ -7,6 +7,7 @@
 //! A just-published record is in the open frame, whose bytes can be shared only after it closes. Its delivery gets the
 //! bytes at that point, which is always before it may leave.
 
+use crate::demand::record_price;
 use crate::effect::Effect;
 use crate::journal::Journal;
 use crate::log::tail::Tail;
@@ -29,11 +30,18 @@ pub(super) struct PendingDelivery {
     /// Indexes of the deliveries whose records carry metadata.
     with_meta: Vec<usize>,
     lsn: Lsn,
+    /// The fetch memory of the deliveries.
+    price: u64,
 }
 
 impl PendingDelivery {
     pub(super) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> PendingDelivery {
-        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), with_meta: Vec::new(), lsn: Lsn(0) }
+        let (deliveries, open, with_meta) = Default::default();
+        PendingDelivery { holder, take, deliveries, open, with_meta, lsn: Lsn(0), price: 0 }
+    }
+
+    pub(super) fn price(&self) -> u64 {
+        self.price
     }
 
     /// The newest frame that holds one of the records.
@@ -44,6 +52,7 @@ impl PendingDelivery {
     /// Adds a delivery. Returns true if some delivery now waits for bytes of the open frame.
     fn push(&mut self, tail: &Tail, mut delivery: Delivery, place: RecordPlace) -> bool {
         self.lsn = self.lsn.max(place.lsn);
+        self.price += record_price(place.fields.bytes());
         if place.has_record_meta {
             self.with_meta.push(self.deliveries.len());
         }
@@ -131,6 +140,15 @@ pub(crate) enum RecordBytes {
     Here(Bytes),
     /// A range in the body of the open frame.
     Open(Range<usize>),
+}
+
+impl RecordBytes {
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            RecordBytes::Here(bytes) => bytes.len(),
+            RecordBytes::Open(range) => range.len(),
+        }
+    }
 }
 
 /// Where the record of a delivery is stored.

@@ -7,25 +7,39 @@ use crate::auth::Action;
 use crate::command::Ctx;
 use crate::effect::Effect;
 use crate::find::{Find, FindError, Found};
-use crate::journal::Journal;
 use crate::journal::cold::{FetchPurpose, QueueRead};
 use crate::journal::find_line::{Asker, FindRead};
+use crate::journal::{Journal, Starved};
 use crate::log::append::allowed;
+use crate::log::partition::Partition;
 use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::log::scan::{Scan, ScanFor};
 use crate::log::term_search::{Step, TermSearch};
 use crate::reply::Reply;
 use crate::segments::Work;
 use bytes::Bytes;
-use model::{Offset, Ticket};
+use model::{HolderId, Offset, Ticket};
 
 impl Journal {
     pub(crate) fn find(&mut self, ctx: &Ctx, ticket: Ticket, find: Find) {
+        let is_denied = |partition: &Partition| !allowed(ctx, &partition.hosted, Action::Read);
+        if self.state.partitions.get(find.partition).is_some_and(is_denied) {
+            return self.reply_after(
+                self.state.placement_lsn,
+                ctx.holder,
+                ticket,
+                Reply::Found(Err(FindError::Denied)),
+            );
+        }
+        self.line_up_find(ctx.holder, ticket, find);
+    }
+
+    /// Starts a permitted search, or starts it again once memory for its matches is reserved.
+    pub(crate) fn line_up_find(&mut self, holder: HolderId, ticket: Ticket, find: Find) {
         let bytes = size_of::<TermSearch>() + find.term.len();
-        let asker = Asker { holder: ctx.holder, ticket, partition: find.partition, bytes };
+        let asker = Asker { holder, ticket, partition: find.partition, bytes };
         let error = match self.state.partitions.get(find.partition) {
             None => FindError::NotFound,
-            Some(partition) if !allowed(ctx, &partition.hosted, Action::Read) => FindError::Denied,
             Some(_) if !self.finds.has_room_for(asker) => FindError::Overloaded,
             Some(partition) => {
                 return self.finds.push(asker, TermSearch::new(find, partition.stable()));
@@ -45,7 +59,7 @@ impl Journal {
         let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
         let Some(partition) = partition else { return self.end_find(number, Err(FindError::NotFound)) };
         let (range, table) = match search.step(partition, &self.tail, &self.segments) {
-            Step::Done(found) => return self.end_find(number, Ok(found)),
+            Step::Done(found) => return self.end_with_matches(number, search.into_find(), found),
             Step::Scan(pieces, first) => return self.scan_for_term(number, search, pieces, first),
             Step::Pages(range, table) => (range, Some(table)),
             Step::Block(range) => (range, None),
@@ -73,6 +87,20 @@ impl Journal {
     fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset) {
         let task = ScanFor::Term { search, pieces, first };
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
+    }
+
+    /// Only a finished search knows its size. Without memory the search drops its matches, and runs again later.
+    fn end_with_matches(&mut self, number: u64, find: Find, found: Found) {
+        let Some(Asker { holder, ticket, .. }) = self.finds.end(number) else { return };
+        // The second run starts at the newest match, so newer records cannot change its size.
+        let before = found.records.first().map(|newest| Offset(newest.offset.0 + 1));
+        let reply = Reply::Found(Ok(found));
+        let bytes = reply.price();
+        if self.pay(holder, ticket, bytes) {
+            self.reply_after(self.state.placement_lsn, holder, ticket, reply);
+        } else {
+            self.demand(holder, bytes, Starved::Find(ticket, Box::new(Find { before, ..find })));
+        }
     }
 
     fn end_find(&mut self, number: u64, result: Result<Found, FindError>) {

@@ -19,6 +19,7 @@
 mod borrowed;
 mod cold;
 mod deliveries;
+mod demands;
 mod drops;
 mod find_line;
 mod finds;
@@ -33,6 +34,7 @@ mod release;
 mod room;
 mod searches;
 pub(crate) mod spill;
+mod starved;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -46,6 +48,7 @@ pub use known::check_known;
 pub(crate) use ledgers::LedgerSource;
 pub use load::{Loaded, Loader};
 pub(crate) use open::open;
+pub(crate) use starved::{Reservation, Starved};
 pub(crate) use upkeep::Alarm;
 
 use crate::config::ShardConfig;
@@ -72,6 +75,7 @@ pub(crate) struct Journal {
     frame: frame::OpenFrame,
     release: release::Release,
     deliveries: deliveries::Deliveries,
+    demands: starved::Demands,
     watches: watches::Watches,
     cold: cold::Cold,
     searches: searches::Searches,
@@ -185,7 +189,9 @@ impl Journal {
     }
 
     pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        let effect = self.effects.pop_front()?;
+        self.note_leaving(&effect);
+        Some(effect)
     }
 
     /// When the journal next has work, in monotonic microseconds.

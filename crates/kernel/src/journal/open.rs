@@ -93,6 +93,7 @@ pub(crate) fn open(
         release: Release::new(state.applied),
         spill: Spill::new(&checkpoints, epoch, segment_next, leftovers),
         merge: Default::default(),
+        demands: Default::default(),
         compaction: Compaction::new(compacted),
         timers: Wheel::new(now.mono_us),
         cold: Cold::new(config.read_ahead_bytes_max),

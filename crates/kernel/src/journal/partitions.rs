@@ -4,12 +4,12 @@
 //! Owns: which frame each answer waits for. Must not know: the rules of each verb (`log/`), queues, other shards.
 
 use crate::auth::Action;
-use crate::command::{Ctx, Describe, Locate, LocateBy, Read, Trim};
+use crate::command::{Command, Ctx, Describe, Locate, LocateBy, Read, Trim};
 use crate::drops::DropReason;
 use crate::error::{DescribeError, LocateError, ReadError, TrimError};
 use crate::format::v1::entry::Entry;
-use crate::journal::Journal;
 use crate::journal::searches::Search;
+use crate::journal::{Journal, Starved};
 use crate::log::{append, locate, producers, read, trim};
 use crate::reply::{Described, Located, Reply, Trimmed};
 use model::{Lsn, Now, Ticket};
@@ -20,10 +20,20 @@ impl Journal {
             let reply = Reply::Read(Err(ReadError::NotFound));
             return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
         };
-        match read::plan(partition, &self.tail, &self.segments, self.epoch, ctx, &read) {
-            Ok(read::Source::Now(reply)) => self.answer_tail_read(ctx.holder, ticket, &read, reply),
-            Ok(read::Source::Blocks(range)) => self.read_blocks(now, ctx.holder, ticket, range, read),
-            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Read(Err(error))),
+        let source = match read::plan(partition, &self.tail, &self.segments, self.epoch, ctx, &read) {
+            Ok(source) => source,
+            Err(error) => return self.reply_now(ctx.holder, ticket, Reply::Read(Err(error))),
+        };
+        let bytes = source.bytes();
+        if !self.pay(ctx.holder, ticket, bytes) {
+            // Records may arrive while the read waits. The read leaves them out, or it could demand forever.
+            let read = Read { bytes_max: read.bytes_max.min(bytes as u32), ..read };
+            let again = Box::new((ctx.clone(), Command::Read(read)));
+            return self.demand(ctx.holder, bytes, Starved::Command(ticket, again));
+        }
+        match source {
+            read::Source::Now(reply) => self.answer_tail_read(ctx.holder, ticket, &read, reply),
+            read::Source::Blocks(range) => self.read_blocks(now, ctx.holder, ticket, range, read),
         }
     }
 
@@ -107,6 +117,6 @@ impl Journal {
                 (Ok(described), partition.last_lsn)
             }
         };
-        self.reply_after(after, ctx.holder, ticket, Reply::Described(described));
+        self.report_after(after, (ctx, ticket), Reply::Described(described), || Command::Describe(describe));
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Release {
     closed: VecDeque<ClosedFrame>,
     /// Sorted by frame, then by arrival.
     waiting: VecDeque<Waiting>,
+    /// The fetch memory of `waiting`.
+    waiting_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -58,6 +60,17 @@ enum PendingEffect {
 }
 
 impl PendingEffect {
+    fn price(&self) -> u64 {
+        match self {
+            PendingEffect::Published { .. } | PendingEffect::Routed { .. } => 0,
+            PendingEffect::PendingDelivery(pending_delivery) => pending_delivery.price(),
+            PendingEffect::Other(effect) => match &**effect {
+                Effect::Reply { reply, .. } => reply.price(),
+                _ => 0,
+            },
+        }
+    }
+
     fn effect(self) -> Effect {
         match self {
             PendingEffect::Published { holder, ticket, published } => {
@@ -74,7 +87,11 @@ impl PendingEffect {
 
 impl Release {
     pub(super) fn new(durable: Lsn) -> Release {
-        Release { durable, closed: VecDeque::new(), waiting: VecDeque::new() }
+        Release { durable, closed: VecDeque::new(), waiting: VecDeque::new(), waiting_bytes: 0 }
+    }
+
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes
     }
 
     pub(super) fn durable(&self) -> Lsn {
@@ -158,10 +175,12 @@ impl Journal {
     }
 
     fn wait(&mut self, after: Lsn, what: PendingEffect) {
-        let waiting = &mut self.release.waiting;
         if self.failed {
-            self.answer_failed(what.effect());
-        } else if waiting.back().is_none_or(|last| last.after <= after) {
+            return self.answer_failed(what.effect());
+        }
+        self.release.waiting_bytes += what.price();
+        let waiting = &mut self.release.waiting;
+        if waiting.back().is_none_or(|last| last.after <= after) {
             waiting.push_back(Waiting { after, what });
         } else {
             let at = waiting.partition_point(|waiting| waiting.after <= after);
@@ -204,6 +223,7 @@ impl Journal {
         while self.release.waiting.front().is_some_and(|waiting| waiting.after <= through)
             && let Some(waiting) = self.release.waiting.pop_front()
         {
+            self.release.waiting_bytes -= waiting.what.price();
             self.let_out(waiting.after, waiting.what);
         }
         self.spill_step();
@@ -237,6 +257,7 @@ impl Journal {
             return;
         }
         self.effects.push_back(Effect::Fatal(error));
+        self.release.waiting_bytes = 0;
         for waiting in std::mem::take(&mut self.release.waiting) {
             self.answer_failed(waiting.what.effect());
         }

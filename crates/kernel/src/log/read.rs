@@ -37,6 +37,16 @@ pub enum Source {
     Blocks(BlockRange),
 }
 
+impl Source {
+    /// The memory that the read needs.
+    pub fn bytes(&self) -> u64 {
+        match self {
+            Source::Now(reply) => reply.bytes as u64,
+            Source::Blocks(range) => range.bytes().into(),
+        }
+    }
+}
+
 /// The end offset visible at this isolation level.
 pub fn end_of(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {

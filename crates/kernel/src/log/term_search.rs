@@ -61,6 +61,10 @@ impl TermSearch {
         TermSearch { find, hash, before, matches: Vec::new(), match_bytes: 0, read_bytes: 0, table: None }
     }
 
+    pub(crate) fn into_find(self) -> Find {
+        self.find
+    }
+
     fn is_full(&self) -> bool {
         self.matches.len() >= self.find.records_max as usize || self.match_bytes >= self.find.bytes_max as usize
     }

@@ -65,7 +65,11 @@ pub(super) struct Consumer {
     pub(super) attach: Attach,
     pub(super) leases: u32,
     pub(super) lease_bytes: u64,
+    /// The part of the last record that exceeded the byte credit. Returned credit pays this debt first.
+    overdrawn_bytes: u64,
     paused: bool,
+    /// Set while the consumer waits for fetch memory: the place to which the consumer returns.
+    starving: Option<u64>,
     turn: Option<u64>,
     came: u64,
 }
@@ -76,7 +80,7 @@ impl Consumer {
         let by_credit = attach.no_ack
             || (attach.records_max.is_none_or(|max| self.leases < max)
                 && attach.bytes_max.is_none_or(|max| self.lease_bytes < max));
-        !self.paused && by_credit && attach.room_bytes.is_none_or(|room| room > 0)
+        !self.paused && self.starving.is_none() && by_credit && attach.room_bytes.is_none_or(|room| room > 0)
     }
 }
 
@@ -87,6 +91,7 @@ pub(super) struct Consumers {
     row: SmallMap<(Reverse<i32>, u64), ConsumerId>,
     next: u64,
     active: Option<ConsumerId>,
+    starving_count: u32,
 }
 
 impl Consumers {
@@ -131,7 +136,9 @@ impl Consumers {
             return Err(AttachError::TooMany);
         }
         self.next += 1;
-        let consumer = Consumer { attach, leases: 0, lease_bytes: 0, paused: false, turn: None, came: self.next };
+        let (leases, lease_bytes, overdrawn_bytes, paused, starving, turn) = Default::default();
+        let consumer =
+            Consumer { attach, leases, lease_bytes, overdrawn_bytes, paused, starving, turn, came: self.next };
         self.by_id.insert(attach.consumer, consumer);
         self.line_up(attach.consumer);
         if is_single && self.active.is_none() {
@@ -142,6 +149,7 @@ impl Consumers {
 
     pub(super) fn detach(&mut self, id: ConsumerId) -> bool {
         let Some(consumer) = self.by_id.remove(&id) else { return false };
+        self.starving_count -= u32::from(consumer.starving.is_some());
         if let Some(turn) = consumer.turn {
             self.row.remove(&(Reverse(consumer.attach.priority), turn));
         }
@@ -204,7 +212,9 @@ impl Consumers {
             consumer.lease_bytes += u64::from(bytes);
         }
         if let Some(room) = &mut consumer.attach.room_bytes {
-            *room = room.saturating_sub(u64::from(room_bytes(bytes)));
+            let used = u64::from(room_bytes(bytes));
+            consumer.overdrawn_bytes += used.saturating_sub(*room);
+            *room = room.saturating_sub(used);
         }
         if let Some(turn) = consumer.turn {
             let place = (Reverse(consumer.attach.priority), turn);
@@ -231,7 +241,9 @@ impl Consumers {
 
     pub(super) fn add_room(&mut self, id: ConsumerId, bytes: u64) {
         if let Some(consumer) = self.by_id.get_mut(&id) {
-            consumer.attach.room_bytes = consumer.attach.room_bytes.map(|room| room.saturating_add(bytes));
+            let repaid = bytes.min(consumer.overdrawn_bytes);
+            consumer.overdrawn_bytes -= repaid;
+            consumer.attach.room_bytes = consumer.attach.room_bytes.map(|room| room.saturating_add(bytes - repaid));
             self.line_up(id);
         }
     }
@@ -241,6 +253,29 @@ impl Consumers {
             consumer.paused = paused;
             self.line_up(id);
         }
+    }
+
+    pub(super) fn starving_count(&self) -> u32 {
+        self.starving_count
+    }
+
+    /// Stops a consumer whose turn has come, until [`Consumers::feed`].
+    pub(super) fn starve(&mut self, id: ConsumerId) {
+        if let Some(consumer) = self.by_id.get_mut(&id).filter(|consumer| consumer.starving.is_none()) {
+            consumer.starving = Some(consumer.turn.unwrap_or(consumer.came));
+            self.starving_count += 1;
+        }
+    }
+
+    /// Returns a starving consumer to its former place, ahead of every consumer that has not waited as long.
+    pub(super) fn feed(&mut self, id: ConsumerId) {
+        let Some(consumer) = self.by_id.get_mut(&id) else { return };
+        let (Some(former), priority) = (consumer.starving.take(), Reverse(consumer.attach.priority)) else { return };
+        self.starving_count -= 1;
+        if let Some(turn) = consumer.turn.replace(former) {
+            self.row.remove(&(priority, turn));
+        }
+        self.row.insert((priority, former), id);
     }
 
     /// Checks that the rotation and the consumers' recorded positions agree.

@@ -106,6 +106,11 @@ pub enum RecordLookup {
 /// Looks up the records behind a ledger's keys.
 pub trait Records {
     fn look(&self, lane: u8, key: u64) -> RecordLookup;
+
+    /// Pays the fetch memory for giving the record of the last lookup to this consumer, or to a take.
+    fn pay(&self, _consumer: Option<ConsumerId>) -> bool {
+        true
+    }
 }
 
 /// Identifies one lease.
@@ -149,6 +154,17 @@ pub enum Step {
     },
     /// The step reached its discard limit. Yield to other queues and call again.
     Pause,
+    /// Get fetch memory for this consumer, and then call [`Ledger::feed`].
+    Starve(Starving),
+}
+
+/// A consumer whose turn has come, but who has no fetch memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Starving {
+    pub consumer: ConsumerId,
+    pub holder: HolderId,
+    /// An estimate of the memory for the ready records that the consumer's credit allows.
+    pub wanted_bytes: u64,
 }
 
 /// The result of a take.
@@ -158,6 +174,8 @@ pub enum Taken {
     Empty,
     /// The head must be read from disk. Retry afterwards.
     Cold,
+    /// The head needs fetch memory. Retry with the memory.
+    Unpaid,
     /// Perform this step, then retry.
     First(Step),
 }
@@ -427,6 +445,34 @@ impl Ledger {
         }
     }
 
+    /// Stops the consumer whose turn has come. Returns `None` if a consumer starves already for each ready record.
+    #[cold]
+    pub fn starve_next(&mut self) -> Option<Starving> {
+        let (consumer, depth) = (self.turn()?, self.depth());
+        let consumers = &mut self.busy.as_mut()?.consumers;
+        let unclaimed = depth.ready.saturating_sub(consumers.starving_count().into());
+        let next = consumers.get(consumer).filter(|_| unclaimed > 0)?;
+        let (attach, leases) = (next.attach, next.leases);
+        let records_max = attach.records_max.filter(|_| !attach.no_ack).map(|max| max.saturating_sub(leases));
+        let count = records_max.map_or(unclaimed, |max| unclaimed.min(max.into()));
+        // The ledger knows only the sizes of the values. A quarter more covers ordinary keys and headers.
+        let each_bytes = u64::from(super::room_bytes(0)) + depth.ready_bytes / depth.ready;
+        let wanted_bytes = (count * each_bytes).min(attach.room_bytes.unwrap_or(u64::MAX));
+        consumers.starve(consumer);
+        Some(Starving { consumer, holder: attach.holder, wanted_bytes: wanted_bytes + wanted_bytes / 4 })
+    }
+
+    pub fn has_starving(&self) -> bool {
+        self.busy.as_ref().is_some_and(|busy| busy.consumers.starving_count() > 0)
+    }
+
+    /// Gives a starving consumer its turn back.
+    pub fn feed(&mut self, consumer: ConsumerId) {
+        if let Some(busy) = &mut self.busy {
+            busy.consumers.feed(consumer);
+        }
+    }
+
     /// Handles a disconnect: removes the holder's consumers and requeues its leases at their original positions.
     pub fn gone(&mut self, holder: HolderId, out: &mut Vec<Outcome>) {
         let Some(busy) = &mut self.busy else { return };
@@ -499,7 +545,12 @@ impl Ledger {
                 && self.can_deliver(lane, key)
                 && let Some(consumer) = self.turn()
             {
-                return self.give(now, lane, key, meta.bytes, Some(consumer), out).map(Step::Deliver);
+                if records.pay(Some(consumer)) {
+                    return self.give(now, lane, key, meta.bytes, Some(consumer), out).map(Step::Deliver);
+                }
+                if let Some(starving) = self.starve_next() {
+                    return Some(Step::Starve(starving));
+                }
             }
             let depth = self.depth();
             let why = if is_due {
@@ -691,6 +742,9 @@ impl Ledger {
             let is_full = self.busy.as_ref().is_some_and(|busy| busy.leases >= LEASES_MAX);
             if is_full || !self.can_deliver(priority, key) {
                 return Taken::Empty;
+            }
+            if !records.pay(None) {
+                return Taken::Unpaid;
             }
             let by = LeaseOwner::Taken(holder);
             let grant = self.lease_out(priority, key, meta.bytes, holder, out);

@@ -18,6 +18,7 @@ mod tests;
 
 pub use consumers::{Attach, AttachError, ConsumerId, room_bytes};
 pub use ledger::{
-    Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError, Step, Taken,
+    Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError, Starving,
+    Step, Taken,
 };
 pub use outcome::{Outcome, SettleReason};

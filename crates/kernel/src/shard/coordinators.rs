@@ -5,7 +5,7 @@
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
 use crate::backpressure::batch_bytes;
-use crate::command::Ctx;
+use crate::command::{Command, Ctx};
 use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
 use crate::drops::Dropped;
 use crate::error::CoordinatorError;
@@ -53,7 +53,15 @@ impl CoordinatorOps<'_> {
             },
             Some(machine) => {
                 machine.set_room(room_bytes);
-                let decision = machine.handle(now, ctx, ticket, input);
+                let mut decision = machine.handle(now, ctx, ticket, input);
+                let is_own = |reply: &mut (HolderId, Ticket, _)| (reply.0, reply.1) == (ctx.holder, ticket);
+                if machine.is_query(input)
+                    && let Some((.., answer)) = decision.replies.pop_if(is_own)
+                {
+                    let after = self.journal.coordinator_depends_on(which, Lsn(0));
+                    let again = || Command::Coordinator { which, input: input.clone() };
+                    self.journal.report_after(after, (ctx, ticket), Reply::Coordinated(Ok(answer)), again);
+                }
                 return self.decided(now, which, decision);
             }
         };

@@ -23,7 +23,9 @@ mod placements;
 mod producers;
 mod queues;
 
-pub use crate::config::{BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig};
+pub use crate::config::{
+    BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig,
+};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};
@@ -35,7 +37,7 @@ use crate::catalog::Catalog;
 use crate::command::{Command, Condition, Ctx};
 use crate::coordinator::Coordinator;
 use crate::effect::Effect;
-use crate::journal::{self, Alarm, Journal};
+use crate::journal::{self, Alarm, Journal, Reservation, Starved};
 use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
 use crate::outbox::Link;
@@ -50,7 +52,7 @@ use model::storage::{BlobDone, BlobTag, ShardImage, WalDone, WalOpened};
 use model::{HolderId, Now, ShardEpoch, ShardId, Ticket};
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
-use queues::{QueueOps, Queues};
+use queues::{QueueOps, Queues, Taker};
 use std::sync::Arc;
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
@@ -103,6 +105,13 @@ impl Shard {
     pub fn set_access(&mut self, access: Arc<Access>) {
         let before = self.journal.replace_access(access);
         self.queues.with(&mut self.journal).unbind_denied(&before);
+    }
+
+    /// Tells how much fetch memory the shard may use without a reservation until the next call (`demand.rs`).
+    ///
+    /// A driver with a memory budget calls this before each drain, and must answer every [`crate::queue::Demand`].
+    pub fn set_spare_bytes(&mut self, bytes: u64) {
+        self.journal.set_spare_bytes(bytes);
     }
 
     /// The shard's epoch, which grows with every start.
@@ -184,7 +193,27 @@ impl Shard {
                 self.coordinators().coordinate(now, ctx, ticket, which, &input)
             }
             Command::Gone => self.gone(now, ctx.holder),
+            Command::Reserved { demand, bytes } => {
+                self.resume(now, demand, Reservation { holder: ctx.holder, ticket, bytes });
+            }
             command => self.queues().handle(now, ctx, ticket, command),
+        }
+    }
+
+    /// Resumes the work that has waited for this reservation.
+    #[cold]
+    fn resume(&mut self, now: Now, demand: u64, reservation: Reservation) {
+        let holder = reservation.holder;
+        match self.journal.supply(demand, reservation) {
+            None => {}
+            // A starved command is never a `Reserved`, so this recursion ends after one step.
+            Some(Starved::Command(ticket, asked)) => self.dispatch(now, &asked.0, ticket, asked.1),
+            Some(Starved::Find(ticket, find)) => self.journal.line_up_find(holder, ticket, *find),
+            Some(Starved::Poll(ticket, number)) => self.leases(now).feed(holder, ticket, number),
+            Some(Starved::Take { ticket, queue, no_ack }) => {
+                self.queues().take_again(now, Taker { queue, holder, ticket, no_ack });
+            }
+            Some(Starved::Consumer { queue, consumer }) => self.queues().feed(queue, consumer, reservation),
         }
     }
 
@@ -210,6 +239,7 @@ impl Shard {
 
     fn gone(&mut self, now: Now, holder: HolderId) {
         self.journal.unwatch(holder);
+        self.journal.forget_demands(holder);
         self.leases(now).cancel(holder, None);
         self.gate.holder_gone(&mut self.journal, holder);
         self.queues().leave_queues(now, holder);
@@ -321,6 +351,7 @@ impl Shard {
     fn wind_down(&mut self, now: Now) {
         self.end_fanouts(now);
         self.gate.turn_away(&mut self.journal);
+        self.journal.turn_demands_away();
         if !self.journal.has_failed() {
             self.queues().dispatch(now);
         }

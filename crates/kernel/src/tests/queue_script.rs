@@ -235,6 +235,7 @@ impl Script {
 
     pub(super) fn describe_notice(&self, notice: &Notice) -> String {
         match notice {
+            Notice::Demand(demand) => format!("that it needs {} bytes", demand.bytes),
             Notice::ConsumerGone(consumer) => format!("that consumer {} is gone", consumer.0),
             Notice::Late { consumer, lease, lease_ms_max } => {
                 let value = self.leases.iter().find(|(_, known)| *known == lease).map(|((_, value), _)| value);

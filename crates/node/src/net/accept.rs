@@ -8,9 +8,8 @@
 //! connection and backs off. Silent connections also give way when users need their memory.
 
 use crate::net::admission::{Admission, Entrant, Verdict};
-use crate::net::connection::{Bounds, Connection, ConnectionMemory, End, Outcome};
+use crate::net::connection::{Bounds, Connection, End, Outcome};
 use crate::net::driver::{Arrival, Driver};
-use crate::net::fetch_memory::FetchMemory;
 use crate::net::linger;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
 use crate::net::request_memory::RequestMemory;
@@ -45,7 +44,6 @@ pub struct Shared {
     /// The memory for sessions. A head reaches this budget only through its client's [`Peer`].
     pub sessions: Budget,
     pub memory: Arc<RequestMemory>,
-    pub fetch_memory: Arc<FetchMemory>,
     pub info: NodeInfo,
     pub write_stall_us: u64,
     pub request_us_max: u64,
@@ -195,8 +193,7 @@ fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Opti
     };
     let shared = counted.shared.clone();
     let node = shared.node.clone();
-    let memory =
-        ConnectionMemory { requests: shared.memory.share(driver.memory()), fetches: shared.fetch_memory.share() };
+    let memory = shared.memory.share(driver.memory());
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
     let open =

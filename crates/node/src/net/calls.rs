@@ -12,6 +12,7 @@
 use crate::net::accept::{self, Accepted, Shared};
 use crate::net::connection::End;
 use crate::net::driver::Driver;
+use crate::net::fetches::Appetite;
 use crate::net::listener::Bound;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
@@ -140,9 +141,11 @@ fn step<M: JsonMachine>(
     {
         let part = json!({ "call": call.0, "answer": answer, "last": is_last });
         output.extend_from_slice(format!("{part}\n").as_bytes());
+        driver.session.handle_delivered(call);
     }
     send_commands(driver, now);
     driver.report(now);
+    driver.settle_fetches(0, Appetite::Ordinary);
     Ok(())
 }
 

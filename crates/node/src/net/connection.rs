@@ -11,25 +11,26 @@
 //! - Reading stops while more than `output_bytes_max` of output is pending. A client that reads nothing for
 //!   `write_stall_us` is disconnected. Pushed messages stay in the session, where they apply backpressure.
 //! - All connections share one budget for requests and responses (`request_memory.rs`) and another for fetched records
-//!   (`fetch_memory.rs`). Reads wait here for budget. While others wait, a client that holds memory must transfer
-//!   half of its request, or `MOVED_BYTES_MIN` of its records, per `HOLD_US_MAX` or is disconnected.
+//!   (`fetch_memory.rs`). While others wait, a client that holds memory must transfer half of its request per
+//!   `HOLD_US_MAX` or is disconnected. `unsent.rs` has the rule for fetched records.
 //! - An unfinished request has a deadline, even while nobody waits.
 //! - The task yields when its turn is spent. Steps, received bytes and the session's expansions all count as work.
 //! - A panic ends only this connection. The driver counts the panic and tells the shards that the holder is gone.
 
 use crate::net::driver::Driver;
-use crate::net::fetch_memory::FetchShare;
+use crate::net::fetch_memory;
 use crate::net::input::{Allocation, Unfinished};
 use crate::net::mailbox::ConnectionMail;
-use crate::net::request_memory::{self, Held, STEP_BYTES, Share};
+use crate::net::request_memory::{self, Held, Share};
 use crate::net::tls::Tls;
+use crate::net::unsent::Unsent;
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
 use crate::shards::mailbox::ShardMailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use contract::{Close, Stream, Submission};
-use kernel::{Catalog, Command, Reply};
-use model::{Now, Ticket};
+use contract::{Close, Stream};
+use kernel::Catalog;
+use model::Now;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -58,13 +59,8 @@ const MAILBOX_WAIT: Duration = Duration::from_millis(1);
 /// Timer duration when no deadline is pending.
 const FAR_AWAY: Duration = Duration::from_secs(3600);
 
-/// Time that the privileged connection has to drain its response while others wait for fetch memory.
-const PRIVILEGED_US_MAX: u64 = 5_000_000;
-
-/// While others wait for memory, a connection that holds some must transfer `MOVED_BYTES_MIN` in this time. A 64 kbit/s
-/// link is fast enough.
+/// While others wait for memory, a connection that holds some must transfer half of it in this time.
 const HOLD_US_MAX: u64 = 5_000_000;
-const MOVED_BYTES_MIN: usize = STEP_BYTES;
 /// The same time before the login. A first send that waits behind a flood then still meets a client's timeout.
 const STRANGER_HOLD_US_MAX: u64 = 2_000_000;
 /// While others wait, a request may stay outside the budget for this many times the limit above.
@@ -76,6 +72,10 @@ const STRANGER_REQUEST_US_MAX: u64 = 30_000_000;
 const STEP_WORK_BYTES: usize = 16 * 1024;
 /// The work for each byte that TLS or WebSocket consumes. A flood of empty frames consists of such bytes.
 const FRAMING_WORK_BYTES: usize = 32;
+
+/// The reports for one answer may take the whole fetch memory, and this much on a smaller node. A head with a
+/// lower bound of its own can refuse in its protocol instead.
+const ANSWER_BYTES_MIN: u64 = 96 * 1024 * 1024;
 
 /// Limits on one connection.
 #[derive(Clone, Copy, Debug)]
@@ -105,14 +105,6 @@ pub enum Outcome {
     Migrates,
 }
 
-/// A connection's parts of the node's memory budgets.
-pub struct ConnectionMemory {
-    /// Large requests that have not arrived whole.
-    pub requests: Share,
-    /// Answers to reads.
-    pub fetches: FetchShare,
-}
-
 /// One connection, from accept to close.
 pub struct Connection<S: Stream> {
     node: Arc<Node>,
@@ -128,7 +120,7 @@ pub struct Connection<S: Stream> {
     rebalancing: usize,
     bounds: Bounds,
     share: Share,
-    fetch: FetchUsage,
+    unsent: Unsent,
     input: BytesMut,
     allocation: Allocation,
     unfinished: Unfinished,
@@ -165,63 +157,6 @@ pub struct Connection<S: Stream> {
     mail: Vec<ConnectionMail>,
 }
 
-/// This connection's use of the budget in `fetch_memory.rs`.
-struct FetchUsage {
-    share: FetchShare,
-    /// One wave of reads that waits for memory.
-    waiting: Vec<Submission>,
-    waiting_bytes: usize,
-    /// The reads that take leases. A probe has the same kind of reply, but reserves no memory.
-    leasing: Vec<Ticket>,
-    /// Reads in flight. The next two fields hold their reserved bytes and start time.
-    in_flight: usize,
-    in_flight_bytes: usize,
-    since_us: u64,
-    /// Records arrived since output was last collected.
-    came: bool,
-    /// Record bytes that the session held when output was last collected.
-    held_bytes: usize,
-    /// Upper bound on the record bytes in `output`.
-    leaving_bytes: usize,
-    /// Time when the records of `leaving_bytes` entered `output`.
-    leaving_us: u64,
-}
-
-impl FetchUsage {
-    fn new(share: FetchShare) -> FetchUsage {
-        FetchUsage {
-            share,
-            waiting: Vec::new(),
-            waiting_bytes: 0,
-            leasing: Vec::new(),
-            in_flight: 0,
-            in_flight_bytes: 0,
-            since_us: 0,
-            came: false,
-            held_bytes: 0,
-            leaving_bytes: 0,
-            leaving_us: 0,
-        }
-    }
-
-    /// If the reply ends a read, returns whether the reply has records.
-    fn ended_by(&mut self, ticket: Ticket, reply: &Reply) -> Option<bool> {
-        match reply {
-            Reply::Read(outcome) => Some(outcome.as_ref().is_ok_and(|read| read.bytes > 0)),
-            Reply::Acquired(outcome) => {
-                self.leasing.extract_if(.., |leasing| *leasing == ticket).next()?;
-                Some(outcome.as_ref().is_ok_and(|acquired| !acquired.records.is_empty()))
-            }
-            _ => None,
-        }
-    }
-
-    /// The deadline for a privileged connection to drain its records.
-    fn give_up_us(&self) -> Option<u64> {
-        (self.share.is_privileged() && self.leaving_bytes > 0).then(|| self.leaving_us + PRIVILEGED_US_MAX)
-    }
-}
-
 enum Event {
     Delivered,
     Read(io::Result<usize>),
@@ -235,9 +170,8 @@ impl<S: Stream> Connection<S> {
         (stream, tls): (TcpStream, Option<Box<Tls>>),
         driver: Driver<S>,
         bounds: Bounds,
-        memory: ConnectionMemory,
+        share: Share,
     ) -> Connection<S> {
-        let ConnectionMemory { requests: share, fetches: fetch_share } = memory;
         Connection {
             node,
             stream,
@@ -249,7 +183,7 @@ impl<S: Stream> Connection<S> {
             rebalancing: 0,
             bounds,
             share,
-            fetch: FetchUsage::new(fetch_share),
+            unsent: Unsent::default(),
             input: BytesMut::new(),
             allocation: Allocation::default(),
             unfinished: Unfinished::default(),
@@ -323,7 +257,8 @@ impl<S: Stream> Connection<S> {
                 return Outcome::Ended(end);
             }
             let has_output = all_taken && (!self.output.is_empty() || self.output_is_ahead);
-            if has_output || self.input_wanted() || self.driver.memory().is_spent() {
+            if has_output || self.driver.fetches.has_command() || self.input_wanted() || self.driver.memory().is_spent()
+            {
                 tokio::task::yield_now().await;
                 while !self.driver.start_turn() {
                     tokio::task::yield_now().await;
@@ -393,21 +328,11 @@ impl<S: Stream> Connection<S> {
     }
 
     fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
-        match &mail {
-            ConnectionMail::Reply(ticket, reply) => {
-                self.unanswered = self.unanswered.saturating_sub(1);
-                if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
-                    self.note_records(now, has_records);
-                }
+        if let ConnectionMail::Reply(_, reply) = &mail {
+            self.unanswered = self.unanswered.saturating_sub(1);
+            if let Some(took_us) = self.unsent.note_reply(now.mono_us, reply) {
+                self.node.metrics.fetch_read.add_us(took_us);
             }
-            ConnectionMail::Records(_) => self.fetch.came = true,
-            ConnectionMail::Wake(_)
-            | ConnectionMail::Notice(_)
-            | ConnectionMail::Lost(_)
-            | ConnectionMail::Checked(_)
-            | ConnectionMail::Access
-            | ConnectionMail::Describe(_)
-            | ConnectionMail::Close(_) => {}
         }
         self.driver.deliver(now, catalog, mail);
     }
@@ -469,8 +394,7 @@ impl<S: Stream> Connection<S> {
 
     /// Completes a long poll with the records that it has, if other connections wait for memory.
     fn answer_early(&mut self, now: Now) {
-        let waits = self.fetch.in_flight == 0 && self.fetch.waiting.is_empty();
-        if waits && self.fetch.share.is_wanted() && self.driver.session.held_bytes() > 0 {
+        if self.driver.fetches.is_wanted() && !self.unsent.is_reading() && self.driver.session.held_bytes() > 0 {
             let catalog = self.node.catalog.load();
             self.driver.session.handle_event(now, &catalog, contract::Event::MemoryPressure);
         }
@@ -479,37 +403,10 @@ impl<S: Stream> Connection<S> {
     fn send_commands(&mut self, now: Now) {
         while let Some(submission) = self.driver.poll_command(now) {
             self.unanswered += usize::from(submission.command.is_answered());
-            if let Some(bytes_max) = submission.command.fetch_bytes_max() {
-                if matches!(submission.command, Command::Acquire(_)) {
-                    self.fetch.leasing.push(submission.ticket);
-                }
-                // The reads of one wave together fit into one answer.
-                self.fetch.waiting_bytes += bytes_max;
-                self.fetch.waiting.push(submission);
-            } else {
-                self.driver.submit(submission);
-            }
-        }
-        if !self.fetch.waiting.is_empty() && self.fetch.share.may_read(self.fetch.waiting_bytes) {
-            if self.fetch.in_flight == 0 {
-                self.fetch.since_us = now.mono_us;
-            }
-            self.fetch.in_flight += self.fetch.waiting.len();
-            self.fetch.in_flight_bytes += std::mem::take(&mut self.fetch.waiting_bytes);
-            self.fetch.waiting.drain(..).for_each(|read| self.driver.submit(read));
+            self.unsent.note_command(now.mono_us, &submission.command);
+            self.driver.submit(submission);
         }
         self.driver.flush();
-    }
-
-    /// Accounts for a completed read.
-    fn note_records(&mut self, now: Now, has_records: bool) {
-        let fetch = &mut self.fetch;
-        fetch.came |= has_records;
-        fetch.in_flight = fetch.in_flight.saturating_sub(1);
-        if fetch.in_flight == 0 {
-            fetch.in_flight_bytes = 0;
-            self.node.metrics.fetch_read.add_us(now.mono_us.saturating_sub(fetch.since_us));
-        }
     }
 
     /// Moves the session's output to the write queue. Returns whether any output was added.
@@ -532,12 +429,8 @@ impl<S: Stream> Connection<S> {
                 Some(None) => {}
             }
         }
-        let held_bytes = self.driver.session.held_bytes();
-        if held_bytes == 0 && (self.fetch.came || self.fetch.held_bytes > 0) {
-            self.fetch.leaving_bytes = self.output_bytes;
-            self.fetch.leaving_us = now.mono_us;
-        }
-        (self.fetch.held_bytes, self.fetch.came) = (held_bytes, false);
+        let (has_arrivals, grown_to) = (self.driver.fetches.arrived_bytes() > 0, Some(self.output_bytes));
+        self.unsent.note_collected(self.driver.session.held_bytes(), has_arrivals, grown_to.filter(|to| *to > before));
         self.driver.report(now);
         self.output_bytes > before
     }
@@ -658,12 +551,14 @@ impl<S: Stream> Connection<S> {
                 Err(error) => return Err(error),
             }
         }
-        let fetch = &mut self.fetch;
-        fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
-        fetch.share.set(fetch.in_flight_bytes + fetch.held_bytes + fetch.leaving_bytes);
+        // The goodbyes of TLS and WebSocket are pieces too, and would make the session's last piece look unsent.
+        if self.closing.is_none() || self.output.is_empty() {
+            self.driver.session.handle_sent(self.output.len());
+        }
+        self.settle_fetches(now);
         // Records count only against fetch memory, so stalled consumers cannot block producers.
-        self.pay_for_requests(now, self.output_bytes - self.fetch.leaving_bytes);
-        match (self.holds_memory(), self.moved_since_us) {
+        self.pay_for_requests(now, self.output_bytes - self.unsent.leaving_bytes());
+        match (self.share.holds(), self.moved_since_us) {
             (true, None) => self.start_window(now),
             (false, Some(_)) => self.moved_since_us = None,
             _ => {}
@@ -671,9 +566,16 @@ impl<S: Stream> Connection<S> {
         Ok(all_taken)
     }
 
-    /// Whether the connection holds shared memory that only the client's progress can free.
-    fn holds_memory(&self) -> bool {
-        self.share.holds() || self.fetch.leaving_bytes >= STEP_BYTES
+    /// Puts the answers that have not left on the connection's account.
+    fn settle_fetches(&mut self, now: Now) {
+        if self.unsent.gathered_bytes() > 0 {
+            if self.unanswered == 0 || self.driver.session.waits_for_others() {
+                self.unsent.forget_gathered();
+            } else if self.unsent.gathered_bytes() as u64 > self.node.fetch_memory.bytes_max().max(ANSWER_BYTES_MIN) {
+                self.expel(now, fetch_memory::SETTING, "one answer needs more than the whole fetch memory".to_owned());
+            }
+        }
+        self.driver.settle_fetches(self.unsent.settle(now.mono_us), self.unsent.appetite());
     }
 
     fn start_window(&mut self, now: Now) {
@@ -689,7 +591,7 @@ impl<S: Stream> Connection<S> {
     fn hogs_request_memory(&mut self) -> bool {
         let is_wanted = self.share.is_wanted();
         self.privileged_holds = if is_wanted && self.share.is_privileged() { self.privileged_holds + 1 } else { 0 };
-        let output_bytes = self.output_bytes - self.fetch.leaving_bytes;
+        let output_bytes = self.output_bytes - self.unsent.leaving_bytes();
         // A client that waits for the broker is not stalling.
         let owed_bytes = match (self.read_held, self.unanswered) {
             (true, _) => output_bytes,
@@ -697,10 +599,6 @@ impl<S: Stream> Connection<S> {
             (false, _) => output_bytes + self.unfinished.bytes(),
         };
         is_wanted && (self.moved_bytes < owed_bytes / 2 || self.privileged_holds >= PRIVILEGED_HOLDS_MAX)
-    }
-
-    fn hogs_fetch_memory(&self) -> bool {
-        self.fetch.leaving_bytes >= STEP_BYTES && self.moved_bytes < MOVED_BYTES_MIN && self.fetch.share.others_wait()
     }
 
     fn request_end_us(&self) -> Option<u64> {
@@ -720,6 +618,7 @@ impl<S: Stream> Connection<S> {
         self.moved_bytes += count;
         while count > 0 {
             let Some(piece) = self.output.front_mut() else { return };
+            self.unsent.note_written(count.min(piece.len()), count >= piece.len());
             if count < piece.len() {
                 piece.advance(count);
                 return;
@@ -762,8 +661,8 @@ impl<S: Stream> Connection<S> {
         if !self.output.is_empty() {
             next_us = next_us.min(self.output_moved_us.saturating_add(self.bounds.write_stall_us));
         }
-        if let Some(give_up_us) = self.fetch.give_up_us() {
-            next_us = next_us.min(give_up_us);
+        if let Some(end_us) = self.unsent.round_end_us() {
+            next_us = next_us.min(end_us);
         }
         next_us.min(self.window_end_us().unwrap_or(u64::MAX)).min(self.request_end_us().unwrap_or(u64::MAX))
     }
@@ -777,25 +676,20 @@ impl<S: Stream> Connection<S> {
             let reason = "the client stalled while holding memory that other connections need";
             if self.hogs_request_memory() {
                 return self.expel(now, request_memory::SETTING, reason.to_owned());
-            } else if self.hogs_fetch_memory() {
-                return self.expel(now, "memory.fetch_bytes_max", reason.to_owned());
             }
             self.start_window(now);
         }
         if self.request_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
             return self.expel(now, "connections.request_ms_max", "a request did not arrive in time".to_owned());
         }
+        let (is_wanted, is_privileged) = (self.driver.fetches.is_wanted(), self.driver.fetches.is_privileged());
         let stalled_us = now.mono_us.saturating_sub(self.output_moved_us);
         if !self.output.is_empty() && stalled_us >= self.bounds.write_stall_us {
             let reason = format!("the client read no output for {} ms", stalled_us / 1000);
             self.expel(now, "connections.write_stall_ms", reason);
-        } else if self.fetch.give_up_us().is_some_and(|at| at <= now.mono_us) {
-            if !self.fetch.share.others_wait() {
-                self.fetch.leaving_us = now.mono_us;
-                return;
-            }
-            let reason = "the client reads records too slowly while other connections wait for memory".to_owned();
-            self.closing = Some((End::Fault(reason), now.mono_us));
+        } else if self.unsent.is_too_slow(now.mono_us, is_wanted, is_privileged) {
+            let reason = "the client reads records too slowly while other connections wait for memory";
+            self.expel(now, fetch_memory::SETTING, reason.to_owned());
         } else if self.driver.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
             let catalog = self.node.catalog.load();
             self.driver.session.handle_timeout(now, &catalog);
@@ -833,14 +727,10 @@ impl<S: Stream> Connection<S> {
         let is_limited = self.driver.is_limited() || self.driver.memory().is_stranger();
         let step_bytes = if is_limited { READ_BYTES_MIN } else { 2 * READ_BYTES_MAX };
         let wants_write = !self.output.is_empty();
-        let Connection { driver, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =
-            self;
+        let Connection { driver, stream, tls, sealed, share, input, stop_seen, read_bytes, read_held, .. } = self;
         let input = if tls.is_some() { sealed } else { input };
         poll_fn(|context| {
             if driver.mailbox.poll(context, *stop_seen).is_ready() {
-                return Poll::Ready(Event::Delivered);
-            }
-            if !fetch.waiting.is_empty() && fetch.share.wait(context, fetch.waiting_bytes) {
                 return Poll::Ready(Event::Delivered);
             }
             if wants_write {

@@ -6,6 +6,7 @@
 //! Invariant: dropping the driver releases everything that the client holds in the shards, even after a panic.
 
 use crate::access::gate::{Gate, Step};
+use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
@@ -45,6 +46,7 @@ pub struct Driver<S: Session> {
     pub mailbox: Arc<ConnectionMailbox>,
     pub metrics: Arc<ProtocolMetrics>,
     pub is_tls: bool,
+    pub fetches: Fetches,
     node: Arc<Node>,
     meter: Meter,
     /// The end of the throttle that the session last heard of.
@@ -75,6 +77,7 @@ impl<S: Session> Driver<S> {
             mailbox,
             metrics,
             is_tls: arrival.endpoint.tls.is_some(),
+            fetches: Fetches::default(),
             node,
             meter: Meter::default(),
             throttled_until_us: 0,
@@ -117,6 +120,7 @@ impl<S: Session> Driver<S> {
 
     /// Handles one entry of the mailbox.
     pub fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
+        let Some(mail) = self.fetches.intercept(mail) else { return };
         self.renew_access(now, catalog);
         self.meter_mail(now, &mail);
         let event = match mail {
@@ -130,7 +134,7 @@ impl<S: Session> Driver<S> {
                 Event::Verdict(self.gate.checked(&catalog.access, checked))
             }
             ConnectionMail::Close(reason) => Event::Disconnect(reason),
-            ConnectionMail::Access => return,
+            ConnectionMail::Access | ConnectionMail::Reserved(_) => return,
             // The operator's request may have timed out.
             ConnectionMail::Describe(sender) => return drop(sender.send(self.view())),
         };
@@ -193,6 +197,9 @@ impl<S: Session> Driver<S> {
 
     /// The session's next command, charged to the client's quotas. A command that asks for records may come out later.
     pub fn poll_command(&mut self, now: Now) -> Option<Submission> {
+        if self.fetches.has_command() {
+            return self.fetches.poll_command(self.session.ctx());
+        }
         let mut admitted = self.meter.poll_deferred(now.mono_us);
         while admitted.is_none() {
             let submission = self.session.poll_command()?;
@@ -202,6 +209,13 @@ impl<S: Session> Driver<S> {
             admitted = self.meter.admit(now.mono_us, &self.node.usage, submission);
         }
         admitted
+    }
+
+    /// Ends a step after which the session and the transport still have `held_bytes` of answers.
+    pub fn settle_fetches(&mut self, held_bytes: usize, appetite: Appetite) {
+        let owner = &|| self.arrival.memory.owner();
+        let holder = Holder { memory: &self.node.fetch_memory, owner, ctx: self.session.ctx(), mailbox: &self.mailbox };
+        self.fetches.settle(holder, held_bytes as u64, appetite);
     }
 
     /// True while the client is over a quota or over its fair share. The transport then reads nothing from the client.
@@ -318,6 +332,21 @@ impl<S: Session> Driver<S> {
         }
     }
 
+    /// The session can give back only the leases that it knows.
+    fn deliver_last_leases(&mut self) {
+        let mut last = Vec::new();
+        self.mailbox.take(&mut last);
+        for mail in last {
+            if let ConnectionMail::Reply(ticket, reply @ Reply::Acquired(_)) = mail {
+                self.session.handle_event(
+                    self.node.clock.now(),
+                    &self.node.catalog.load(),
+                    Event::Reply(ticket, reply),
+                );
+            }
+        }
+    }
+
     fn view(&self) -> ConnectionView {
         let Arrival { ref endpoint, peer, local, since_ms, .. } = self.arrival;
         ConnectionView {
@@ -347,6 +376,7 @@ impl<S: Session> Drop for Driver<S> {
         if std::thread::panicking() {
             self.node.metrics.connection_panics.add(1);
         } else {
+            self.deliver_last_leases();
             self.session.handle_end().into_iter().for_each(|submission| self.submit(submission));
         }
         if let Some(check) = &self.check {

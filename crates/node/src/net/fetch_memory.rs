@@ -1,153 +1,351 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The memory budget for records on their way to consumers, shared by all connections (`memory.fetch_bytes_max`).
+//! The node's budget for records and large replies on their way to clients (`memory.fetch_bytes_max`).
 //!
-//! Owns: the byte count and the waiters.
-//! Must not know: the content or source of the bytes.
+//! Owns: the bytes of the node, of each vhost and of each user, and the line of holders that wait for a reservation.
+//! Must not know: the content of the bytes, or how a holder gets rid of them.
 //!
-//! The budget covers reads in flight, records held by long polls, and unsent responses. At the limit, reads wait in
-//! their connection and are never rejected.
+//! Shards use the first half of the budget without asking (`kernel::demand`). Beyond that half each answer needs a
+//! reservation, up to these eighths of the budget:
 //!
-//! Stalled consumers must not block the others forever, so one connection at a time is *privileged* and may exceed the
-//! budget. The privilege lasts until the response is sent, with a deadline in `connection.rs`. Peak use is therefore
-//! the budget, plus one response (`kafka.fetch_bytes_max`), plus one oversized first batch per read.
+//! | reservation | one user | one vhost | the node |
+//! |---|---|---|---|
+//! | large | 5 | 6 | 7 |
+//! | small | 6 | 7 | 8 |
+//!
+//! Vhosts take turns, the users of a vhost take turns, and a user's holders wait in the order of their arrival.
+//! One holder at a time is *privileged*, and stands outside the budget until its bytes are gone or fit. An answer of
+//! any size therefore gets out, and holders of half an answer cannot deadlock.
+//!
+//! Bound: the budget, plus the answers of one holder. Source: `docs/internals/fetch-memory.md`.
 
+use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
+use contract::memory::Owner;
 use ops::Metrics;
 use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Waker};
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+
+/// The setting that the log lines name.
+pub const SETTING: &str = "memory.fetch_bytes_max";
+/// Small reservations have their own line, so a backlog of large messages delays no ordinary message.
+const SMALL_BYTES_MAX: u64 = contract::memory::SMALL_BYTES_MAX as u64;
 
 /// The shared budget.
 #[derive(Debug)]
 pub struct FetchMemory {
-    used_bytes: AtomicUsize,
-    bytes_max: usize,
-    waiting: Mutex<Waiting>,
-    /// Number of waiters, readable without the lock.
+    bytes_max: u64,
+    node: Arc<Account>,
+    accounts: Mutex<Accounts>,
+    lines: Mutex<Lines>,
+    /// The length of all lines, readable without the lock.
     waiting_count: AtomicUsize,
     metrics: Arc<Metrics>,
 }
 
+/// The bytes of a user, of a vhost or of the node.
+#[derive(Debug)]
+struct Account {
+    parent: Option<Arc<Account>>,
+    /// The ceiling for large reservations, in eighths of the budget.
+    eighths: u64,
+    used_bytes: AtomicU64,
+    /// A holder waits because this account is at its ceiling.
+    is_short: AtomicBool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Name {
+    /// Owners outside all vhosts, such as administrators, count as one more vhost.
+    Vhost(Option<Arc<str>>),
+    User(Owner),
+}
+
+/// The accounts that have holders.
 #[derive(Debug, Default)]
-struct Waiting {
-    privileged: bool,
-    wakers: Vec<Waker>,
+struct Accounts {
+    by_name: HashMap<Name, Weak<Account>>,
+    /// The number of entries after the last sweep.
+    live_count: usize,
+}
+
+#[derive(Debug, Default)]
+struct Lines {
+    /// The line for large reservations, and the line for small reservations.
+    by_size: [Turns<Turns<VecDeque<Waiter>>>; 2],
+    is_privilege_taken: bool,
+    short: Vec<Arc<Account>>,
+}
+
+/// The waiters of several accounts, which take turns.
+#[derive(Debug, Default)]
+struct Turns<T> {
+    order: VecDeque<AccountId>,
+    by_account: HashMap<AccountId, T>,
+}
+
+/// An account's address. Each waiter keeps its accounts alive.
+type AccountId = usize;
+
+#[derive(Debug)]
+struct Waiter {
+    mailbox: Weak<ConnectionMailbox>,
+    user: Arc<Account>,
+    bytes: u64,
+}
+
+/// One holder's bytes in the budget. Dropping the hold frees the bytes.
+#[derive(Debug)]
+pub struct Hold {
+    memory: Arc<FetchMemory>,
+    user: Arc<Account>,
+    bytes: u64,
+    is_privileged: bool,
 }
 
 impl FetchMemory {
     /// Creates a budget of `bytes_max`.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<FetchMemory> {
-        Arc::new(FetchMemory {
-            used_bytes: AtomicUsize::new(0),
-            bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
-            waiting: Mutex::default(),
-            waiting_count: AtomicUsize::new(0),
-            metrics,
+        let (accounts, lines, waiting_count) = Default::default();
+        Arc::new(FetchMemory { bytes_max, node: Account::new(None), accounts, lines, waiting_count, metrics })
+    }
+
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    /// The bytes that the shards together may send without a reservation.
+    pub fn spare_bytes(&self) -> u64 {
+        (self.bytes_max / 2).saturating_sub(self.node.used_bytes.load(Relaxed))
+    }
+
+    /// Counts answers that have left a shard, and that their holder has not seen yet.
+    pub(super) fn add_unseen(&self, bytes: u64) {
+        self.node.used_bytes.fetch_add(bytes, SeqCst);
+    }
+
+    pub(super) fn remove_unseen(self: &Arc<Self>, bytes: u64) {
+        self.node.used_bytes.fetch_sub(bytes, SeqCst);
+        self.serve_if_awaited();
+    }
+
+    /// Opens an empty hold for a client.
+    pub fn hold(self: &Arc<Self>, owner: Owner) -> Hold {
+        let vhost = if let Owner::User { vhost, .. } = &owner { Some(vhost.clone()) } else { None };
+        let mut accounts = self.accounts.lock();
+        let vhost = accounts.open(Name::Vhost(vhost), &self.node);
+        let user = accounts.open(Name::User(owner), &vhost);
+        Hold { memory: self.clone(), user, bytes: 0, is_privileged: false }
+    }
+
+    // A releaser lowers the bytes, then looks for waiters. A waiter is counted, then looks at the bytes. `SeqCst`
+    // guarantees that at least one side sees the other.
+    fn serve_if_awaited(self: &Arc<Self>) {
+        if self.waiting_count.load(SeqCst) > 0 {
+            self.serve(|_| {});
+        }
+    }
+
+    /// Changes the lines, and then mails a hold to each waiter whose turn has come. Returns those waiters.
+    fn serve(self: &Arc<Self>, change: impl FnOnce(&mut Lines)) -> Vec<Weak<ConnectionMailbox>> {
+        let mut guard = self.lines.lock();
+        let lines = &mut *guard;
+        change(lines);
+        let mut served = Vec::new();
+        loop {
+            lines.short.drain(..).for_each(|account| account.is_short.store(false, Relaxed));
+            let short = &mut lines.short;
+            let fitting = lines.by_size.iter_mut().rev().find_map(|line| self.pop_fitting(line, short));
+            let is_privileged = fitting.is_none() && !lines.is_privilege_taken;
+            let mut first = || lines.by_size.iter_mut().find_map(|line| pop_waiter(line, |_| Turn::Take));
+            let Some(Waiter { mailbox, user, bytes }) = (if is_privileged { first() } else { fitting }) else { break };
+            self.waiting_count.fetch_sub(1, SeqCst);
+            if mailbox.strong_count() > 0 {
+                lines.is_privilege_taken |= is_privileged;
+                let mut hold = Hold { memory: self.clone(), user, bytes: 0, is_privileged };
+                hold.count(bytes);
+                served.push((mailbox, hold));
+            }
+        }
+        lines.short.iter().for_each(|account| account.is_short.store(true, Relaxed));
+        drop(guard);
+        // A hold whose holder has just left is dropped here, which serves the lines again.
+        let tell = |(mailbox, hold): (Weak<ConnectionMailbox>, Hold)| {
+            if let Some(mailbox) = mailbox.upgrade() {
+                mailbox.tell(ConnectionMail::Reserved(hold));
+            }
+            mailbox
+        };
+        served.into_iter().map(tell).collect()
+    }
+
+    fn fits(&self, account: &Account, bytes: u64) -> bool {
+        let eighths = account.eighths + u64::from(bytes <= SMALL_BYTES_MAX);
+        account.used_bytes.load(SeqCst) + bytes <= self.bytes_max / 8 * eighths
+    }
+
+    /// Takes the next waiter that fits or has left. Adds the accounts that hold waiters back to `short`.
+    fn pop_fitting(&self, line: &mut Turns<Turns<VecDeque<Waiter>>>, short: &mut Vec<Arc<Account>>) -> Option<Waiter> {
+        pop_waiter(line, |waiter| {
+            let full = chain(&waiter.user).zip([Turn::NextUser, Turn::NextVhost, Turn::Nobody]);
+            let mut full =
+                full.filter(|(account, _)| waiter.mailbox.strong_count() > 0 && !self.fits(account, waiter.bytes));
+            let Some((account, turn)) = full.next() else { return Turn::Take };
+            short.push(account.clone());
+            turn
+        })
+    }
+}
+
+/// The verdict on the first waiter of a user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    Take,
+    NextUser,
+    NextVhost,
+    Nobody,
+}
+
+/// Takes the first waiter that `judge` accepts. That waiter's user and vhost go to the back.
+fn pop_waiter(line: &mut Turns<Turns<VecDeque<Waiter>>>, mut judge: impl FnMut(&Waiter) -> Turn) -> Option<Waiter> {
+    for vhost_at in 0..line.order.len() {
+        let users = line.at(vhost_at);
+        for user_at in 0..users.order.len() {
+            match judge(users.at(user_at).front()?) {
+                Turn::Take => {
+                    let waiter = users.at(user_at).pop_front();
+                    users.end_turn(user_at, VecDeque::is_empty);
+                    line.end_turn(vhost_at, |users| users.order.is_empty());
+                    return waiter;
+                }
+                Turn::NextUser => {}
+                Turn::NextVhost => break,
+                Turn::Nobody => return None,
+            }
+        }
+    }
+    None
+}
+
+impl<T: Default> Turns<T> {
+    fn of(&mut self, account: &Arc<Account>) -> &mut T {
+        let id = Arc::as_ptr(account).addr();
+        self.by_account.entry(id).or_insert_with(|| {
+            self.order.push_back(id);
+            T::default()
         })
     }
 
-    /// Creates an empty share for one connection.
-    pub fn share(self: &Arc<FetchMemory>) -> FetchShare {
-        FetchShare { memory: self.clone(), bytes: 0, privileged: false }
+    fn at(&mut self, at: usize) -> &mut T {
+        self.by_account.get_mut(&self.order[at]).expect("each account in the order has waiters")
     }
 
-    // A releaser updates the bytes, then checks for waiters. A waiter registers, then checks the bytes. `SeqCst`
-    // guarantees that at least one side sees the other.
-    fn fits(&self, more: usize) -> bool {
-        self.used_bytes.load(Ordering::SeqCst).saturating_add(more) <= self.bytes_max
-    }
-
-    fn wake_all(&self) {
-        if self.waiting_count.load(Ordering::SeqCst) == 0 {
-            return;
-        }
-        let wakers = {
-            let mut waiting = self.waiting.lock();
-            self.waiting_count.store(0, Ordering::SeqCst);
-            std::mem::take(&mut waiting.wakers)
-        };
-        wakers.into_iter().for_each(Waker::wake);
+    fn end_turn(&mut self, at: usize, is_empty: impl FnOnce(&T) -> bool) {
+        let (is_done, id) = (is_empty(self.at(at)), self.order[at]);
+        self.order.remove(at);
+        if is_done { drop(self.by_account.remove(&id)) } else { self.order.push_back(id) }
     }
 }
 
-/// One connection's part of the budget.
-#[derive(Debug)]
-pub struct FetchShare {
-    memory: Arc<FetchMemory>,
-    bytes: usize,
-    privileged: bool,
+impl Account {
+    fn new(parent: Option<&Arc<Account>>) -> Arc<Account> {
+        let (eighths, used_bytes, is_short) = (parent.map_or(7, |parent| parent.eighths - 1), 0.into(), false.into());
+        Arc::new(Account { parent: parent.cloned(), eighths, used_bytes, is_short })
+    }
 }
 
-impl FetchShare {
-    /// Tries to reserve `more` bytes, and at least one byte, for new reads.
-    pub fn may_read(&mut self, more: usize) -> bool {
-        if !self.privileged && !self.memory.fits(more) {
-            let mut waiting = self.memory.waiting.lock();
-            if waiting.privileged {
-                return false;
-            }
-            waiting.privileged = true;
-            self.privileged = true;
-        }
-        // Two concurrent reservations may both fit and briefly exceed the budget.
-        self.set(self.bytes.saturating_add(more.max(1)));
-        true
-    }
+/// The accounts of a user, of the user's vhost, and of the node.
+fn chain(user: &Arc<Account>) -> impl Iterator<Item = &Arc<Account>> {
+    std::iter::successors(Some(user), |account| account.parent.as_ref())
+}
 
-    /// Registers a waker after `may_read` failed. Returns `true` if the caller should retry now.
-    pub fn wait(&self, context: &Context<'_>, more: usize) -> bool {
-        let mut waiting = self.memory.waiting.lock();
-        if !waiting.privileged || self.memory.fits(more) {
-            return true;
+impl Accounts {
+    fn open(&mut self, name: Name, parent: &Arc<Account>) -> Arc<Account> {
+        if let Some(account) = self.by_name.get(&name).and_then(Weak::upgrade) {
+            return account;
         }
-        self.memory.metrics.fetch_memory_waits.add(1);
-        if !waiting.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
-            waiting.wakers.push(context.waker().clone());
-            self.memory.waiting_count.store(waiting.wakers.len(), Ordering::SeqCst);
+        if self.by_name.len() > 2 * self.live_count {
+            self.by_name.retain(|_, account| account.strong_count() > 0);
+            self.live_count = self.by_name.len();
         }
-        drop(waiting);
-        // Check again: a release between the first check and the registration would wake nobody.
-        self.memory.fits(more)
+        let account = Account::new(Some(parent));
+        self.by_name.insert(name, Arc::downgrade(&account));
+        account
     }
+}
 
-    /// Sets the connection's current usage.
-    pub fn set(&mut self, bytes: usize) {
-        if bytes > self.bytes {
-            self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::SeqCst);
-        } else if bytes < self.bytes {
-            self.memory.used_bytes.fetch_sub(self.bytes - bytes, Ordering::SeqCst);
-        }
-        if bytes != self.bytes {
-            self.memory.metrics.fetch_memory.change(self.bytes as u64, bytes as u64);
-        }
-        let gave_back = bytes < self.bytes;
-        self.bytes = bytes;
-        if self.privileged && bytes == 0 {
-            self.privileged = false;
-            self.memory.waiting.lock().privileged = false;
-        }
-        if gave_back {
-            self.memory.wake_all();
-        }
-    }
-
-    /// Whether this connection should release its memory as soon as possible.
-    pub fn is_wanted(&self) -> bool {
-        self.bytes > 0 && (self.privileged || self.others_wait())
-    }
-
-    /// Whether any connection waits for memory.
-    pub fn others_wait(&self) -> bool {
-        self.memory.waiting_count.load(Ordering::SeqCst) > 0
-    }
-
-    /// Whether this connection may exceed the budget.
+impl Hold {
     pub fn is_privileged(&self) -> bool {
-        self.privileged
+        self.is_privileged
+    }
+
+    /// True if a holder waits for the memory or the privilege that this hold occupies.
+    pub fn is_wanted(&self) -> bool {
+        self.bytes > 0
+            && self.memory.waiting_count.load(Relaxed) > 0
+            && (self.is_privileged || chain(&self.user).any(|account| account.is_short.load(Relaxed)))
+    }
+
+    /// Joins the line for `bytes` more, which arrive as [`ConnectionMail::Reserved`]. Returns true if they must wait.
+    pub fn ask(&self, bytes: u64, mailbox: &Arc<ConnectionMailbox>) -> bool {
+        let Hold { memory, user, .. } = self;
+        let served = memory.serve(|lines| {
+            memory.waiting_count.fetch_add(1, SeqCst);
+            let vhost = user.parent.as_ref().expect("a user's account has a vhost");
+            let waiter = Waiter { mailbox: Arc::downgrade(mailbox), user: user.clone(), bytes };
+            lines.by_size[usize::from(bytes <= SMALL_BYTES_MAX)].of(vhost).of(user).push_back(waiter);
+        });
+        let waits = !served.iter().any(|served| served.as_ptr() == Arc::as_ptr(mailbox));
+        memory.metrics.fetch_memory_waits.add(waits.into());
+        waits
+    }
+
+    /// Takes over the bytes and the privilege of a hold that [`Hold::ask`] has asked for.
+    pub fn absorb(&mut self, mut reserved: Hold) {
+        let bytes = self.bytes + reserved.bytes;
+        if reserved.is_privileged {
+            reserved.count(0);
+            self.count(0);
+            (self.is_privileged, reserved.is_privileged) = (true, false);
+        }
+        self.count(bytes);
+        reserved.count(0);
+        self.memory.serve_if_awaited();
+    }
+
+    /// Sets the size, even beyond the budget: the holder has these bytes already. At 0 the privilege ends.
+    pub fn set(&mut self, bytes: u64) {
+        let before = self.bytes;
+        self.count(bytes);
+        if bytes == 0 && std::mem::take(&mut self.is_privileged) {
+            self.memory.serve(|lines| lines.is_privilege_taken = false);
+        } else if bytes < before {
+            self.memory.serve_if_awaited();
+        }
+    }
+
+    /// Gives the privilege up if the bytes fit the budget by now.
+    pub fn return_to_budget(&mut self) {
+        let bytes = self.bytes;
+        if self.is_privileged && chain(&self.user).all(|account| self.memory.fits(account, bytes)) {
+            self.count(0);
+            self.is_privileged = false;
+            self.count(bytes);
+            self.memory.serve(|lines| lines.is_privilege_taken = false);
+        }
+    }
+
+    fn count(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.memory.metrics.fetch_memory.change(before, bytes);
+        if bytes != before && !self.is_privileged {
+            chain(&self.user).for_each(|account| _ = account.used_bytes.fetch_add(bytes.wrapping_sub(before), SeqCst));
+        }
     }
 }
 
-impl Drop for FetchShare {
+impl Drop for Hold {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -157,46 +355,92 @@ impl Drop for FetchShare {
 mod tests {
     use super::*;
 
-    const BYTES_MAX: usize = 1_000;
+    const EIGHTH: u64 = 2 * SMALL_BYTES_MAX;
 
-    #[test]
-    fn only_one_connection_at_a_time_may_exceed_the_budget() {
-        let memory = FetchMemory::new(BYTES_MAX as u64, Arc::default());
-        let context = Context::from_waker(Waker::noop());
-        let (mut a, mut b, mut c) = (memory.share(), memory.share(), memory.share());
-        assert!(a.may_read(BYTES_MAX) && !a.is_wanted());
-        assert!(b.may_read(500), "the first connection over the budget is privileged");
-        assert!(b.is_wanted() && !b.others_wait(), "no other connection waits yet");
-        assert!(!c.may_read(1) && !c.wait(&context, 1));
-        assert!(a.is_wanted() && b.is_wanted() && b.others_wait(), "c waits for a and b");
-        assert!(b.may_read(700), "a privileged connection ignores the budget");
-        b.set(0);
-        assert!(c.wait(&context, 1), "the privilege is free");
-        assert!(c.may_read(1) && c.is_privileged());
-        a.set(10);
-        assert!(b.may_read(900) && !b.is_privileged());
-        drop((a, b, c));
-        assert_eq!(memory.used_bytes.load(Ordering::Relaxed), 0);
-        assert_eq!(memory.metrics.fetch_memory.get(), 0);
+    struct Holder {
+        hold: Hold,
+        mailbox: Arc<ConnectionMailbox>,
+    }
+
+    fn holder(memory: &Arc<FetchMemory>, vhost: u32, user: &str, held_bytes: u64) -> Holder {
+        let mut hold = memory.hold(Owner::User { name: user.into(), vhost: vhost.to_string().into() });
+        hold.set(held_bytes);
+        Holder { hold, mailbox: Arc::default() }
+    }
+
+    impl Holder {
+        fn asking(self, bytes: u64) -> Holder {
+            self.hold.ask(bytes, &self.mailbox);
+            self
+        }
+
+        fn is_served(&mut self) -> bool {
+            let mut mail = Vec::new();
+            self.mailbox.take(&mut mail);
+            let Some(ConnectionMail::Reserved(reserved)) = mail.pop() else { return false };
+            self.hold.absorb(reserved);
+            true
+        }
+    }
+
+    /// A budget of eight eighths whose privilege is taken.
+    fn budget() -> (Arc<FetchMemory>, Holder) {
+        let memory = FetchMemory::new(8 * EIGHTH, Arc::default());
+        let mut privileged = holder(&memory, 9, "large", 0).asking(100 * EIGHTH);
+        assert!(privileged.is_served() && privileged.hold.is_privileged());
+        (memory, privileged)
     }
 
     #[test]
-    fn a_privileged_connection_that_ends_passes_the_privilege_on() {
-        let memory = FetchMemory::new(0, Arc::default());
-        let context = Context::from_waker(Waker::noop());
-        let (mut a, mut b) = (memory.share(), memory.share());
-        assert!(a.may_read(1) && !b.may_read(1) && !b.wait(&context, 1));
-        drop(a);
-        assert!(b.may_read(1));
+    fn no_user_and_no_vhost_takes_the_whole_budget() {
+        let (memory, _privileged) = budget();
+        let mut holders = Vec::new();
+        for (vhost, user, bytes, count) in [
+            (0, "greedy", EIGHTH, 5),
+            (0, "neighbour", EIGHTH, 1),
+            (1, "stranger", EIGHTH, 1),
+            (0, "greedy", SMALL_BYTES_MAX, 2),
+            (1, "stranger", SMALL_BYTES_MAX, 0),
+        ] {
+            let mut asking: Vec<_> = (0..9).map(|_| holder(&memory, vhost, user, 0).asking(bytes)).collect();
+            assert_eq!(asking.iter_mut().map(|one| usize::from(one.is_served())).sum::<usize>(), count, "{user}");
+            holders.push(asking);
+        }
+        drop((holders, _privileged));
+        assert_eq!((memory.spare_bytes(), memory.metrics.fetch_memory.get()), (4 * EIGHTH, 0));
+        assert_eq!(memory.waiting_count.load(Relaxed), 0);
     }
 
     #[test]
-    fn a_read_larger_than_the_budget_goes_out_alone() {
-        let memory = FetchMemory::new(BYTES_MAX as u64, Arc::default());
-        let (mut a, mut b) = (memory.share(), memory.share());
-        assert!(a.may_read(50 * BYTES_MAX) && a.is_privileged());
-        assert!(!b.may_read(1));
-        a.set(0);
-        assert!(b.may_read(1) && !b.is_privileged());
+    fn vhosts_and_users_take_turns_however_many_holders_they_have() {
+        let (memory, _privileged) = budget();
+        let mut full = holder(&memory, 8, "full", 7 * EIGHTH);
+        let owners = [(0, "a"), (0, "a"), (0, "a"), (0, "b"), (1, "c")];
+        let mut waiting = owners.map(|(vhost, user)| holder(&memory, vhost, user, 0).asking(EIGHTH));
+        let order = [6, 5, 4, 3, 2].map(|eighths| {
+            full.hold.set(eighths * EIGHTH);
+            waiting.iter_mut().position(Holder::is_served)
+        });
+        assert_eq!(order, [0, 4, 3, 1, 2].map(Some));
+    }
+
+    #[test]
+    fn a_user_at_its_ceiling_wants_only_its_own_memory() {
+        let (memory, privileged) = budget();
+        let (own, other) = (holder(&memory, 0, "a", 5 * EIGHTH), holder(&memory, 0, "b", 1));
+        assert!(!own.hold.is_wanted() && !privileged.hold.is_wanted());
+        let _waiting = holder(&memory, 0, "a", 0).asking(EIGHTH);
+        assert!(own.hold.is_wanted() && privileged.hold.is_wanted() && !other.hold.is_wanted());
+    }
+
+    #[test]
+    fn the_privilege_passes_over_holders_that_have_left() {
+        let (memory, privileged) = budget();
+        let [gone, mut next, mut last] = [(); 3].map(|()| holder(&memory, 0, "a", 0).asking(100 * EIGHTH));
+        drop((gone, privileged));
+        assert!(next.is_served() && !last.is_served());
+        assert_eq!(memory.spare_bytes(), 4 * EIGHTH, "a privileged holder takes nothing from the others");
+        next.hold.set(0);
+        assert!(last.is_served() && last.hold.is_privileged() && !next.hold.is_privileged());
     }
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Maps holder ids to mailboxes, so shards can address replies to connections.
 
+use crate::net::fetch_memory::FetchMemory;
 use crate::net::mailbox::ConnectionMailbox;
 use model::HolderId;
 use parking_lot::RwLock;
@@ -9,17 +10,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The mailbox of every live holder.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Holders {
     mailboxes: RwLock<HashMap<HolderId, Arc<ConnectionMailbox>>>,
     last: AtomicU64,
+    memory: Arc<FetchMemory>,
 }
 
 impl Holders {
+    /// `memory` counts the answers in the mailboxes.
+    pub fn new(memory: Arc<FetchMemory>) -> Holders {
+        Holders { mailboxes: RwLock::default(), last: AtomicU64::new(0), memory }
+    }
+
     /// Registers a holder. A process never reuses an id.
     pub fn join(&self) -> (HolderId, Arc<ConnectionMailbox>) {
         let holder = HolderId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
-        let mailbox = Arc::new(ConnectionMailbox::default());
+        let mailbox = Arc::new(ConnectionMailbox::counted_in(self.memory.clone()));
         self.mailboxes.write().insert(holder, mailbox.clone());
         (holder, mailbox)
     }

@@ -277,7 +277,6 @@ mod tests {
     use crate::access::connection_limits::Counts;
     use crate::net::accept::{self, Shared};
     use crate::net::admission::Admission;
-    use crate::net::fetch_memory::FetchMemory;
     use crate::net::listener::Bound;
     use crate::net::request_memory::RequestMemory;
     use crate::settings::Listener;
@@ -311,7 +310,6 @@ mod tests {
             admission: Admission::new(Counts { total: 9, of_address: 9 }),
             sessions: Budget::new("test", usize::MAX),
             memory: RequestMemory::new(1 << 20, node.metrics.clone()),
-            fetch_memory: FetchMemory::new(1 << 20, node.metrics.clone()),
             info: NodeInfo::default(),
             write_stall_us: u64::MAX,
             request_us_max: u64::MAX,

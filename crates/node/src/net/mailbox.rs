@@ -6,17 +6,19 @@
 //!
 //! The session bounds the queue, so nothing is ever dropped. A Kafka connection has at most
 //! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
-//! their credit.
+//! their credit. An answer counts as fetch memory from the moment of its arrival.
 
+use crate::net::fetch_memory::{FetchMemory, Hold};
 use crate::net::loops::{LoopId, Sleeper};
 use contract::users::EditError;
 use contract::view::ConnectionView;
 use kernel::Reply;
+use kernel::demand::deliveries_price;
 use kernel::queue::{self, Notice};
 use model::{ShardId, Ticket};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -38,6 +40,20 @@ pub enum ConnectionMail {
     Describe(UnboundedSender<ConnectionView>),
     /// An operator closes the connection with this reason.
     Close(Arc<str>),
+    /// The fetch memory for which the holder has waited.
+    Reserved(Hold),
+}
+
+impl ConnectionMail {
+    /// The fetch memory of the mail.
+    #[inline]
+    pub fn price(&self) -> u64 {
+        match self {
+            ConnectionMail::Reply(_, reply) => reply.price(),
+            ConnectionMail::Records(deliveries) => deliveries_price(deliveries),
+            _ => 0,
+        }
+    }
 }
 
 /// The result of the slow part of a login question.
@@ -65,6 +81,15 @@ pub struct ConnectionMailbox {
     established: AtomicBool,
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,
+    memory: Option<Arc<FetchMemory>>,
+    /// The price of the mail that the holder has not put on its own account yet.
+    unseen_bytes: AtomicU64,
+}
+
+impl Drop for ConnectionMailbox {
+    fn drop(&mut self) {
+        self.note_seen(self.unseen_bytes.load(Ordering::Relaxed));
+    }
 }
 
 /// The mailbox state that `take` returns.
@@ -78,8 +103,26 @@ pub struct Pending {
 }
 
 impl ConnectionMailbox {
+    pub fn counted_in(memory: Arc<FetchMemory>) -> ConnectionMailbox {
+        let mut mailbox = ConnectionMailbox::default();
+        mailbox.memory = Some(memory);
+        mailbox
+    }
+
+    /// The holder has passed on mail of this price, or counts that mail itself from now on.
+    pub fn note_seen(&self, bytes: u64) {
+        if let Some(memory) = &self.memory {
+            self.unseen_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            memory.remove_unseen(bytes);
+        }
+    }
+
     /// Adds mail. The caller wakes the returned task after releasing all locks.
     pub fn push(&self, mail: ConnectionMail) -> Option<Sleeper> {
+        if let (bytes @ 1.., Some(memory)) = (mail.price(), &self.memory) {
+            self.unseen_bytes.fetch_add(bytes, Ordering::Relaxed);
+            memory.add_unseen(bytes);
+        }
         let mut inner = self.inner.lock();
         inner.mail.push(mail);
         inner.waker.take()

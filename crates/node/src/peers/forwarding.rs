@@ -22,7 +22,7 @@ use ops::metrics::ForwardLevels;
 use parking_lot::Mutex;
 use secrets::random;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 const LINK_BYTES_MAX: usize = 8 << 20;
 /// Even the smallest shard parks twice this size.
 const ROUTED_BYTES_MIN: usize = 2 << 20;
-/// A full link is checked again after this time.
+/// A full link, and the memory for a peer's window, are checked again after this time.
 const FULL_LINK_MS: u64 = 2;
 /// A starting node waits this long for the other cells' catalogs. One damaged shard must not keep every node down.
 const CATALOGS_WAIT: Duration = Duration::from_secs(5);
@@ -41,6 +41,7 @@ pub struct Forwarding {
     state: Mutex<State>,
     is_congested: AtomicBool,
     has_backlog: AtomicBool,
+    window_bytes: AtomicU64,
     timeout_earlier: Notify,
     catalog_changed: Notify,
 }
@@ -95,6 +96,7 @@ impl Forwarding {
             state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),
             is_congested: AtomicBool::new(false),
             has_backlog: AtomicBool::new(false),
+            window_bytes: AtomicU64::new(u64::MAX),
             timeout_earlier: Notify::new(),
             catalog_changed: Notify::new(),
         });
@@ -140,6 +142,11 @@ impl Forwarding {
         self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(holder)
     }
 
+    /// See [`Router::window_bytes`].
+    pub fn window_bytes(&self) -> u64 {
+        self.window_bytes.load(Ordering::Relaxed)
+    }
+
     pub fn levels(&self) -> ForwardLevels {
         let Figures { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes } =
             self.state.lock().router.figures();
@@ -177,6 +184,9 @@ impl Forwarding {
         let mut state = self.state.lock();
         let now = node.clock.now();
         input(&mut state, now);
+        if node.fetch_memory.spare_bytes() > 0 {
+            state.router.return_room();
+        }
         while let Some(output) = state.router.poll_output() {
             if let Output::Catalog(_) = output {
                 self.catalog_changed.notify_waiters();
@@ -184,6 +194,7 @@ impl Forwarding {
             state.carry_out(node, output, &mut deferred);
         }
         self.has_backlog.store(state.router.has_backlog(), Ordering::Relaxed);
+        self.window_bytes.store(state.router.window_bytes(node.fetch_memory.bytes_max() / 4), Ordering::Relaxed);
         self.is_congested.store(state.router.is_congested(), Ordering::Relaxed);
         if let Some(due_us) = state.due_us(now).filter(|due_us| *due_us < state.armed_us.unwrap_or(u64::MAX)) {
             state.armed_us = Some(due_us);
@@ -273,7 +284,9 @@ impl State {
 
     fn due_us(&self, now: Now) -> Option<u64> {
         let has_full_link = self.wires.values().any(|wire| wire.is_full.load(Ordering::Relaxed));
-        has_full_link.then(|| now.mono_us_after_ms(FULL_LINK_MS)).or_else(|| self.router.poll_timeout())
+        (has_full_link || self.router.owes_room())
+            .then(|| now.mono_us_after_ms(FULL_LINK_MS))
+            .or_else(|| self.router.poll_timeout())
     }
 
     fn disconnect(&mut self, peer: NodeId, why: &str) {

@@ -5,20 +5,22 @@
 //! Must not know: the meaning of the commands.
 //!
 //! At most `IN_FLIGHT_MAX` commands are in flight, and the task yields between waves. Client commands therefore
-//! interleave with a scan of thousands of partitions. These commands set no watches and create no session state, so
-//! dropping the client needs no cleanup at the shards. Only a cluster's router must forget the holder.
+//! interleave with a scan of thousands of partitions. Records count as fetch memory until the client is dropped, and
+//! reports until the next call. A client that is dropped in the middle of a call tells the shards that it is gone.
 
 use crate::bucket::tiering::Tiering;
+use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
 use crate::shards::mailbox::Mail;
 use contract::Submission;
+use contract::memory::Owner;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, ShardId, Ticket};
 use ops::admin::AdminError;
 use ops::admin::host::{Link, Pending};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +55,9 @@ pub struct ShardClient {
     mailbox: Arc<ConnectionMailbox>,
     deadline: Instant,
     mail: Vec<ConnectionMail>,
+    fetches: Fetches,
+    record_bytes: u64,
+    is_asking: bool,
 }
 
 impl ShardClient {
@@ -78,6 +83,9 @@ impl ShardClient {
             mailbox,
             deadline: Instant::now() + time_limit,
             mail: Vec::new(),
+            fetches: Fetches::default(),
+            record_bytes: 0,
+            is_asking: false,
         }
     }
 
@@ -92,15 +100,22 @@ impl ShardClient {
         mut take: impl FnMut(usize, Reply),
     ) -> Result<(), NoReply> {
         let mut numbers = 0..count;
-        let mut in_flight = 0;
+        let (mut in_flight, mut report_bytes) = (0, 0);
         loop {
-            let wave: Vec<_> = numbers
+            let mut wave: Vec<_> = numbers
                 .by_ref()
                 .take(IN_FLIGHT_MAX - in_flight)
                 .map(|number| self.submission(number, ask(number)))
                 .collect();
             in_flight += wave.len();
-            if in_flight == 0 {
+            // A reservation that has just arrived goes out first, and may make room for the next reservation.
+            wave.extend(self.fetches.poll_command(&self.ctx));
+            let owner = &|| Owner::Administrator(self.ctx.user().cloned().unwrap_or_default());
+            let holder = Holder { memory: &self.node.fetch_memory, owner, ctx: &self.ctx, mailbox: &self.mailbox };
+            self.fetches.settle(holder, self.record_bytes + report_bytes, Appetite::Urgent);
+            wave.extend(self.fetches.poll_command(&self.ctx));
+            self.is_asking = in_flight > 0 || self.fetches.has_demands();
+            if !self.is_asking {
                 return Ok(());
             }
             self.send(wave);
@@ -113,15 +128,18 @@ impl ShardClient {
             if mailbox.take(&mut self.mail).close_asked || is_too_late() {
                 return Err(NoReply::Stopping);
             }
-            let mut answered = |(ticket, reply): (Ticket, Reply)| {
-                in_flight -= 1;
-                take(ticket.0 as usize, reply);
-            };
-            for mail in self.mail.drain(..) {
-                match (mail, self.node.forwarding.get()) {
-                    (ConnectionMail::Reply(ticket, reply), _) => answered((ticket, reply)),
-                    (ConnectionMail::Lost(shard), Some(forwarding)) => {
-                        forwarding.take_loss(&self.node, self.holder, shard).into_iter().for_each(&mut answered);
+            let mut arrived = VecDeque::from(std::mem::take(&mut self.mail));
+            while let Some(mail) = arrived.pop_front() {
+                match (self.fetches.intercept(mail), self.node.forwarding.get()) {
+                    (Some(ConnectionMail::Reply(ticket, reply)), _) => {
+                        *(if reply.carries_records() { &mut self.record_bytes } else { &mut report_bytes }) +=
+                            reply.price();
+                        in_flight -= 1;
+                        take(ticket.0 as usize, reply);
+                    }
+                    (Some(ConnectionMail::Lost(shard)), Some(forwarding)) => {
+                        let failed = forwarding.take_loss(&self.node, self.holder, shard).into_iter();
+                        arrived.extend(failed.map(|(ticket, reply)| ConnectionMail::Reply(ticket, reply)));
                     }
                     _ => {}
                 }
@@ -173,6 +191,11 @@ impl Drop for ShardClient {
         self.node.holders.leave(self.holder);
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.leave(&self.node, self.holder, Vec::new());
+        } else if self.is_asking {
+            for shard_mailbox in &self.node.shards {
+                shard_mailbox.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+                shard_mailbox.drain_soon(&self.node);
+            }
         }
     }
 }

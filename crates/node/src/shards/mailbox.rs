@@ -335,6 +335,7 @@ impl ShardMailbox {
             drop(mailbox);
             // A time from before a command's arrival would end that command's delay or lease early.
             let now = node.clock.now();
+            shard.set_spare_bytes(node.spare_bytes());
             let was_empty = mails.is_empty();
             let mut bytes = 0;
             for mail in mails.drain(..) {
@@ -572,6 +573,7 @@ pub mod tests {
             health,
             runtime: runtime.handle().clone(),
             loops,
+            fetch_bytes_max: 1 << 20,
         };
         let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[])));
         settings.storage = crate::settings::StorageMode::Memory;

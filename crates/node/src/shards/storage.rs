@@ -21,7 +21,8 @@ use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{
-    BUCKET_BYTES, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig, check_known,
+    BUCKET_BYTES, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN,
+    ShardConfig, check_known,
 };
 use model::base64;
 use model::limits::BLOCK_BYTES;
@@ -61,6 +62,7 @@ pub struct StorageSettings {
     pub tail_bytes_max: u64,
     /// Total for all shards.
     pub read_ahead_bytes_max: u64,
+    pub fetch_bytes_max: u64,
     pub declared_bytes_max: u64,
     pub volatile_bytes_max: u64,
     pub lease_bytes_max: u64,
@@ -281,6 +283,8 @@ impl Storage {
             is_in_bucket: self.bucket().is_some(),
             tail_bytes_max: self.shard_tail_bytes_max(),
             read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),
+            queue_cache_bytes_max: QUEUE_CACHE_BYTES_MAX
+                .min(self.settings.fetch_bytes_max / 2 / u64::from(self.shard_count.max(1))),
             retention_check_ms: self.settings.retention_check_ms,
             producer_expiry_ms: self.settings.producer_expiry_ms,
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),

@@ -236,12 +236,19 @@ impl Admin {
         let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
         let mut holder = Leaseholder { link: self.host.connect(&scope.ctx), shard: scope.shard() };
         let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut charge = self.memory.as_ref().map(|memory| memory.charge());
         for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
             let Some(taken) = holder.take(&scope, queue).await? else { break };
             let TakenRecord { delivery, ready: remaining } = *taken;
             let Envelope { exchange, key, properties, body } =
                 dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
             bytes += delivery.record.len().saturating_sub(body.len().saturating_sub(payload_bytes_max));
+            // A message without memory stays unsettled, and returns to its queue with the link.
+            match charge.as_mut().map_or(Ok(()), |charge| charge.try_resize(bytes)) {
+                Ok(()) => {}
+                Err(_) if messages.is_empty() => return Err(AdminError::unavailable("no memory for the message")),
+                Err(_) => break,
+            }
             let payload = Payload::new(&body, encoding, payload_bytes_max);
             messages.push(Message { exchange, key, redelivered: delivery.redelivered, remaining, properties, payload });
             leases.push(delivery.lease);

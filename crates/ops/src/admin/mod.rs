@@ -43,6 +43,7 @@ pub use listing::{Page, Query};
 pub use rights::Right;
 pub use scope::Scope;
 
+use contract::memory::ClientMemory;
 use host::Host;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -61,17 +62,25 @@ pub struct Admin {
     skips_permissions: bool,
     /// Rules with a source compare this address.
     address: IpAddr,
+    /// Pays for an answer that nobody may refuse once the answer is built.
+    memory: Option<ClientMemory>,
 }
 
 impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified.
     pub fn new(host: Arc<dyn Host>, user: Arc<str>, address: IpAddr) -> Admin {
-        Admin { host, user, skips_permissions: false, address }
+        Admin { host, user, skips_permissions: false, address, memory: None }
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
     pub fn operator(host: Arc<dyn Host>, address: IpAddr) -> Admin {
-        Admin { host, user: "".into(), skips_permissions: true, address }
+        Admin { host, user: "".into(), skips_permissions: true, address, memory: None }
+    }
+
+    /// Charges the messages that this caller takes to `memory`.
+    #[must_use]
+    pub fn paying_from(self, memory: ClientMemory) -> Admin {
+        Admin { memory: Some(memory), ..self }
     }
 
     /// The user's name, which is empty for the operator.

@@ -63,7 +63,13 @@ impl Admin {
     /// The caller is not an administrator.
     pub fn unrestricted(&self) -> Result<Admin> {
         self.require(Right::Administer)?;
-        Ok(Admin { host: self.host.clone(), user: self.user.clone(), skips_permissions: true, address: self.address })
+        Ok(Admin {
+            host: self.host.clone(),
+            user: self.user.clone(),
+            skips_permissions: true,
+            address: self.address,
+            memory: self.memory.clone(),
+        })
     }
 
     pub(super) fn has(&self, right: Right) -> bool {

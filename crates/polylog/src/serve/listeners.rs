@@ -8,7 +8,6 @@ use contract::memory::Budget;
 use contract::{NodeInfo, Protocol};
 use node::net::accept::{self, Shared};
 use node::net::admission::{self, Admission};
-use node::net::fetch_memory::FetchMemory;
 use node::net::linger;
 use node::net::listener::{Bound, Endpoint};
 use node::net::request_memory::RequestMemory;
@@ -70,7 +69,6 @@ pub fn share(
         admission: Admission::new(counts),
         sessions,
         memory: RequestMemory::new(limits.request_bytes_max, node.metrics.clone()),
-        fetch_memory: FetchMemory::new(limits.fetch_bytes_max, node.metrics.clone()),
         info,
         write_stall_us: settings.connections_write_stall_ms * 1000,
         request_us_max: settings.connections_request_ms_max * 1000,

@@ -22,7 +22,6 @@ use node::access::logins::Logins;
 use node::access::{first_users, jwks};
 use node::bucket::tiering::{self, Tiering};
 use node::budget;
-use node::heads::Heads;
 use node::net::listener::local_address;
 use node::net::loops::Loops;
 use node::net::renewal;
@@ -59,7 +58,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let runtime = runtime()?;
     let _inside = runtime.enter();
     let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
-    let parts = parts(loaded.heads, &runtime, notify.clone())?;
+    let parts = parts(loaded, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
     let memory = Budget::new("memory.session_bytes_max", limits.session_bytes_max as usize);
@@ -138,7 +137,7 @@ fn runtime() -> Result<Runtime, String> {
         .map_err(|error| format!("cannot start threads: {error}"))
 }
 
-fn parts(heads: Heads, runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
+fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
     let health = Arc::new(Health::default());
     health.tell(move |phase| {
         // `Ready` and `Stopping` are reported separately, with more detail.
@@ -147,7 +146,8 @@ fn parts(heads: Heads, runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, 
         }
     });
     Ok(Parts {
-        heads,
+        heads: loaded.heads,
+        fetch_bytes_max: budget::divide(&loaded.settings).limits.fetch_bytes_max,
         clock: Clock::start(),
         metrics: Arc::new(Metrics::default()),
         health: health.clone(),
@@ -167,6 +167,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         shards: settings.shards.map(|shards| shards as u32),
         tail_bytes_max: limits.tail_bytes_max,
         read_ahead_bytes_max: limits.read_ahead_bytes_max,
+        fetch_bytes_max: limits.fetch_bytes_max,
         declared_bytes_max: limits.declared_bytes_max,
         volatile_bytes_max,
         lease_bytes_max,

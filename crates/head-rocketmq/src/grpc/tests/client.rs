@@ -302,6 +302,7 @@ impl Client {
         }
         while let Some(part) = session.poll_answer() {
             assert!(if part.is_last { self.open.remove(&part.call) } else { self.open.contains(&part.call) });
+            session.handle_delivered(part.call);
             self.unread.entry(part.call).or_default().0.extend(part.answer.unwrap_or_default().0);
         }
     }

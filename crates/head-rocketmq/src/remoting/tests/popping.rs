@@ -2,7 +2,7 @@
 //! POP and its receipts.
 
 use super::world::*;
-use crate::remoting::wire::{Frame, code, stored};
+use crate::remoting::wire::{Frame, ONE_WAY, code, stored};
 use serde_json::json;
 
 const ACK: i32 = 200_051;
@@ -32,6 +32,18 @@ fn a_receipt_survives_an_extension_and_a_restart() {
     assert_eq!(bodies(&world.ok(pop(""))), "b#1");
     world.ok(on_lease(ACK, &popped, ""));
     assert_eq!(field(&world.ok(request(14, "")), "offset"), "1");
+}
+
+#[test]
+fn only_a_response_that_has_left_keeps_its_leases() {
+    for (is_reading, is_one_way, expected) in [(true, false, ""), (false, false, "a"), (true, true, "a")] {
+        let mut world = World::new();
+        world.ok(send("a", "", ""));
+        world.clients[1].is_reading = is_reading;
+        world.write(1, [Frame { flag: if is_one_way { ONE_WAY } else { 0 }, ..pop("") }]);
+        world.reconnect(1);
+        assert_eq!(bodies(&world.call(0, pop(""))), expected);
+    }
 }
 
 #[test]

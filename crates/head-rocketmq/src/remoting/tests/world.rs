@@ -85,6 +85,7 @@ impl World {
 
     pub fn reconnect(&mut self, client: usize) {
         let ctx = self.clients[client].session.ctx().clone();
+        self.clients[client].session.handle_end().into_iter().for_each(|last| self.shards.submit(last));
         for shard in (0..self.shards.catalog.shard_count()).map(ShardId) {
             self.shards.submit(Submission { shard, ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
         }
@@ -173,6 +174,7 @@ impl Client {
             && let Some(piece) = self.session.poll_output(*now)
         {
             output.extend_from_slice(&piece);
+            self.session.handle_sent(0);
         }
         let has_moved = self.input.len() < input_bytes || !output.is_empty();
         while let Some(frame) = Frame::read(&mut output).unwrap() {

@@ -229,7 +229,10 @@ impl Check {
                 let id = self.id(*slot);
                 self.ledger.add_room(id, *bytes);
                 self.plain.change(id, |consumer| {
-                    consumer.attach.room_bytes = consumer.attach.room_bytes.map(|room| room + bytes);
+                    let balance = |room: u64| (room + bytes).checked_sub(consumer.overdrawn_bytes);
+                    let room_bytes = consumer.attach.room_bytes.map(|room| balance(room).unwrap_or(0));
+                    consumer.overdrawn_bytes = consumer.overdrawn_bytes.saturating_sub(*bytes);
+                    consumer.attach.room_bytes = room_bytes;
                 });
             }
             Verb::Pause(slot, paused) => {
@@ -273,6 +276,7 @@ impl Check {
                 let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.queue_records, &mut out);
                 match taken {
                     Taken::Cold => self.fetch(),
+                    Taken::Unpaid => unreachable!("these records cost nothing"),
                     Taken::First(step) => {
                         assert_eq!(self.plain.step(now, true), Some(self.plain.seen(step)));
                         self.note(step);
@@ -332,7 +336,7 @@ impl Check {
                 self.plain.number_leaving(handle);
                 self.grants.push(handle);
             }
-            Step::Late { .. } | Step::Pause => {}
+            Step::Late { .. } | Step::Pause | Step::Starve(_) => {}
         }
     }
 

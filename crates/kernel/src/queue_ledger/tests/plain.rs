@@ -36,6 +36,7 @@ pub struct Record {
 #[derive(Clone, Debug)]
 pub struct Consumer {
     pub attach: Attach,
+    pub overdrawn_bytes: u64,
     pub paused: bool,
     came: u64,
 }
@@ -168,7 +169,8 @@ impl Plain {
             return Err(AttachError::Exclusive);
         }
         self.count += 1;
-        self.consumers.insert(attach.consumer, Consumer { attach, paused: false, came: self.count });
+        self.consumers
+            .insert(attach.consumer, Consumer { attach, overdrawn_bytes: 0, paused: false, came: self.count });
         self.row.push(attach.consumer);
         if self.settings.single_active && self.active.is_none() {
             self.active = Some(attach.consumer);
@@ -324,6 +326,7 @@ impl Plain {
                 let consumer = self.consumers.get_mut(&id)?;
                 let attach = consumer.attach;
                 if let Some(room) = &mut consumer.attach.room_bytes {
+                    consumer.overdrawn_bytes += u64::from(room_bytes(record.meta.bytes)).saturating_sub(*room);
                     *room = room.saturating_sub(u64::from(room_bytes(record.meta.bytes)));
                 }
                 self.row.retain(|known| *known != id);
@@ -398,6 +401,7 @@ impl Plain {
             Step::Late { holder, consumer, handle } => {
                 Seen::Late { holder, consumer, lane: handle.lane, key: handle.key }
             }
+            Step::Starve(_) => unreachable!("these records cost nothing"),
             Step::Pause => unreachable!("not so many records are put away here"),
         }
     }

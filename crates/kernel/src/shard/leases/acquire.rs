@@ -11,6 +11,7 @@ use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
 use crate::auth::{Action, Resource};
 use crate::command::Ctx;
+use crate::demand::{PORTION_BYTES_MAX, record_price};
 use crate::find::StoredRecord;
 use crate::group_ledger::{Entry, Limits, Pass, Slot};
 use crate::lease::{Acquire, Acquired, LeaseError, Leased, Receipt, STAMPS_PER_MS, Source};
@@ -33,8 +34,13 @@ struct Filling<'a> {
     attempt: u64,
     records: Vec<Leased>,
     bytes: usize,
+    /// The fetch memory of `records`, and the most that the reply may take.
+    price: u64,
+    price_max: u64,
     /// The reply takes no more records. For a probe, a record is ready.
     is_full: bool,
+    /// The price of a ready record that found no memory, or 0.
+    lacking_bytes: u64,
 }
 
 /// A source of a poll with its partition.
@@ -54,6 +60,7 @@ impl Filling<'_> {
     fn push(&mut self, target: Target<'_>, stored: StoredRecord, entry: Entry) {
         let StoredRecord { offset, timestamp_ms, origin, record } = stored;
         self.bytes += record.len();
+        self.price += record_price(record.len());
         self.records.push(Leased {
             source: target.source.clone(),
             index: target.index,
@@ -123,7 +130,7 @@ impl LeaseOps<'_> {
         acquire: &Acquire,
         ids: &[PartitionId],
         unreadable: &BTreeSet<PartitionId>,
-        until_us: u64,
+        (until_us, price_max): (u64, u64),
     ) -> Result<Reply, Wait> {
         let mut targets = self.targets(acquire, ids);
         if targets.is_empty() {
@@ -132,8 +139,17 @@ impl LeaseOps<'_> {
         targets.retain(|target| !unreadable.contains(&target.id));
         let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
         let attempt = acquire.attempt.as_ref().filter(|id| !id.is_empty()).map_or(0, |id| stable_hash(id).max(1));
-        let mut reply = Filling { acquire, stamp, attempt, records: Vec::new(), bytes: 0, is_full: false };
+        let (records, bytes, price, is_full, lacking_bytes) = Default::default();
+        let mut reply = Filling { acquire, stamp, attempt, records, bytes, price, price_max, is_full, lacking_bytes };
         self.fill(&mut reply, &targets).map_err(Wait::Stalled)?;
+        // Only a repeated attempt can exceed the price, and such an attempt has changed nothing.
+        if reply.price > price_max {
+            return Err(Wait::Memory { bytes: reply.price });
+        }
+        if reply.records.is_empty() && reply.lacking_bytes > 0 {
+            let portion_bytes = PORTION_BYTES_MAX.min(reply.lacking_bytes * u64::from(acquire.records_max));
+            return Err(Wait::Memory { bytes: reply.lacking_bytes.max(portion_bytes) });
+        }
         if reply.records.is_empty() && !reply.is_full {
             if !unreadable.is_empty() {
                 return Ok(Reply::Acquired(Err(LeaseError::Unreadable)));
@@ -236,11 +252,14 @@ impl LeaseOps<'_> {
             if deliveries_max.is_some_and(|max| deliveries >= max.max(1)) {
                 return Ok(Some(stored));
             }
-            if reply.fits(&stored) {
+            let price = record_price(stored.record.len());
+            if !reply.fits(&stored) {
+                reply.is_full = true;
+            } else if reply.price + price > reply.price_max {
+                (reply.is_full, reply.lacking_bytes) = (true, price);
+            } else {
                 let entry = ledger.lease(pass, stored.offset.0);
                 reply.push(target, stored, entry);
-            } else {
-                reply.is_full = true;
             }
         }
         Ok(None)

@@ -5,7 +5,7 @@
 
 use super::{LeaseOps, may_use, owner};
 use crate::auth::Action;
-use crate::command::Ctx;
+use crate::command::{Command, Ctx};
 use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger, Summary};
 use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start};
@@ -25,7 +25,12 @@ impl LeaseOps<'_> {
         let deleted = state.placement_lsn.max(state.ledgers.deleted_lsn);
         let after = changed.iter().flatten().map(|id| self.partition_lsn(*id)).fold(deleted, Lsn::max);
         let figures = changed.map(|ids| self.describe(ctx, manage, &ids));
-        self.journal.reply_after(after, ctx.holder, ticket, Reply::Ledgers(figures));
+        let reply = Reply::Ledgers(figures);
+        if let LedgerAction::Describe { .. } = manage.action {
+            self.journal.report_after(after, (ctx, ticket), reply, || Command::Ledgers(Box::new(manage.clone())));
+        } else {
+            self.journal.reply_after(after, ctx.holder, ticket, reply);
+        }
     }
 
     /// Returns the command's partitions, after checking every permission.

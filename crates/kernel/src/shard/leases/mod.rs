@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! command -> turn -> reply, once the ledger's frame is durable                       `acquire`, `resolve`
-//!             ^  +-> wait for a record, a deadline, a disk read or room in the log   `waiting`
+//!             ^  +-> wait for a record, a deadline, a read, memory or room in the log `waiting`
 //!             +------+
 //! ```
 //! Invariant: a turn logs every change that the turn made to a ledger.
@@ -25,14 +25,14 @@ use crate::command::Ctx;
 use crate::format::v1::entry::entry_bytes;
 use crate::format::v1::ledger::delta_bytes;
 use crate::group_ledger::GroupLedger;
-use crate::journal::{Journal, LedgerEvent, QueueRead};
+use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
 use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError};
 use crate::log::partition::{HostedLedger, Partition};
 use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::reply::Reply;
 use crate::shard::queues::Queues;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, Now, PartitionId};
+use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use reader::{BatchCache, Reader, Stall};
 use std::sync::Arc;
 use waiting::{Job, Task, Wait, Waiting};
@@ -132,6 +132,14 @@ impl LeaseOps<'_> {
         }
     }
 
+    /// Resumes a poll whose memory is reserved. The poll may have ended meanwhile.
+    pub(super) fn feed(&mut self, holder: HolderId, ticket: Ticket, number: u64) {
+        match self.leases.waiting.take(number) {
+            Some(job) => self.turn(number, job),
+            None => self.journal.end_reservation_for(holder, ticket),
+        }
+    }
+
     fn start(&mut self, job: Job) {
         let number = self.leases.waiting.next_number();
         self.turn(number, job);
@@ -149,19 +157,30 @@ impl LeaseOps<'_> {
             return self.give_up(job, Some(LeaseError::LogFailed));
         }
         let turned = match &mut job.task {
-            Task::Acquire(acquire, ids) => self.acquire_turn(acquire, ids, &job.unreadable, job.until_us),
+            Task::Acquire(acquire, ids) => {
+                let price_max = self.journal.price_max(job.holder, job.ticket);
+                self.acquire_turn(acquire, ids, &job.unreadable, (job.until_us, price_max))
+            }
             Task::Resolve(resolve, results) => self.resolve_turn(resolve, results, &job.unreadable),
         };
         if !matches!(turned, Err(Wait::Idle { .. })) {
             self.leases.waiting.hand_over(&job);
         }
         match turned {
-            Ok(reply) => self.answer(&job, reply),
+            Ok(reply) => {
+                self.journal.spend_spare(reply.price());
+                self.answer(&job, reply);
+            }
             Err(_) if self.now.mono_us >= job.overdue_us() => {
                 let error = (!self.journal.has_room_for_notes()).then_some(LeaseError::Overloaded);
                 self.give_up(job, error);
             }
             Err(wait) if self.leases.waiting.has_room_for(&job) && self.start_read(wait) => {
+                match wait {
+                    Wait::Memory { bytes } => self.journal.demand(job.holder, bytes, Starved::Poll(job.ticket, number)),
+                    Wait::Idle { .. } => self.journal.end_reservation_for(job.holder, job.ticket),
+                    Wait::Stalled(_) => {}
+                }
                 self.leases.waiting.park(number, job, wait);
             }
             Err(_) => self.give_up(job, Some(LeaseError::Overloaded)),

@@ -77,6 +77,10 @@ pub(super) enum Wait {
         until_us: u64,
     },
     Stalled(Stall),
+    /// The holder's driver reserves this much fetch memory.
+    Memory {
+        bytes: u64,
+    },
 }
 
 #[derive(Debug)]
@@ -139,6 +143,7 @@ impl Waiting {
                 number = self.next_number();
                 self.yielded.insert(number);
             }
+            Wait::Memory { .. } => {}
         }
         let deadline_us = if let Wait::Idle { until_us } = wait { until_us } else { job.overdue_us() };
         self.deadlines.insert((deadline_us, number));
@@ -160,6 +165,7 @@ impl Waiting {
             Wait::Stalled(Stall::Yield) => {
                 self.yielded.remove(&number);
             }
+            Wait::Memory { .. } => {}
         }
         self.deadlines.remove(&(deadline_us, number));
         if let Some(poll) = job.poll() {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A pending take.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Taker {
+pub(in crate::shard) struct Taker {
     pub queue: PartitionId,
     pub holder: HolderId,
     pub ticket: Ticket,
@@ -143,6 +143,15 @@ impl QueueOps<'_> {
             }
             Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
         }
+    }
+
+    /// Serves a take whose memory is reserved.
+    pub(in crate::shard) fn take_again(&mut self, now: Now, taker: Taker) {
+        if self.journal.has_failed() {
+            return self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::LogFailed)));
+        }
+        let now = self.queues.clock.at(now);
+        self.take_one(now, taker);
     }
 
     /// Settles leases. Ignores leases that have ended or were reassigned; the head validates its own delivery tags.

@@ -9,21 +9,23 @@
 //! durable.
 //!
 //! Bounds: `TURN_RECORDS_MAX` records per turn and `DRAIN_RECORDS_MAX` per drain; a queue with more gets another turn.
+//! Each delivery and disk read needs fetch memory (`purse.rs`).
 //! Nothing is dispatched while the WAL is full. A queue whose next record is unreadable stalls and retries every
 //! `READ_AGAIN_MS`, so no record is silently skipped.
 
 use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::format::v1::entry::Entry;
-use crate::journal::{Alarm, QueueIo, QueueRead};
+use crate::journal::{Alarm, QueueIo, QueueRead, Starved};
 use crate::live_queue::LiveQueue;
-use crate::log::read::{BlockRange, VerifiedBlocks};
+use crate::log::read::{BlockRange, COLD_READ_BYTES_MAX, VerifiedBlocks};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::queue_ledger::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::reply::Reply;
 use crate::shard::queues::clock::Clock;
 use crate::shard::queues::consume::Taker;
 use crate::shard::queues::delays;
+use crate::shard::queues::purse::{PaidRecords, Purse};
 use crate::shard::queues::records::{ColdRecords, FoundRecord};
 use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
 use crate::survey::Flow;
@@ -86,6 +88,7 @@ impl QueueOps<'_> {
             }
         }
         self.journal.send_deliveries();
+        self.return_reservations();
     }
 
     /// Postpones the turns beyond `TURNS_MAX`, and schedules the longest postponed turns.
@@ -148,14 +151,17 @@ impl QueueOps<'_> {
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*records_left);
         let waits_for_delays = self.waits_for_intervals(id);
+        let (purse, mut starving) = (self.open_purse(id), Vec::new());
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
+            self.close_purse(id, purse, false);
             return false;
         };
+        let paid_records = PaidRecords { records: &queue_records, purse: &purse };
         let mut inspects_head = needs_head(live) && !waits_for_delays;
         let (mut has_more, mut moved) = (true, Flow::default());
-        while granted.len() < records_max {
+        while granted.len() + starving.len() < records_max {
             let step = match inspects_head {
-                true => live.ledger.step(now, &queue_records, &mut live.decided),
+                true => live.ledger.step(now, &paid_records, &mut live.decided),
                 false => live.ledger.first_step(now),
             };
             let Some(step) = step else {
@@ -183,13 +189,18 @@ impl QueueOps<'_> {
                     // The ledger has just inspected this record, so the lookup succeeds.
                     granted.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
                 }
+                Step::Starve(consumer) => starving.push((consumer, purse.lacking_bytes())),
                 Step::Pause => break,
                 step => aside(step, &mut late, &mut given_up),
             }
         }
-        *records_left -= granted.len();
+        *records_left -= granted.len() + starving.len();
         // A queue whose head was not inspected needs no disk read.
         let wanted = live.ledger.wanted().filter(|_| inspects_head).map(|(_, key)| key);
+        self.close_purse(id, purse, wanted.is_some());
+        for (consumer, bytes_min) in starving {
+            self.demand_for(id, consumer, bytes_min);
+        }
         self.queues.leaving.add(id, given_up);
         self.count_flow(id, moved);
         self.log_decided(id);
@@ -203,7 +214,7 @@ impl QueueOps<'_> {
         self.pause(&pauses);
         has_more |= self.send_dead_letters(now, id, records_left);
         if let Some(key) = wanted {
-            self.read_wanted(id, key);
+            self.read_if_paid(id, key);
         }
         if !has_more {
             self.schedule_or_expire(now, id);
@@ -249,27 +260,32 @@ impl QueueOps<'_> {
             self.turn(now, id, &mut records_left);
         }
         let (mut late, mut given_up) = (Vec::new(), Vec::new());
+        let purse = Purse::new(self.journal.price_max(holder, ticket));
         let taken = loop {
             let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
                 return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
             };
-            match live.ledger.take(now, holder, no_ack, &queue_records, &mut live.decided) {
+            let paid_records = PaidRecords { records: &queue_records, purse: &purse };
+            match live.ledger.take(now, holder, no_ack, &paid_records, &mut live.decided) {
                 Taken::First(step) => aside(step, &mut late, &mut given_up),
                 Taken::Grant(grant) => break queue_records.take(grant.handle.key).map(|found| (grant, found)),
-                Taken::Empty => break None,
+                Taken::Empty | Taken::Unpaid => break None,
                 Taken::Cold => {
-                    let wanted = live.ledger.wanted().map(|(_, key)| key);
-                    self.queues.takers.push_back(taker);
+                    let key = live.ledger.wanted().map_or(0, |(_, key)| key);
                     self.queue_dead_letters(id, given_up);
                     self.notify_late(id, late);
                     self.log_decided(id);
-                    return self.read_wanted(id, wanted.unwrap_or(0));
+                    return self.read_for_take(taker, key);
                 }
             }
         };
         self.notify_late(id, late);
         self.log_decided(id);
         self.queue_dead_letters(id, given_up);
+        if purse.lacking_bytes() > 0 {
+            return self.journal.demand(holder, purse.lacking_bytes(), Starved::Take { ticket, queue: id, no_ack });
+        }
+        self.journal.spend_spare(purse.spent_bytes());
         let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
         let (taken, taken_no_ack) = (u64::from(!no_ack), u64::from(no_ack));
         self.count_flow(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
@@ -364,11 +380,18 @@ impl QueueOps<'_> {
     // Cold records.
 
     pub(super) fn read_wanted(&mut self, id: PartitionId, key: u64) {
+        self.read_up_to(id, key, COLD_READ_BYTES_MAX);
+    }
+
+    pub(super) fn read_up_to(&mut self, id: PartitionId, key: u64, bytes_max: u64) {
         if !self.queues.reading.insert(id) {
             return;
         }
-        let read =
-            if id.0 >= VOLATILE_FROM { self.read_scratch(id, key) } else { self.journal.read_for_queue(id, key) };
+        let read = if id.0 >= VOLATILE_FROM {
+            self.read_scratch(id, key)
+        } else {
+            self.journal.read_for_queue(id, key, bytes_max)
+        };
         match read {
             QueueRead::Started => {}
             QueueRead::NothingStored => {
@@ -405,7 +428,7 @@ impl QueueOps<'_> {
         let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
         if self.queue_with_turn(id).is_some() {
-            self.queues.pieces.put(id, piece);
+            self.queues.pieces.put(id, piece, self.journal.config().queue_cache_bytes_max);
         }
         for taker in self.takers_of(id) {
             self.take_one(now, taker);

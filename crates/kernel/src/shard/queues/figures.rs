@@ -5,7 +5,7 @@
 //! Must not know: how results are presented.
 
 use crate::auth::{self, Action, Resource, Verdict};
-use crate::command::Ctx;
+use crate::command::{Command, Ctx};
 use crate::drops::DropReason;
 use crate::figures::{Churn, ShardFigures};
 use crate::live_queue::{Counted, LiveQueue};
@@ -161,7 +161,7 @@ impl QueueOps<'_> {
         };
         // Like every reply, a survey shows only durable queues and routes.
         let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
-        self.journal.reply_after(after, ctx.holder, ticket, Reply::Surveyed(surveyed));
+        self.journal.report_after(after, (ctx, ticket), Reply::Surveyed(surveyed), || Command::Survey(survey.clone()));
     }
 
     /// Returns every id from `from` on that may belong to a queue.

@@ -30,12 +30,15 @@ mod intake;
 mod leased;
 mod logs;
 mod payloads;
+mod purse;
 mod records;
 mod rights;
 mod routes;
 mod scratch;
 mod shedding;
 mod spread;
+
+pub(super) use consume::Taker;
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
@@ -54,7 +57,6 @@ use crate::reply::Reply;
 use crate::routing::{BindError, Destinations};
 use crate::state::State;
 use clock::Clock;
-use consume::Taker;
 use consumer_table::ConsumerTable;
 use dead_letters::DeadLetterBacklog;
 use delays::Intervals;
@@ -65,6 +67,7 @@ use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use payloads::Payloads;
+use purse::Reservations;
 use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
@@ -109,6 +112,7 @@ pub(super) struct Queues {
     unread: Vec<PartitionId>,
     /// Takes that wait for a disk read.
     takers: VecDeque<Taker>,
+    reservations: Reservations,
     /// Reusable buffer for the grants of one turn.
     granted: Vec<(Grant, FoundRecord)>,
     /// Records that wait to be dead-lettered.

@@ -38,11 +38,19 @@ pub(super) struct FoundRecord {
     pub lsn: Lsn,
     /// The record carries metadata (`record_meta.rs`), which must be stripped before delivery.
     pub has_record_meta: bool,
+    /// The fields are a small part of one read from storage.
+    is_cached: bool,
     meta: Meta,
 }
 
 impl FoundRecord {
-    pub(super) fn place(self) -> RecordPlace {
+    pub(super) fn place(mut self) -> RecordPlace {
+        // A slice would keep the whole read alive, while the consumer pays only for the record.
+        if self.is_cached
+            && let RecordBytes::Here(bytes) = &mut self.fields
+        {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
         RecordPlace { fields: self.fields, lsn: self.lsn, has_record_meta: self.has_record_meta }
     }
 }
@@ -96,7 +104,7 @@ impl RecordSpan {
         let RecordSpan { timestamp_ms, value_bytes, times, .. } = self;
         let expires_ms = times.and_then(|times| times.expires_ms);
         let meta = Meta { bytes: value_bytes, arrival_ms, expires_ms };
-        FoundRecord { fields, timestamp_ms, origin, lsn, has_record_meta: times.is_some(), meta }
+        FoundRecord { fields, timestamp_ms, origin, lsn, has_record_meta: times.is_some(), is_cached: false, meta }
     }
 }
 
@@ -161,6 +169,11 @@ impl<'a> QueueRecords<'a> {
                 }
             }
         }
+    }
+
+    /// The whole size of the record that the ledger has just inspected.
+    pub(super) fn last_bytes(&self) -> usize {
+        self.last.borrow().as_ref().map_or(0, |(_, found)| found.fields.bytes())
     }
 
     /// Returns a record that the ledger has just inspected, from the cache if possible.
@@ -260,11 +273,12 @@ impl ColdRecords {
         let placed = record_at(records, header, header.base_offset.0, key, mark).ok_or(RecordLookup::Absent)?;
         let arrival_ms = placed.times.and_then(|times| times.arrival_ms).unwrap_or(placed.timestamp_ms.max(0) as u64);
         let fields = RecordBytes::Here(records.slice(placed.fields.clone()));
-        Ok(placed.found(fields, Origin::of_stored(header), Lsn(0), arrival_ms))
+        let is_cached = 2 * placed.fields.len() < records.len().max(self.bytes.len());
+        Ok(FoundRecord { is_cached, ..placed.found(fields, Origin::of_stored(header), Lsn(0), arrival_ms) })
     }
 }
 
-/// The read cache, with one entry per queue. Beyond [`PIECES_BYTES_MAX`] the oldest entry is evicted.
+/// The read cache, with one entry per queue. Beyond its budget the oldest entry is evicted.
 #[derive(Debug, Default)]
 pub(super) struct ColdRecordCache {
     by_queue: BTreeMap<PartitionId, (u64, RefCell<ColdRecords>)>,
@@ -273,20 +287,18 @@ pub(super) struct ColdRecordCache {
     number: u64,
 }
 
-const PIECES_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
 impl ColdRecordCache {
     pub(super) fn get(&self, queue: PartitionId) -> Option<&RefCell<ColdRecords>> {
         if self.by_queue.is_empty() { None } else { self.by_queue.get(&queue).map(|(_, piece)| piece) }
     }
 
-    pub(super) fn put(&mut self, queue: PartitionId, piece: ColdRecords) {
+    pub(super) fn put(&mut self, queue: PartitionId, piece: ColdRecords, bytes_max: u64) {
         self.remove(queue);
         self.bytes += piece.bytes.len() as u64;
         self.number += 1;
         self.by_age.insert(self.number, queue);
         self.by_queue.insert(queue, (self.number, RefCell::new(piece)));
-        while self.bytes > PIECES_BYTES_MAX
+        while self.bytes > bytes_max
             && let Some(oldest) = self.by_age.values().next().copied().filter(|oldest| *oldest != queue)
         {
             self.remove(oldest);

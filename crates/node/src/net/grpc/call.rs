@@ -5,6 +5,7 @@
 //! Source: "gRPC over HTTP2".
 
 use super::pipe::{Payload, Pipe};
+use contract::CallId;
 use contract::grpc::{Answer, Code, Framed, Request, Status};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -81,7 +82,7 @@ impl Call {
     ///
     /// # Errors
     /// The stream is closed.
-    pub fn write(&mut self, pipe: &Pipe, answer: Answer, is_last: bool) -> Result<(), h2::Error> {
+    pub fn write(&mut self, (pipe, id): (&Pipe, CallId), answer: Answer, is_last: bool) -> Result<(), h2::Error> {
         let sender = match (&mut self.sender, &answer) {
             (Some(sender), _) => sender,
             (None, Err(status)) => return self.response.send_response(headers(failure(status)), true).map(drop),
@@ -90,7 +91,7 @@ impl Call {
         match answer {
             Err(status) => return sender.send_trailers(failure(&status)),
             Ok(Framed(bytes)) if bytes.is_empty() => {}
-            Ok(Framed(bytes)) => sender.send_data(pipe.payload(bytes.freeze()), false)?,
+            Ok(Framed(bytes)) => sender.send_data(pipe.payload(id, bytes.freeze()), false)?,
         }
         if is_last { sender.send_trailers(trailers(HeaderValue::from_static("0"))) } else { Ok(()) }
     }

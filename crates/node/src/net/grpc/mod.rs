@@ -134,6 +134,13 @@ impl<H: MachineHead<Machine: Service>> Stream for Either<H> {
             Layer::Grpc(server) => server.poll_output(now),
         }
     }
+
+    fn handle_sent(&mut self, unsent_count: usize) {
+        match &mut self.layer {
+            Layer::Stream(stream) => stream.handle_sent(unsent_count),
+            Layer::Grpc(server) => server.handle_sent(unsent_count),
+        }
+    }
 }
 
 #[deny(clippy::missing_trait_methods, reason = "a default method would hide the session's own")]

@@ -32,6 +32,10 @@ pub struct Buffers {
     pub moved_bytes: usize,
     /// The library has written payload since the caller last cleared this flag.
     pub has_sent: bool,
+    /// The calls whose payload the library has written whole.
+    pub written: Vec<CallId>,
+    /// The calls whose payload the library has discarded.
+    pub discarded: Vec<CallId>,
 }
 
 impl Pipe {
@@ -39,10 +43,10 @@ impl Pipe {
         self.0.lock()
     }
 
-    pub fn payload(&self, rest: Bytes) -> Payload {
+    pub fn payload(&self, call: CallId, rest: Bytes) -> Payload {
         let bytes = rest.len() + PAYLOAD_OVERHEAD_BYTES;
         self.lock().queued_bytes += bytes;
-        Payload { bytes, rest, pipe: self.clone() }
+        Payload { call, bytes, rest, pipe: self.clone() }
     }
 
     /// Makes a waker that lists `call` in [`Buffers::woken`], so that idle calls cost no time.
@@ -81,6 +85,7 @@ impl AsyncWrite for Pipe {
 
 /// Answer bytes that count as queued until the library has written or discarded all of them.
 pub struct Payload {
+    call: CallId,
     rest: Bytes,
     bytes: usize,
     pipe: Pipe,
@@ -105,7 +110,9 @@ impl Buf for Payload {
 
 impl Drop for Payload {
     fn drop(&mut self) {
-        self.pipe.lock().queued_bytes -= self.bytes;
+        let mut buffers = self.pipe.lock();
+        buffers.queued_bytes -= self.bytes;
+        if self.rest.is_empty() { buffers.written.push(self.call) } else { buffers.discarded.push(self.call) }
     }
 }
 

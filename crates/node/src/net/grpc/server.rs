@@ -76,6 +76,10 @@ pub struct Server<S: Service> {
     stall: Option<Stall>,
     /// The library has frames to write.
     is_dirty: bool,
+    /// The number of pieces that the driver has taken.
+    taken_count: usize,
+    /// The calls with an answer in a piece that has not left the node, each with the number of that piece.
+    leaving: VecDeque<(usize, CallId)>,
 }
 
 enum Phase {
@@ -110,6 +114,8 @@ impl<S: Service> Server<S> {
             frames: FrameCounter::default(),
             stall: None,
             is_dirty: false,
+            taken_count: 0,
+            leaving: VecDeque::new(),
         }
     }
 
@@ -138,7 +144,7 @@ impl<S: Service> Server<S> {
             && let Some(Part { call: id, answer, is_last }) = self.service.poll_answer()
         {
             self.is_dirty = true;
-            match self.calls.get_mut(&id).map(|call| call.write(&self.pipe, answer, is_last)) {
+            match self.calls.get_mut(&id).map(|call| call.write((&self.pipe, id), answer, is_last)) {
                 Some(Err(_)) => self.abort(now, id, Abort::Reset),
                 Some(Ok(())) if is_last => drop(self.remove(id)),
                 Some(Ok(())) | None => {}
@@ -146,6 +152,7 @@ impl<S: Service> Server<S> {
         }
         if std::mem::take(&mut self.is_dirty) {
             self.advance(now);
+            self.cancel_discarded(now);
         }
         let mut buffers = self.pipe.lock();
         if buffers.queued_bytes == 0 {
@@ -154,7 +161,21 @@ impl<S: Service> Server<S> {
             buffers.moved_bytes = 0;
             self.stall = Some(Stall { round_end_us: now.mono_us_after_ms(ROUND_MS), round_count: 0 });
         }
+        self.taken_count += usize::from(!buffers.output.is_empty());
+        self.leaving.extend(buffers.written.drain(..).map(|id| (self.taken_count, id)));
         (!buffers.output.is_empty()).then(|| std::mem::take(&mut buffers.output).freeze())
+    }
+
+    pub fn handle_sent(&mut self, unsent_count: usize) {
+        while let Some((_, id)) = self.leaving.pop_front_if(|(piece, _)| *piece + unsent_count <= self.taken_count) {
+            self.service.handle_delivered(id);
+        }
+    }
+
+    /// A client may reset a call whose last part waits inside the library.
+    fn cancel_discarded(&mut self, now: Now) {
+        let discarded = std::mem::take(&mut self.pipe.lock().discarded);
+        discarded.into_iter().for_each(|id| self.service.handle_cancel(now, id));
     }
 
     pub fn poll_timeout(&self) -> Option<u64> {
@@ -207,6 +228,7 @@ impl<S: Service> Server<S> {
         }
         self.pipe.lock().input = slice;
         self.advance(now);
+        self.cancel_discarded(now);
         let woken = std::mem::take(&mut self.pipe.lock().woken);
         woken.into_iter().for_each(|id| self.read_call(now, id));
         self.is_dirty = true;
@@ -276,7 +298,7 @@ impl<S: Service> Server<S> {
         self.service.handle_cancel(now, id);
         let is_reset = match abort {
             Abort::Reset => true,
-            Abort::Refused(status) => call.write(&self.pipe, Err(status), true).is_err(),
+            Abort::Refused(status) => call.write((&self.pipe, id), Err(status), true).is_err(),
         };
         if is_reset {
             self.resets_forgiven_us = self.resets_forgiven_us.max(now.mono_us) + RESET_US;

@@ -225,6 +225,23 @@ fn a_lost_connection_gives_its_messages_back() {
 }
 
 #[test]
+fn an_answer_behind_a_closed_window_gives_its_lease_back_uncounted() {
+    let (node, _dir) = start(&[""]);
+    connect(&node).send(b"a");
+    for (group, resets) in [("cancels", true), ("leaves", false)] {
+        let mut closed = Client::over(socket(&node, 0), 0);
+        let stream = closed.start("ReceiveMessage", &poll(group));
+        while closed.frame().unwrap().kind != HEADERS {}
+        if resets {
+            closed.socket.write_all(&frame(RST_STREAM, 0, stream, &[0, 0, 0, 8])).unwrap();
+        } else {
+            closed.socket.shutdown(std::net::Shutdown::Both).unwrap();
+        }
+        assert_eq!(connect(&node).receive(group).system_properties.delivery_attempt, Some(1), "{group}");
+    }
+}
+
+#[test]
 fn broken_framing_ends_only_its_own_call() {
     let (node, _dir) = start(&[""]);
     let mut client = connect(&node);

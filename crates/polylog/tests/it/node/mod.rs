@@ -6,6 +6,7 @@ mod bucket;
 pub mod cells;
 mod cluster_forwarding;
 pub mod cluster_members;
+mod fetch_memory;
 mod logins;
 mod owners;
 mod quotas;

@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Fetch memory: every way to get a large answer from a shard, from memory and from storage.
+
+use super::client::{WRITER, declare, publish, queue, route, send, spill};
+use super::system::{Out, System};
+use crate::command::{Isolation, Read, TopicSettings};
+use crate::demand::deliveries_price;
+use crate::find::{Find, TermKind};
+use crate::lease::{Acquire, Source};
+use crate::queue::{Consume, Credit, Demand, Notice, QueueSettings, Route};
+use crate::queue_ledger::ConsumerId;
+use crate::survey::Survey;
+use crate::{Command, Reply};
+use model::batch::{Batch, NewRecord, build};
+use model::{Offset, PartitionId, ShardId, Ticket};
+
+const RECORD_BYTES: u64 = 100_000;
+const RESERVATION: u64 = 99;
+
+/// The bytes are in a header, which the queues' own limits do not count.
+fn large() -> Batch {
+    let headers = vec![("h".into(), Some(vec![7; RECORD_BYTES as usize].into()))];
+    build(&[NewRecord { key: Some("k".into()), headers, ..NewRecord::default() }], WRITER.numbering())
+}
+
+/// A topic and the queue `q` with one large record each, and more queues than a free reply can list.
+fn filled() -> (System, PartitionId) {
+    let mut system = System::new(1, 1 << 22);
+    let place = declare(&mut system, "topic", 1, TopicSettings::default())[0];
+    publish(&mut system, place, large());
+    system.call_all([queue("q", QueueSettings::default()), send(Route { batch: large(), ..route("", "q") })]);
+    system.call_all((0..5).map(|number| queue(&format!("{number:0250}"), QueueSettings::default())));
+    (system, place.partition)
+}
+
+fn consume(room_bytes: u64) -> Command {
+    let (queue, consumer, records_max, pool) = ("q".into(), ConsumerId(1), None, None);
+    let (priority, no_ack, exclusive) = (0, false, false);
+    Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
+}
+
+fn fetches(partition: PartitionId) -> [Command; 6] {
+    let (isolation, term, times_ms) = (Isolation::High, "k".into(), i64::MIN..=i64::MAX);
+    let find = Find { partition, kind: TermKind::Key, term, times_ms, before: None, records_max: 1, bytes_max: 1 };
+    let poll = Acquire::plain("g".into(), vec![Source::Partition(partition)], 1_000);
+    [
+        Command::Read(Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None }),
+        Command::Find(Box::new(find)),
+        Command::Acquire(Box::new(Acquire { bytes_max: 1, ..poll })),
+        Command::Take { queue: "q".into(), no_ack: true },
+        Command::Survey(Survey::Queues { from: PartitionId(0) }),
+        consume(1),
+    ]
+}
+
+fn starve(system: &mut System) {
+    system.out.clear();
+    system.members[0].shard.set_spare_bytes(0);
+}
+
+fn run(system: &mut System, holder: u64, ticket: u64, command: Command) -> Vec<Out> {
+    system.submit(ShardId::META, holder, ticket, command);
+    system.pump();
+    system.pump();
+    std::mem::take(&mut system.out)
+}
+
+fn price(out: &[Out]) -> u64 {
+    let of = |out: &Out| match out {
+        Out::Reply(.., reply) => reply.price(),
+        Out::Deliver(_, deliveries) => deliveries_price(deliveries),
+        Out::Wake(..) | Out::Notice(..) | Out::Fatal => 0,
+    };
+    out.iter().map(of).sum()
+}
+
+fn demands(out: &[Out]) -> Vec<(u64, Demand)> {
+    let of = |out: &Out| if let Out::Notice(to, Notice::Demand(demand)) = out { Some((to.0, *demand)) } else { None };
+    out.iter().filter_map(of).collect()
+}
+
+fn reserve(system: &mut System, (holder, demand): (u64, Demand)) -> Vec<Out> {
+    let out = run(system, holder, RESERVATION, Command::Reserved { demand: demand.number, bytes: demand.bytes });
+    let end = out.iter().position(|out| matches!(out, Out::Reply(_, Ticket(RESERVATION), Reply::Done(Ok(_)))));
+    assert_eq!(price(&out[end.expect("the reservation ends")..]), 0, "the reservation outlasts its answers");
+    assert!(price(&out) <= demand.bytes, "{} > {demand:?}", price(&out));
+    out
+}
+
+#[test]
+fn no_large_answer_leaves_without_a_reservation() {
+    for (is_spilled, at) in [false, true].into_iter().flat_map(|is_spilled| (0..6).map(move |at| (is_spilled, at))) {
+        let (mut system, partition) = filled();
+        if is_spilled {
+            spill(&mut system);
+        }
+        starve(&mut system);
+        let command = fetches(partition)[at].clone();
+        let mut out = run(&mut system, 2, 1, command.clone());
+        assert_eq!((price(&out), demands(&out).len()), (0, 1), "{command:?}");
+        // Searches and polls learn their size from the read, which has its own bound.
+        if !matches!(command, Command::Find(_) | Command::Acquire(_)) {
+            assert_eq!(system.members[0].shard.figures().cold_read_bytes, 0, "{command:?}");
+        }
+        out = reserve(&mut system, demands(&out)[0]);
+        assert!(price(&out) > 1_000 && demands(&out).is_empty(), "{command:?}: {:?}", demands(&out));
+    }
+}
+
+#[test]
+fn a_holder_that_leaves_gets_its_replies_and_keeps_no_demand() {
+    for at in 0..6 {
+        let (mut system, partition) = filled();
+        starve(&mut system);
+        let mut out = run(&mut system, 2, 1, fetches(partition)[at].clone());
+        let demand = demands(&out)[0];
+        out.extend(run(&mut system, 2, 0, Command::Gone));
+        assert_eq!(out.iter().filter(|out| matches!(out, Out::Reply(_, Ticket(1), _))).count(), 1);
+        assert_eq!(price(&reserve(&mut system, demand)), 0);
+    }
+}
+
+#[test]
+fn idle_consumers_demand_nothing_and_starving_consumers_keep_their_order() {
+    let mut system = System::new(1, 1 << 22);
+    system.call_all([queue("q", QueueSettings::default())]);
+    starve(&mut system);
+    for holder in 2..9 {
+        assert_eq!(demands(&run(&mut system, holder, 1, consume(1 << 20))), []);
+    }
+    for holder in [2, 3, 4] {
+        let demands = demands(&run(&mut system, 1, 1, send(route("", "q"))));
+        assert!(matches!(demands[..], [(to, _)] if to == holder), "one record stirs one consumer: {demands:?}");
+        let out = reserve(&mut system, demands[0]);
+        assert!(matches!(&out[0], Out::Deliver(to, _) if to.0 == holder), "{out:?}");
+    }
+}
+
+#[test]
+fn spare_memory_is_spent_once() {
+    let (mut system, partition) = filled();
+    system.members[0].shard.set_spare_bytes(5 * RECORD_BYTES / 2);
+    let served = (2..9).filter(|holder| price(&run(&mut system, *holder, 1, fetches(partition)[0].clone())) > 0);
+    assert_eq!(served.count(), 2);
+}
+
+#[test]
+fn a_record_beyond_the_credit_does_not_raise_the_credit() {
+    let mut system = System::new(1, 1 << 22);
+    system.call_all([queue("q", QueueSettings::default())]);
+    let large = Route { batch: super::client::batch(&"x".repeat(50_000)), ..route("", "q") };
+    system.call_all([send(large), send(route("", "q")), send(route("", "q"))]);
+    let out = run(&mut system, 2, 1, consume(1));
+    let Some(Out::Deliver(_, first)) = out.last() else { panic!("{out:?}") };
+    let credit = Credit::Room { consumer: ConsumerId(1), bytes: first[0].room_bytes.into() };
+    let out = run(&mut system, 2, 0, Command::Credit(credit));
+    assert!(matches!(&out[..], [Out::Deliver(_, next)] if next.len() == 1), "{out:?}");
+}
