@@ -83,6 +83,12 @@ pub trait Session: Send + 'static {
         ""
     }
 
+    /// The bytes of the message that the input of a [`Command::Coordinator`] carries, such as a will or a reply.
+    /// These bytes count as published. By default the whole input counts.
+    fn message_bytes(&self, input: &[u8]) -> usize {
+        input.len()
+    }
+
     /// The counters of a protocol with channels. Must be cheap: the driver asks after every step.
     fn activity(&self) -> Option<Activity> {
         None

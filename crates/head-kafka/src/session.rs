@@ -242,6 +242,10 @@ impl contract::Session for Session {
         ClientView { name: self.client_id.clone(), ..ClientView::default() }
     }
 
+    fn message_bytes(&self, _input: &[u8]) -> usize {
+        0
+    }
+
     fn held_bytes(&self) -> usize {
         match self.running_fetch().map(|at| &self.queue[at].state) {
             Some(State::Running(Running::Fetch(fetch))) => fetch.bytes(),

@@ -13,6 +13,7 @@
 
 use crate::drops::DropReason;
 use crate::error::Full;
+use crate::command::Ctx;
 use crate::origin::Origin;
 use crate::queue_ledger::{self, ConsumerId, Handle, SettleReason};
 use crate::routing::{self, BindError, Kind};
@@ -477,6 +478,11 @@ impl Atomic {
     /// Total size of the batches.
     pub fn batch_bytes(&self) -> usize {
         self.routes.iter().map(|route| route.batch.bytes().len()).sum()
+    }
+
+    /// False if the command only settles, or if a head moves stored records between its own queues.
+    pub fn brings_records(&self, ctx: &Ctx) -> bool {
+        !self.routes.is_empty() && ctx.principal.is_client()
     }
 }
 

@@ -102,6 +102,14 @@ impl<'a> Verb<'a> {
         matches!(input.first(), Some(&(WATCH | AMEND | REPORT)))
     }
 
+    /// The size of the will in an encoded verb, or 0.
+    pub fn will_bytes(input: &[u8]) -> usize {
+        match input.starts_with(&[OPEN]).then(|| Verb::decode(input)) {
+            Some(Ok(Verb::Open(Open { will: Some(will), .. }))) => will.bytes(),
+            _ => 0,
+        }
+    }
+
     fn tag(&self) -> u8 {
         match self {
             Verb::Open(_) => OPEN,

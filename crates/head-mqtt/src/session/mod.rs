@@ -553,6 +553,10 @@ impl Session for Connection {
         }
     }
 
+    fn message_bytes(&self, input: &[u8]) -> usize {
+        Verb::will_bytes(input)
+    }
+
     fn held_bytes(&self) -> usize {
         self.outbound.waiting_bytes + self.output.bytes()
     }

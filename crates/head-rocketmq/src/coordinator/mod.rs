@@ -20,7 +20,7 @@ mod purge;
 mod tunables;
 mod verbs;
 
-pub(crate) use verbs::seal;
+pub(crate) use verbs::{attachment_bytes, seal};
 pub use verbs::{Half, NUMBER, Verb, read_answer};
 
 use crate::clients::Push;

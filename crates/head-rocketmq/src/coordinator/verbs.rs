@@ -223,6 +223,11 @@ impl Broker {
     }
 }
 
+/// The size of the attachment in an encoded verb.
+pub(crate) fn attachment_bytes(input: &[u8]) -> usize {
+    input.splitn(2, |byte| *byte == b'\n').nth(1).map_or(0, <[u8]>::len)
+}
+
 /// Decodes the coordinator's reply into the answer and its attachment.
 pub fn read_answer<A: DeserializeOwned>(reply: &Bytes) -> Result<(A, Bytes), Error> {
     let (answer, attachment) = open::<Result<A, Error>>(reply).ok_or_else(Error::unexpected)?;

@@ -260,6 +260,10 @@ impl contract::Session for Session {
         &self.client_id
     }
 
+    fn message_bytes(&self, input: &[u8]) -> usize {
+        crate::coordinator::attachment_bytes(input)
+    }
+
     fn held_bytes(&self) -> usize {
         self.answer_bytes + self.tasks.held_bytes()
     }

@@ -419,6 +419,10 @@ impl contract::Session for Session {
         self.load.bytes + self.login.waiting_bytes
     }
 
+    fn message_bytes(&self, input: &[u8]) -> usize {
+        crate::coordinator::attachment_bytes(input)
+    }
+
     fn held_bytes(&self) -> usize {
         self.tasks.held_bytes() + self.output.bytes()
     }

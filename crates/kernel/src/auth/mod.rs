@@ -102,6 +102,15 @@ impl Principal {
         self.edited(|user| (user.is_superuser, user.is_unchecked) = (true, true))
     }
 
+    /// False if the broker acts by itself, or a head acts on a client's behalf.
+    pub fn is_client(&self) -> bool {
+        match self {
+            Principal::Anonymous => true,
+            Principal::System => false,
+            Principal::User(user) => !user.is_unchecked,
+        }
+    }
+
     fn edited(mut self, edit: impl FnOnce(&mut User)) -> Principal {
         if let Principal::User(user) = &mut self {
             edit(Arc::make_mut(user));

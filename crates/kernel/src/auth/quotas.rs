@@ -57,6 +57,22 @@ impl Measure {
         Measure::DeclaredBytes,
     ];
 
+    /// The name by which operators set the quota.
+    pub fn name(self) -> &'static str {
+        match self {
+            Measure::BytesIn => "in_bytes_per_s",
+            Measure::BytesOut => "out_bytes_per_s",
+            Measure::Requests => "requests_per_s",
+            Measure::BusyPercent => "busy_percent",
+            Measure::Connects => "connections_per_s",
+            Measure::Declarations => "declarations_per_s",
+            Measure::Connections => "connections_max",
+            Measure::Channels => "channels_max",
+            Measure::Queues => "queues_max",
+            Measure::DeclaredBytes => "declared_bytes_max",
+        }
+    }
+
     /// The node delays a client that exceeds a rate. At any other limit, the node refuses.
     pub fn is_rate(self) -> bool {
         self < Measure::Connections

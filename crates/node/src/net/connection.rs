@@ -377,7 +377,8 @@ impl<S: Stream> Connection<S> {
         let buffered_bytes = self.input.len() + layer_bytes;
         self.unfinished.note(now.mono_us, buffered_bytes + session.unfinished_bytes());
         let spare_bytes = self.allocation.spare_bytes(&self.input);
-        let held = Held { input_bytes: buffered_bytes + session.arriving_bytes(), spare_bytes, output_bytes };
+        let input_bytes = buffered_bytes + session.arriving_bytes() + self.driver.held_input_bytes().unwrap_or(0);
+        let held = Held { input_bytes, spare_bytes, output_bytes };
         if self.share.set(held).is_err() {
             self.closing = Some((End::Evicted, now.mono_us));
         }
@@ -511,6 +512,7 @@ impl<S: Stream> Connection<S> {
 
     fn close_if_ended(&mut self, now: Now) {
         if self.closing.is_none()
+            && !self.waits_for_debt()
             && let Some(over) = self.driver.session.poll_close()
         {
             let end = match over {
@@ -639,7 +641,12 @@ impl<S: Stream> Connection<S> {
         }
         // A group join can take minutes, so do not wait for it after EOF or during shutdown.
         let unanswered = self.unanswered > 0 && !self.driver.session.waits_for_others();
-        (self.finishing && !unanswered && self.output.is_empty()).then_some(End::Closed)
+        (self.finishing && !unanswered && self.output.is_empty() && !self.waits_for_debt()).then_some(End::Closed)
+    }
+
+    /// A client may publish and leave without awaiting an answer. Its quota must not lose that message.
+    fn waits_for_debt(&self) -> bool {
+        self.driver.held_input_bytes().is_some() && !self.stop_seen
     }
 
     fn mailbox_full(&self) -> bool {

@@ -16,9 +16,11 @@ use contract::login::{Proof, Question, Verdict};
 use contract::memory::{ClientMemory, Owner};
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Session, Submission};
+use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::{Now, ShardId, Ticket};
 use ops::metrics::ProtocolMetrics;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -195,7 +197,7 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    /// The session's next command, charged to the client's quotas. A command that asks for records may come out later.
+    /// The session's next command, charged to the client's quotas. A command of a client in debt comes out later.
     pub fn poll_command(&mut self, now: Now) -> Option<Submission> {
         if self.fetches.has_command() {
             return self.fetches.poll_command(self.session.ctx());
@@ -206,7 +208,8 @@ impl<S: Session> Driver<S> {
             if self.meter.identify(&submission.ctx) {
                 self.select_quotas(now, &self.node.catalog.load());
             }
-            admitted = self.meter.admit(now.mono_us, &self.node.usage, submission);
+            let message_bytes = |input: &[u8]| self.session.message_bytes(input);
+            admitted = self.meter.admit(now.mono_us, &self.node.usage, submission, message_bytes);
         }
         admitted
     }
@@ -221,6 +224,12 @@ impl<S: Session> Driver<S> {
     /// True while the client is over a quota or over its fair share. The transport then reads nothing from the client.
     pub fn is_paused(&self, now: Now) -> bool {
         self.meter.is_paused(now.mono_us)
+    }
+
+    /// The bytes of the messages that wait for the client's debt. `None` if no command waits.
+    /// The transport counts these bytes as input, and stays open for the commands after the client's goodbye.
+    pub fn held_input_bytes(&self) -> Option<usize> {
+        self.meter.held_bytes()
     }
 
     /// True if the client has quotas. The transport should then read in small steps, which keep the pauses short.
@@ -326,7 +335,12 @@ impl<S: Session> Driver<S> {
 
     fn announce_throttle(&mut self, now: Now) {
         let until_us = self.meter.throttled_until_us();
-        if until_us != std::mem::replace(&mut self.throttled_until_us, until_us) {
+        let before_us = std::mem::replace(&mut self.throttled_until_us, until_us);
+        if until_us != before_us {
+            if before_us <= now.mono_us && now.mono_us < until_us {
+                let wait_ms = (until_us - now.mono_us).div_ceil(1000);
+                self.report_quota(self.meter.cause(), format_args!("the client waits {wait_ms} ms for its rate"));
+            }
             self.node.metrics.throttles.add(u64::from(until_us > now.mono_us));
             self.session.handle_throttle(until_us);
         }
@@ -345,6 +359,13 @@ impl<S: Session> Driver<S> {
                 );
             }
         }
+    }
+
+    /// A signed request has a user that the session's own context lacks.
+    fn report_quota(&self, setting: &'static str, outcome: impl Display) {
+        let (address, protocol) = (Some(self.arrival.peer.ip()), Some(self.arrival.endpoint.protocol.name));
+        let known = self.session.ctx().principal.requester();
+        Requester { user: self.meter.user(), address, protocol, ..known }.refused("connection", setting, outcome);
     }
 
     fn view(&self) -> ConnectionView {
@@ -377,6 +398,9 @@ impl<S: Session> Drop for Driver<S> {
             self.node.metrics.connection_panics.add(1);
         } else {
             self.deliver_last_leases();
+            if self.meter.held_bytes().is_some() {
+                self.report_quota(self.meter.cause(), "the connection ends, and its waiting requests have no effect");
+            }
             self.session.handle_end().into_iter().for_each(|submission| self.submit(submission));
         }
         if let Some(check) = &self.check {

@@ -78,6 +78,11 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
+    /// True until the connection's first publish.
+    pub fn is_new(&self) -> bool {
+        self.share.is_none()
+    }
+
     /// Counts a publish, and returns the time until which the connection must pause.
     pub fn publish(&mut self, now_us: u64, fairness: &Fairness, user: &Arc<str>, ticket: Ticket, bytes: usize) -> u64 {
         if !fairness.is_on.load(Relaxed) {

@@ -1,25 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Charges one connection's work to its quotas and to its user's fair share, and says how long the connection waits.
 //!
-//! The meter sees kernel commands and replies, so a head needs no code for quotas. Two brakes exist:
+//! The meter sees kernel commands and replies, so a head needs no code for quotas. Three brakes exist:
 //! - A debt of outgoing bytes defers reads and delivery credit. Heartbeats, publishes and acknowledgements go on.
-//! - Every other debt pauses the connection's input.
+//! - Every other debt pauses the input of the connection that adds to the debt.
+//! - A connection that has not sat out such a pause holds its commands until the earlier debt is paid. The commands are
+//!   charged on arrival, so new connections line up behind each other and gain nothing.
 //!
 //! Must not know: any protocol, or the transport that obeys the brakes.
 //! Invariant: a connection without quotas allocates nothing here, and only its publishes touch shared state.
 
 use super::Usage;
 use super::accounts::Account;
+use super::cost::{self, Cost};
 use super::fairness::Publisher;
 use contract::{Limits, Submission};
 use kernel::auth::quotas::{Client, Measure};
 use kernel::auth::{Access, Principal};
-use kernel::queue::Credit;
 use kernel::{Command, Ctx, Reply};
 use model::{NamespaceId, Ticket};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -47,6 +50,17 @@ pub struct Meter {
     publisher: Publisher,
     /// Monotonic time at which the input resumes.
     input_at_us: u64,
+    held: Option<Box<Held>>,
+    /// The rate behind the latest wait. `None` stands for fairness.
+    cause: Option<Measure>,
+}
+
+/// Commands that wait in order for a debt. The input pauses meanwhile, which bounds this queue.
+#[derive(Default)]
+struct Held {
+    commands: VecDeque<Submission>,
+    bytes: usize,
+    until_us: u64,
 }
 
 /// The state of a connection that has or had quotas.
@@ -57,6 +71,8 @@ struct Limited {
     /// Commands that wait until `output_at_us`. The session's bounds on reads and on credit also bound this queue.
     deferred: VecDeque<Submission>,
     output_at_us: u64,
+    /// For each rate, the time until which a pause stands in for the wait before the connection's next command.
+    turn_until_us: [u64; Measure::Connections as usize],
 }
 
 impl Meter {
@@ -91,13 +107,19 @@ impl Meter {
         if self.selected_by.as_ref().is_some_and(|(seen, hash)| Arc::ptr_eq(seen, access) && *hash == id_hash) {
             return Ok(());
         }
-        self.selected_by = Some((access.clone(), id_hash));
+        let has_same_names = self.selected_by.replace((access.clone(), id_hash)).is_some_and(|(_, old)| old == id_hash);
         let client_id: String = client_id.chars().take(CLIENT_ID_CHARS_MAX).collect();
         let namespace = access.namespace_name(*namespace).map_or("", |name| name);
         let allowances = access.quotas.allowances(&Client { user, client_id: &client_id, namespace, address });
-        self.adopt(allowances.into_iter().map(|allowance| usage.accounts.open(now_us, allowance)).collect());
+        if self.adopt(allowances.into_iter().map(|allowance| usage.accounts.open(now_us, allowance)).collect())
+            && let Some(held) = &mut self.held
+        {
+            // Only an operator's change frees held commands. A client must not free them by taking another name.
+            held.until_us = if has_same_names { 0 } else { held.until_us };
+            self.input_at_us = held.until_us;
+        }
         if is_new {
-            self.charge_input(now_us, Measure::Connects, 1.0);
+            self.take_turn(now_us, Measure::Connects, 1.0);
             if self
                 .accounts(Measure::Connections)
                 .any(|account| account.open_count.load(Relaxed) > account.amount as u64)
@@ -124,54 +146,104 @@ impl Meter {
     }
 
     /// Charges a command. Returns `None` if the command must wait for [`Meter::poll_deferred`].
-    pub fn admit(&mut self, now_us: u64, usage: &Usage, submission: Submission) -> Option<Submission> {
-        if let Some(bytes) = published_bytes(&submission.command) {
-            if let Some((user, _)) = &self.identity {
-                let paid_at_us = self.publisher.publish(now_us, &usage.fairness, user, submission.ticket, bytes);
-                self.pause_input(now_us, paid_at_us);
+    ///
+    /// `message_bytes` is [`contract::Session::message_bytes`].
+    pub fn admit(
+        &mut self,
+        now_us: u64,
+        usage: &Usage,
+        submission: Submission,
+        message_bytes: impl FnOnce(&[u8]) -> usize,
+    ) -> Option<Submission> {
+        let cost = Cost::of(&submission.ctx, &submission.command, message_bytes);
+        if let (Cost::Bytes(bytes), Some((user, _))) = (cost, &self.identity) {
+            let is_new = self.publisher.is_new();
+            let paid_at_us = self.publisher.publish(now_us, &usage.fairness, user, submission.ticket, bytes);
+            if is_new {
+                self.hold(now_us, paid_at_us, None);
             }
-            self.charge_input(now_us, Measure::BytesIn, bytes as f64);
+            self.pause_input(now_us, paid_at_us, None);
+        }
+        if self.limited.is_none() && self.held.is_none() {
             return Some(submission);
         }
-        let Some(limited) = &mut self.limited else { return Some(submission) };
-        let paid_at_us = limited.of(Measure::BytesOut).map(|account| account.rate.paid_at_us()).max().unwrap_or(0);
-        let fetches = submission.command.fetch_bytes_max().is_some();
-        match &submission.command {
-            command if (fetches || matches!(command, Command::Credit(Credit::Room { .. }))) && paid_at_us > now_us => {
+        self.admit_limited(now_us, cost, submission)
+    }
+
+    fn admit_limited(&mut self, now_us: u64, cost: Cost, submission: Submission) -> Option<Submission> {
+        // The end of the step charges these two rates.
+        self.take_turn(now_us, Measure::Requests, 0.0);
+        self.take_turn(now_us, Measure::BusyPercent, 0.0);
+        let paid_at_us = self.accounts(Measure::BytesOut).map(|account| account.rate.paid_at_us()).max().unwrap_or(0);
+        match (cost, &mut self.limited) {
+            (Cost::Fetch, Some(limited)) if paid_at_us > now_us => {
                 if limited.deferred.is_empty() {
                     limited.output_at_us = paid_at_us;
                 }
                 limited.deferred.push_back(submission);
+                self.cause = Some(Measure::BytesOut);
                 return None;
             }
-            // A lease for a client that has given up would hide records, count a delivery and add to the debt.
-            Command::CancelPoll { poll } => limited.disarm(*poll),
-            // These commands must keep their place among the client's other commands, so the next request waits.
-            Command::Take { .. } | Command::Consume(_) | Command::Find(_) => self.pause_input(now_us, paid_at_us),
-            command => self.charge_input(now_us, Measure::Declarations, declared_count(command).into()),
+            (Cost::Fetch, _) => {}
+            (Cost::OrderedFetch, _) => self.hold(now_us, paid_at_us, Some(Measure::BytesOut)),
+            (Cost::Bytes(_) | Cost::Objects(_) | Cost::Free, _) => {
+                if let Some((measure, units)) = cost.units() {
+                    self.take_turn(now_us, measure, units);
+                }
+            }
         }
-        Some(submission)
+        // A lease for a client that has given up would hide records, count a delivery and add to the debt.
+        if let (Command::CancelPoll { poll }, Some(limited)) = (&submission.command, &mut self.limited) {
+            limited.disarm(*poll);
+        }
+        let Some(held) = &mut self.held else { return Some(submission) };
+        if let Cost::Bytes(bytes) = cost {
+            held.bytes += bytes;
+        }
+        held.commands.push_back(submission);
+        None
     }
 
-    /// The next deferred command whose wait is over.
+    /// The next held or deferred command whose wait is over.
     pub fn poll_deferred(&mut self, now_us: u64) -> Option<Submission> {
+        if let Some(held) = self.held.as_mut().filter(|held| held.until_us <= now_us) {
+            match held.commands.pop_front() {
+                Some(submission) => return Some(submission),
+                None => self.held = None,
+            }
+        }
         self.limited.as_mut().filter(|limited| limited.output_at_us <= now_us)?.deferred.pop_front()
     }
 
+    /// The bytes of messages in the held commands. `None` if no command is held.
+    pub fn held_bytes(&self) -> Option<usize> {
+        self.held.as_ref().filter(|held| !held.commands.is_empty()).map(|held| held.bytes)
+    }
+
+    /// The user of the latest request.
+    pub fn user(&self) -> Option<&str> {
+        self.identity.as_ref().map(|(user, _)| &**user)
+    }
+
+    /// The quota or setting behind the latest wait.
+    pub fn cause(&self) -> &'static str {
+        self.cause.map_or("fairness", Measure::name)
+    }
+
     pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, reply: &Reply) {
-        match reply {
-            Reply::Read(Ok(read)) => self.note_records(now_us, read.bytes),
-            Reply::Taken(Ok(Some(taken))) => self.note_records(now_us, taken.delivery.record.len()),
-            Reply::Acquired(Ok(got)) => self.note_records(now_us, got.records.iter().map(|one| one.record.len()).sum()),
-            Reply::Found(Ok(got)) => self.note_records(now_us, got.records.iter().map(|one| one.record.len()).sum()),
-            _ => self.publisher.note_reply(now_us, ticket),
+        match cost::fetched_bytes(reply) {
+            Some(bytes) => self.note_records(now_us, bytes),
+            None => self.publisher.note_reply(now_us, ticket),
         }
     }
 
     /// Charges records that are on their way to the client.
     pub fn note_records(&mut self, now_us: u64, bytes: usize) {
-        if let Some(limited) = &mut self.limited {
-            limited.output_at_us = limited.output_at_us.max(limited.charge(now_us, Measure::BytesOut, bytes as f64));
+        let Some(limited) = self.limited.as_mut().filter(|_| bytes > 0) else { return };
+        let paid_at_us = limited.charge(now_us, Measure::BytesOut, bytes as f64).end;
+        if paid_at_us > now_us {
+            limited.output_at_us = limited.output_at_us.max(paid_at_us);
+            self.cause = Some(Measure::BytesOut);
         }
     }
 
@@ -198,37 +270,68 @@ impl Meter {
     pub fn resume_us(&self, now_us: u64) -> Option<u64> {
         let input_us = self.is_paused(now_us).then_some(self.input_at_us);
         let deferring = self.limited.as_ref().filter(|limited| !limited.deferred.is_empty());
-        let at_us = input_us.into_iter().chain(deferring.map(|limited| limited.output_at_us)).min()?;
+        let held_us = self.held.as_ref().filter(|held| !held.commands.is_empty()).map(|held| held.until_us);
+        let at_us = input_us.into_iter().chain(held_us).chain(deferring.map(|limited| limited.output_at_us)).min()?;
         Some(at_us.min(now_us + RECHECK_US))
     }
 
-    /// Switches to other accounts. Waits end, because the quota that caused them may be gone.
-    fn adopt(&mut self, accounts: Vec<Arc<Account>>) {
+    /// Switches to other accounts, if they differ. Pauses then end, because the quota that caused them may be gone.
+    fn adopt(&mut self, accounts: Vec<Arc<Account>>) -> bool {
         let before = self.limited.iter().flat_map(|limited| &limited.accounts);
         if before.map(Arc::as_ptr).eq(accounts.iter().map(Arc::as_ptr)) {
-            return;
+            return false;
         }
         let limited = self.limited.get_or_insert_default();
         limited.leave();
         limited.accounts = accounts;
         limited.count(Measure::Connections, 1);
         limited.count(Measure::Channels, limited.channel_count);
-        (self.input_at_us, limited.output_at_us) = (0, 0);
+        (self.input_at_us, limited.output_at_us, limited.turn_until_us) = Default::default();
+        true
     }
 
     fn accounts(&self, measure: Measure) -> impl Iterator<Item = &Account> {
         self.limited.iter().flat_map(move |limited| limited.of(measure))
     }
 
-    fn charge_input(&mut self, now_us: u64, measure: Measure, units: f64) {
-        if let Some(limited) = &self.limited {
-            self.pause_input(now_us, limited.charge(now_us, measure, units));
+    /// Charges work that is about to begin, and holds that work until the earlier debt is paid.
+    fn take_turn(&mut self, now_us: u64, measure: Measure, units: f64) {
+        let Some(limited) = &self.limited else { return };
+        let has_turn = now_us < limited.turn_until_us[measure as usize];
+        let paid_at_us = limited.of(measure).map(|account| account.rate.paid_at_us()).max().unwrap_or(0);
+        let start_us = self.charge_input(now_us, measure, units).unwrap_or(paid_at_us);
+        if !has_turn {
+            self.hold(now_us, start_us, Some(measure));
         }
     }
 
-    fn pause_input(&mut self, now_us: u64, until_us: u64) {
+    /// Charges work and pauses the input. Returns the end of the earlier debt, or `None` if nothing was charged.
+    fn charge_input(&mut self, now_us: u64, measure: Measure, units: f64) -> Option<u64> {
+        let limited = self.limited.as_mut().filter(|_| units > 0.0)?;
+        let turn = limited.charge(now_us, measure, units);
+        limited.turn_until_us[measure as usize] = match turn.end.saturating_sub(now_us) {
+            0 => 0,
+            1..=PAUSE_US_MAX => u64::MAX,
+            // The pause ends before the debt, so only the input that has already arrived shares this turn.
+            _ => now_us + PAUSE_US_MAX,
+        };
+        self.pause_input(now_us, turn.end, Some(measure));
+        Some(turn.start)
+    }
+
+    fn pause_input(&mut self, now_us: u64, until_us: u64, cause: Option<Measure>) {
         if until_us > now_us {
             self.input_at_us = self.input_at_us.max(until_us.min(now_us + PAUSE_US_MAX));
+            self.cause = cause;
+        }
+    }
+
+    /// Holds all further commands, and the input, until this time.
+    fn hold(&mut self, now_us: u64, until_us: u64, cause: Option<Measure>) {
+        if until_us > now_us {
+            let held = self.held.get_or_insert_default();
+            held.until_us = held.until_us.max(until_us);
+            (self.input_at_us, self.cause) = (self.input_at_us.max(until_us), cause);
         }
     }
 }
@@ -249,10 +352,10 @@ impl Limited {
         self.accounts.iter().map(|account| &**account).filter(move |account| account.measure == measure)
     }
 
-    /// Returns the end of the longest debt, or 0. A connection that uses none of a measure ignores that measure's debt.
-    fn charge(&self, now_us: u64, measure: Measure, units: f64) -> u64 {
-        let charged = self.of(measure).filter(|_| units > 0.0).map(|account| account.charge(now_us, units));
-        charged.max().filter(|paid_at_us| *paid_at_us > now_us).unwrap_or(0)
+    /// Returns the latest start and the latest end of the turns in all accounts of a rate.
+    fn charge(&self, now_us: u64, measure: Measure, units: f64) -> Range<u64> {
+        let turns = self.of(measure).map(|account| account.charge(now_us, units));
+        turns.fold(0..0, |latest, turn| latest.start.max(turn.start)..latest.end.max(turn.end))
     }
 
     /// Adds a wrapping difference to the open connections or channels.
@@ -274,31 +377,11 @@ impl Drop for Limited {
     }
 }
 
-fn published_bytes(command: &Command) -> Option<usize> {
-    match command {
-        Command::PublishIf { publish, .. } => Some(publish.batch.bytes().len()),
-        command => kernel::backpressure::batch_bytes(command),
-    }
-}
-
-/// The number of objects that a command asks for.
-fn declared_count(command: &Command) -> u32 {
-    match command {
-        Command::DeclareTopic(declare) if !declare.validate_only => declare.partition_count,
-        Command::AlterTopic(alter) if !alter.validate_only => {
-            alter.partition_count.saturating_sub(alter.seen_partition_count)
-        }
-        Command::DeclareQueue(declare) => declare.settings.is_some().into(),
-        Command::DeclareRoutedTopic(declare) => (declare.settings.is_some() && !declare.is_given).into(),
-        Command::Bind(_) => 1,
-        _ => 0,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use kernel::auth::quotas::{Amount, Party, Subject};
+    use kernel::queue::{Credit, DeclareQueue};
     use kernel::queue_ledger::ConsumerId;
     use model::{HolderId, ShardId};
 
@@ -314,6 +397,67 @@ mod tests {
     fn connect(usage: &Usage, access: &Arc<Access>) -> Result<Meter, TooManyConnections> {
         let mut meter = Meter { identity: Some(("ann".into(), NamespaceId::DEFAULT)), ..Meter::default() };
         meter.select(0, usage, access, APP).map(|()| meter)
+    }
+
+    /// Returns true if the command passes at once.
+    fn admit(meter: &mut Meter, now_us: u64, usage: &Usage, command: Command) -> bool {
+        let ctx = Arc::new(contract::login::nobody(HolderId(1)));
+        let submission = Submission { shard: ShardId::META, ctx, ticket: Ticket(1), command };
+        meter.admit(now_us, usage, submission, <[u8]>::len).is_some()
+    }
+
+    fn message(bytes: usize) -> Command {
+        Command::Coordinator { which: 1, input: vec![0; bytes].into() }
+    }
+
+    #[test]
+    fn a_new_connection_waits_for_the_debt_of_every_rate() {
+        let settings = Some(Arc::default());
+        let declare = Command::DeclareQueue(DeclareQueue { name: "q".into(), settings, by_policy: false });
+        for measure in Measure::ALL.into_iter().filter(|measure| measure.is_rate()) {
+            let command = match measure {
+                Measure::BytesIn => message(1),
+                Measure::BytesOut => Command::Take { queue: "q".into(), no_ack: true },
+                Measure::Declarations => declare.clone(),
+                _ => Command::InitProducer,
+            };
+            let (usage, access) = (Usage::default(), quota(measure, 1.0));
+            let units = if measure == Measure::Connects { 3.0 } else { 4.0 };
+            connect(&usage, &access).unwrap().limited.as_ref().unwrap().charge(0, measure, units);
+            let mut meter = connect(&usage, &access).unwrap();
+            assert!(!admit(&mut meter, 0, &usage, command) && meter.is_paused(0), "{measure:?}");
+            assert!(meter.poll_deferred(3 * SECOND_US - 1).is_none(), "{measure:?}");
+            assert!(meter.poll_deferred(3 * SECOND_US).is_some(), "{measure:?}");
+            assert_eq!(meter.cause(), measure.name());
+        }
+    }
+
+    #[test]
+    fn parallel_connections_line_up_and_keep_the_order_of_their_commands() {
+        let (usage, access) = (Usage::default(), quota(Measure::BytesIn, 1.0));
+        assert!(admit(&mut connect(&usage, &access).unwrap(), 0, &usage, message(101)));
+        for start_s in [100, 200, 300] {
+            let mut meter = connect(&usage, &access).unwrap();
+            assert!(!admit(&mut meter, 0, &usage, message(100)) && !admit(&mut meter, 0, &usage, Command::Gone));
+            meter.select(0, &usage, &access, ("another name", APP.1)).unwrap();
+            assert_eq!((meter.held_bytes(), meter.is_paused(start_s * SECOND_US - 1)), (Some(100), true));
+            assert!(meter.poll_deferred(start_s * SECOND_US - 1).is_none());
+            let released: Vec<_> = std::iter::from_fn(|| Some(meter.poll_deferred(start_s * SECOND_US)?.command)).collect();
+            assert_eq!(released, [message(100), Command::Gone]);
+        }
+    }
+
+    #[test]
+    fn only_a_pause_that_covers_the_debt_spares_the_next_wait() {
+        for (bytes, has_turn) in [(50, true), (100, false)] {
+            let (usage, access) = (Usage::default(), quota(Measure::BytesIn, 1.0));
+            let [mut meter, mut other] = [(); 2].map(|()| connect(&usage, &access).unwrap());
+            assert!(admit(&mut meter, 0, &usage, message(bytes)) && admit(&mut meter, 0, &usage, message(1)));
+            admit(&mut other, 0, &usage, message(1000));
+            assert_eq!(admit(&mut meter, PAUSE_US_MAX, &usage, message(1)), has_turn);
+            meter.select(PAUSE_US_MAX, &usage, &Arc::default(), APP).unwrap();
+            assert_eq!(meter.poll_deferred(PAUSE_US_MAX).is_none(), has_turn, "a removed quota frees the command");
+        }
     }
 
     #[test]
@@ -337,8 +481,7 @@ mod tests {
         meter.note_records(0, 4000);
         let acquire = Command::Acquire(Box::new(kernel::lease::Acquire::plain("group".into(), Vec::new(), 1000)));
         for command in [acquire, Command::CancelPoll { poll: 0 }] {
-            let ctx = Arc::new(contract::login::nobody(HolderId(1)));
-            meter.admit(0, &usage, Submission { shard: ShardId::META, ctx, ticket: Ticket(1), command });
+            admit(&mut meter, 0, &usage, command);
         }
         assert_eq!(meter.poll_deferred(3 * SECOND_US).unwrap().command.fetch_bytes_max(), None);
     }
@@ -348,9 +491,8 @@ mod tests {
         let (usage, access) = (Usage::default(), quota(Measure::BytesOut, 1000.0));
         connect(&usage, &access).unwrap().note_records(0, 4000);
         let mut meter = connect(&usage, &access).unwrap();
-        let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) });
         let command = Command::Credit(Credit::Room { consumer: ConsumerId(1), bytes: 1 });
-        assert!(meter.admit(0, &usage, Submission { shard: ShardId::META, ctx, ticket: Ticket(1), command }).is_none());
+        assert!(!admit(&mut meter, 0, &usage, command));
         assert_eq!((meter.is_paused(0), meter.resume_us(0)), (false, Some(RECHECK_US)));
         assert!(meter.poll_deferred(3 * SECOND_US - 1).is_none() && meter.poll_deferred(3 * SECOND_US).is_some());
     }

@@ -4,16 +4,19 @@
 //! ```text
 //! driver -> meter (one connection) -> accounts (one quota, shared by its clients) -> rate
 //!                                  -> fairness (one user, limited only under overload) -> rate
+//! HTTP   -> toll (one request)     -> accounts
 //! ```
-//! The node serves a request first and charges its cost afterwards. A client in debt then waits until the debt is paid.
-//! A rate therefore never refuses or loses anything.
+//! A request waits for earlier debts, and never for its own cost (`cost.rs`). That cost becomes the debt for which the
+//! next request waits, on whichever connection.
 //!
 //! Must not know: any protocol, sockets, or how operators set quotas.
 
 mod accounts;
+mod cost;
 pub mod fairness;
 pub mod meter;
 mod rate;
+pub mod toll;
 
 /// The state that the meters of all connections share.
 #[derive(Default)]

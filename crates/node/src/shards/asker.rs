@@ -12,6 +12,7 @@ use crate::bucket::tiering::Tiering;
 use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
 use crate::node::Node;
+use crate::quotas::toll::Toll;
 use crate::shards::mailbox::Mail;
 use contract::Submission;
 use contract::memory::Owner;
@@ -203,8 +204,20 @@ impl Drop for ShardClient {
 impl Link for ShardClient {
     fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>, AdminError>> {
         Box::pin(async move {
+            let now_us = self.node.clock.mono_us();
+            let toll = Toll::open(now_us, &self.node.usage, &self.node.catalog.load().access, &self.ctx);
+            let wait_us = toll.charge(now_us, &self.ctx, commands.iter().map(|(_, command)| command)).map_err(|debt| {
+                self.ctx.refused("request", debt.measure.name(), debt);
+                AdminError::unavailable(debt.to_string())
+            })?;
+            if wait_us > 0 {
+                self.node.metrics.throttles.add(1);
+                self.deadline += Duration::from_micros(wait_us);
+                tokio::time::sleep(Duration::from_micros(wait_us)).await;
+            }
             let mut replies = vec![None; commands.len()];
             self.ask_each(commands.len(), |at| commands[at].clone(), |at, reply| replies[at] = Some(reply)).await?;
+            replies.iter().flatten().for_each(|reply| toll.note_reply(self.node.clock.mono_us(), reply));
             replies.into_iter().collect::<Option<_>>().ok_or_else(AdminError::wrong_reply)
         })
     }

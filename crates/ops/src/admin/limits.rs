@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Quotas of users, client ids, namespaces and addresses.
 //!
-//! Owns: the operator's names for subjects and measures.
+//! Owns: the operator's names for subjects.
 //! Must not know: how the node enforces a quota.
 
 use super::listing::{Key, Row, Selector};
@@ -77,24 +77,9 @@ impl Limited<'_> {
     }
 }
 
-pub fn measure_name(measure: Measure) -> &'static str {
-    match measure {
-        Measure::BytesIn => "in_bytes_per_s",
-        Measure::BytesOut => "out_bytes_per_s",
-        Measure::Requests => "requests_per_s",
-        Measure::BusyPercent => "busy_percent",
-        Measure::Connects => "connections_per_s",
-        Measure::Declarations => "declarations_per_s",
-        Measure::Connections => "connections_max",
-        Measure::Channels => "channels_max",
-        Measure::Queues => "queues_max",
-        Measure::DeclaredBytes => "declared_bytes_max",
-    }
-}
-
 /// The change that removes every limit.
 pub fn no_limits() -> NewLimits {
-    Measure::ALL.map(|measure| (measure_name(measure).to_owned(), None)).into()
+    Measure::ALL.map(|measure| (measure.name().to_owned(), None)).into()
 }
 
 impl Admin {
@@ -155,8 +140,8 @@ impl Admin {
     async fn store_limits(&self, subject: &Subject, limits: &NewLimits) -> Result<()> {
         let mut changes = Vec::new();
         for (name, value) in limits {
-            let Some(measure) = Measure::ALL.into_iter().find(|measure| measure_name(*measure) == name) else {
-                let known = Measure::ALL.map(measure_name).join(", ");
+            let Some(measure) = Measure::ALL.into_iter().find(|measure| measure.name() == name) else {
+                let known = Measure::ALL.map(Measure::name).join(", ");
                 return Err(AdminError::invalid(format!("{name:?} is not one of {known}")));
             };
             let amount = value.as_ref().and_then(Number::as_f64).map(Amount::of);
@@ -173,7 +158,7 @@ fn limits_of(access: &Access, subject: &Subject) -> Limits {
     let entry = |(measure, amount): (Measure, Amount)| {
         let (value, whole) = (amount.get(), amount.get() as u64);
         let number = if whole as f64 == value { whole.into() } else { Number::from_f64(value)? };
-        Some((measure_name(measure).to_owned(), number))
+        Some((measure.name().to_owned(), number))
     };
     access.quotas.of(subject).filter_map(entry).collect()
 }

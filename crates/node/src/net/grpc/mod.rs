@@ -225,6 +225,10 @@ impl<H: MachineHead<Machine: Service>> Session for Either<H> {
         self.session().client_id()
     }
 
+    fn message_bytes(&self, input: &[u8]) -> usize {
+        self.session().message_bytes(input)
+    }
+
     fn activity(&self) -> Option<Activity> {
         self.session().activity()
     }

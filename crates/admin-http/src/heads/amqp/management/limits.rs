@@ -5,7 +5,7 @@ use super::body::Body;
 use super::body::missing;
 use super::request::{Answer, Request, done, not_found};
 use kernel::auth::quotas::Measure;
-use ops::admin::limits::{Limited, Limits, measure_name};
+use ops::admin::limits::{Limited, Limits};
 use ops::admin::{AdminError, Query, Result};
 use serde_json::{Number, Value, json};
 
@@ -45,7 +45,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 /// Translates RabbitMQ's name of a limit. Returns `None` if RabbitMQ has no such limit for this kind of owner.
 pub fn measure(limited: Limited<'_>, limit: &str) -> Option<String> {
     let names = if matches!(limited, Limited::User(_)) { OF_USERS } else { OF_VHOSTS };
-    names.iter().find(|(name, _)| *name == limit).map(|(_, measure)| measure_name(*measure).to_owned())
+    names.iter().find(|(name, _)| *name == limit).map(|(_, measure)| measure.name().to_owned())
 }
 
 /// Reads an amount from `field`. A negative number means no limit.
@@ -56,6 +56,6 @@ pub fn read(body: Body<'_>, field: &str) -> Result<Option<Number>> {
 
 /// Returns the limits that RabbitMQ has names for.
 pub fn value(names: Names, limits: &Limits) -> Limits {
-    let entry = |(name, measure): (&str, Measure)| Some((name.to_owned(), limits.get(measure_name(measure))?.clone()));
+    let entry = |(name, measure): (&str, Measure)| Some((name.to_owned(), limits.get(measure.name())?.clone()));
     names.into_iter().filter_map(entry).collect()
 }
