@@ -159,6 +159,7 @@ class Trial:
     def dead_letters(self):
         with Wire(self.broker.broker_address) as wire:
             wire.create_group(f"{self.name}-audit")
+            wire.await_route(f"%DLQ%{self.name}")
         return self.open("simple", f"%DLQ%{self.name}", group=f"{self.name}-audit")
 
     def make_access_key(self):

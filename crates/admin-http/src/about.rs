@@ -4,6 +4,7 @@
 
 use crate::pages::Pages;
 use kernel::Shard;
+use kernel::auth::quotas::{Measure, Party};
 use kernel::shard::ShardFigures;
 use node::Node;
 use node::process::machine;
@@ -78,6 +79,17 @@ fn shard(pages: &Pages, number: u32, figures: &ShardFigures) -> ShardShape {
 /// Statistics of the shards on this node, by shard number.
 pub fn figures(node: &Arc<Node>) -> BTreeMap<u32, ShardFigures> {
     (0..).zip(&node.shards).filter_map(|(number, cell)| Some((number, cell.with(node, Shard::figures)?))).collect()
+}
+
+/// The bytes on this node's shards and the quota, for each namespace with a quota of stored bytes.
+pub fn stored(node: &Arc<Node>) -> BTreeMap<String, (u64, u64)> {
+    let (access, mut stored) = (node.catalog.load().access.clone(), BTreeMap::new());
+    for (namespace, bytes) in node.shards.iter().filter_map(|cell| cell.with(node, Shard::stored_bytes)).flatten() {
+        let Some(name) = access.namespace_name(namespace) else { continue };
+        let Some(max) = access.quotas.limit(Party::Namespace, name, Measure::StoredBytes) else { continue };
+        stored.entry(name.to_string()).or_insert((0, max)).0 += bytes;
+    }
+    stored
 }
 
 /// Bytes of batches in all shard mailboxes.

@@ -45,6 +45,7 @@ async fn levels(pages: &Pages) -> Levels {
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
+        stored: node.map(about::stored).unwrap_or_default(),
         forward: node.and_then(|node| node.forwarding.get()).map(|forwarding| forwarding.levels()),
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),

@@ -14,4 +14,5 @@ pub enum CoordinatorNumber {
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,
+    Holdings = kernel::holdings::HOLDINGS,
 }

@@ -39,6 +39,8 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
         // Every client retries this code as "not appended". The response's throttle time sets the backoff.
         PublishError::Overloaded { .. } => ErrorCode::NotEnoughReplicas,
+        // Clients give up at once and show the text. A retry would only hide the quota behind a timeout.
+        PublishError::Full(_) => ErrorCode::PolicyViolation,
         PublishError::StorageFull => ErrorCode::KafkaStorageError,
         PublishError::LogFailed => ErrorCode::RequestTimedOut,
     }
@@ -153,7 +155,7 @@ pub fn configs(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::Denied => ErrorCode::ClusterAuthorizationFailed,
         CoordinatorError::NotFound => ErrorCode::CoordinatorNotAvailable,
         CoordinatorError::NotOwner => ErrorCode::NotController,
-        CoordinatorError::TooLarge => ErrorCode::PolicyViolation,
+        CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::PolicyViolation,
         CoordinatorError::Overloaded { .. } => ErrorCode::ThrottlingQuotaExceeded,
         CoordinatorError::StorageFull => ErrorCode::KafkaStorageError,
         CoordinatorError::LogFailed => ErrorCode::RequestTimedOut,
@@ -190,7 +192,7 @@ pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
         // Clients simply back off and retry.
         CoordinatorError::Overloaded { .. } => ErrorCode::CoordinatorLoadInProgress,
-        CoordinatorError::StorageFull => ErrorCode::CoordinatorNotAvailable,
+        CoordinatorError::StorageFull | CoordinatorError::Full(_) => ErrorCode::CoordinatorNotAvailable,
         // The outcome is uncertain, but group requests are idempotent.
         CoordinatorError::LogFailed => ErrorCode::CoordinatorNotAvailable,
     }
@@ -199,7 +201,7 @@ pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
 /// OffsetCommit.
 pub fn commit(error: &CoordinatorError) -> ErrorCode {
     match error {
-        CoordinatorError::TooLarge => ErrorCode::InvalidCommitOffsetSize,
+        CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::InvalidCommitOffsetSize,
         CoordinatorError::Denied
         | CoordinatorError::NotFound
         | CoordinatorError::NotOwner

@@ -281,6 +281,7 @@ pub fn published(
                     Some(format!("the batch is over the limit of {bytes_max} bytes"))
                 }
                 PublishError::OutOfSequence { expected } => Some(format!("the next sequence number is {expected}")),
+                PublishError::Full(full) => Some(full.to_string()),
                 PublishError::StorageFull => Some("the disk is full".to_owned()),
                 PublishError::Overloaded { .. } => Some("the broker is busy, nothing was appended".to_owned()),
                 PublishError::NotInTransaction => Some("no transaction is open on this partition".to_owned()),

@@ -69,7 +69,9 @@ fn of_coordinator(error: &CoordinatorError) -> Reason {
     match error {
         CoordinatorError::Denied => Reason::NOT_AUTHORIZED,
         CoordinatorError::Overloaded { .. } => Reason::SERVER_BUSY,
-        CoordinatorError::StorageFull | CoordinatorError::TooLarge => Reason::QUOTA_EXCEEDED,
+        CoordinatorError::Full(_) | CoordinatorError::StorageFull | CoordinatorError::TooLarge => {
+            Reason::QUOTA_EXCEEDED
+        }
         CoordinatorError::NotOwner => Reason::USE_ANOTHER_SERVER,
         CoordinatorError::NotFound | CoordinatorError::LogFailed => Reason::UNSPECIFIED,
     }

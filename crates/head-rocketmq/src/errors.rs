@@ -2,7 +2,7 @@
 //! The refusals that both protocols share, and their causes in the kernel. Each protocol adds its own codes.
 
 use kernel::error::{
-    AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, PublishError, ReadError,
+    AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, Full, LocateError, PublishError, ReadError,
 };
 use kernel::lease::LeaseError;
 use kernel::queue::QueueError;
@@ -32,6 +32,8 @@ pub enum Error {
     },
     /// A bound is reached. The request had no effect, and the client may repeat the request.
     Busy,
+    /// A quota or a share refuses growth, until somebody frees room.
+    Full(String),
     StorageFull,
     /// The broker failed. The request may have had an effect.
     Failed(String),
@@ -74,8 +76,15 @@ impl fmt::Display for Error {
             | Error::IllegalDelay(text)
             | Error::IllegalFilter(text)
             | Error::Invalid(text)
+            | Error::Full(text)
             | Error::Failed(text) => f.write_str(text),
         }
+    }
+}
+
+impl From<Full> for Error {
+    fn from(full: Full) -> Error {
+        Error::Full(full.to_string())
     }
 }
 
@@ -89,6 +98,7 @@ impl From<PublishError> for Error {
                 Error::IllegalMessage("a compaction topic needs a key in every message".to_owned())
             }
             PublishError::Overloaded { .. } | PublishError::NotOwner => Error::Busy,
+            PublishError::Full(full) => full.into(),
             PublishError::StorageFull => Error::StorageFull,
             PublishError::Epoch(_)
             | PublishError::OutOfSequence { .. }
@@ -144,7 +154,7 @@ impl From<DeclareError> for Error {
             DeclareError::PartitionCount { max } => Error::Invalid(format!("the topic can have 1 to {max} queues")),
             DeclareError::Setting(why) => Error::Invalid(why.to_owned()),
             DeclareError::Exists | DeclareError::Overloaded { .. } | DeclareError::NotOwner => Error::Busy,
-            DeclareError::Full(_) => Error::Busy,
+            DeclareError::Full(full) => full.into(),
             DeclareError::StorageFull => Error::StorageFull,
             DeclareError::LogFailed => Error::failed(error),
         }
@@ -161,7 +171,7 @@ impl From<AlterError> for Error {
             AlterError::Changed | AlterError::Fewer { .. } | AlterError::Overloaded { .. } | AlterError::NotOwner => {
                 Error::Busy
             }
-            AlterError::Full(_) => Error::Busy,
+            AlterError::Full(full) => full.into(),
             AlterError::StorageFull => Error::StorageFull,
             AlterError::LogFailed => Error::failed(error),
         }
@@ -184,6 +194,7 @@ impl From<CoordinatorError> for Error {
         match error {
             CoordinatorError::Denied => Error::denied(),
             CoordinatorError::Overloaded { .. } | CoordinatorError::NotOwner => Error::Busy,
+            CoordinatorError::Full(full) => full.into(),
             CoordinatorError::StorageFull => Error::StorageFull,
             CoordinatorError::NotFound | CoordinatorError::TooLarge | CoordinatorError::LogFailed => {
                 Error::failed(error)
@@ -197,6 +208,7 @@ impl From<LeaseError> for Error {
         match error {
             LeaseError::NotFound => Error::deleted(),
             LeaseError::Denied => Error::denied(),
+            LeaseError::Full(full) => full.into(),
             LeaseError::Invalid => Error::Invalid("the request names no group, or too many items".to_owned()),
             LeaseError::Overloaded | LeaseError::NotOwner => Error::Busy,
             LeaseError::Unsupported | LeaseError::Unreadable | LeaseError::LogFailed => Error::failed(error),
@@ -211,7 +223,7 @@ impl From<QueueError> for Error {
             QueueError::Denied { .. } => Error::denied(),
             QueueError::Overloaded { .. } | QueueError::NotOwner => Error::Busy,
             QueueError::TooLarge { bytes_max } => Error::TooLarge { bytes_max: bytes_max as usize },
-            QueueError::Full(_) => Error::Busy,
+            QueueError::Full(full) => full.into(),
             QueueError::StorageFull => Error::StorageFull,
             QueueError::Locked
             | QueueError::Unsupported

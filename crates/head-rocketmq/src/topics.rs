@@ -183,8 +183,8 @@ impl Broker {
     pub async fn own_topic(&self, name: &str) -> Result<Topic, Error> {
         let system = self.as_system();
         if system.topic(name, Action::Describe).is_err() {
-            // A client can name any number of groups, so a retry topic counts against that client's quotas.
-            let owner = if name.starts_with(RETRY_PREFIX) { self.ctx.unchecked() } else { self.ctx.as_system() };
+            // The two topics that all clients share count against the namespace alone.
+            let owner = if matches!(name, TRACE | UNDECIDED) { self.ctx.as_system() } else { self.ctx.unchecked() };
             self.acting_as(owner.into()).declare(name, 1, initial_settings(&self.settings)).await?;
         }
         system.topic(name, Action::Describe)

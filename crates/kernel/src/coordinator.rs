@@ -9,19 +9,26 @@
 //! with the shard's other decisions. `apply` folds notes, both live and during replay.
 //!
 //! A decision may also *act*: publish, bind or delete in the frame of its notes. A crash then keeps both or neither.
+//!
+//! The shard charges every note to a user and a namespace (`holdings.rs`), and bounds each payer (`room.rs`).
 
 use crate::auth::{Access, Action, OriginalOf, Resource};
 use crate::command::{Command, Ctx};
 use crate::drops::{DropReason, Dropped};
 use crate::lease::FilterOf;
+use crate::payer::Payer;
 use crate::queue::Shedding;
 use crate::reply::Reply;
+use crate::room::Room;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
 use std::any::Any;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The memory of a note beside its bytes: an entry in a map, and two allocations.
+const NOTE_BYTES: usize = 160;
 
 /// A deterministic state machine whose durable state lives in a shard's WAL.
 pub trait Coordinator: Any + Send {
@@ -61,9 +68,6 @@ pub trait Coordinator: Any + Send {
     fn held_bytes(&self) -> u64 {
         0
     }
-    /// Tells how far `held_bytes` may grow in the next call of `handle`. The coordinator refuses a request that needs
-    /// more, and still serves requests that free memory. `apply` never refuses.
-    fn set_room(&mut self, _bytes: u64) {}
     /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
     fn set_storage_bytes(&mut self, _bytes: u64) {}
     /// Tells that a queue has dropped records, possibly during an act. The queue's maker returns the deciding setting.
@@ -79,6 +83,18 @@ pub trait Coordinator: Any + Send {
     /// The rule for expendable records, if the coordinator has made this queue. Other queues keep those records.
     fn shedding(&self, _queue: &str) -> Option<Shedding> {
         None
+    }
+    /// The memory that one note takes, for which the note's payer is charged.
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        (NOTE_BYTES + key.len() + value.len()) as u64
+    }
+    /// Offers the caller's room for the next call of `handle`. By default the coordinator declines, and the shard
+    /// rejects a decision that needs more with [`crate::error::CoordinatorError::Full`].
+    ///
+    /// A rejection rolls no volatile state back. A coordinator with such state therefore returns true, and itself
+    /// refuses a request that needs more. `apply` never refuses.
+    fn set_room(&mut self, _room: &Room) -> bool {
+        false
     }
     /// Takes the result of every act of the previous decision, in order, before any other decision.
     ///
@@ -166,4 +182,19 @@ pub struct Decision {
     pub acts: Vec<Act>,
     /// Replies to any holder. A later decision may answer an earlier request.
     pub replies: Vec<(HolderId, Ticket, Bytes)>,
+    /// The new size of each changed piece of volatile state, under a key of the coordinator's choice. 0 ends the piece.
+    pub volatile_bytes: BTreeMap<Bytes, u64>,
+    /// The exceptions, by key, to the rule that the caller pays for a written note and for grown volatile state.
+    /// Without a caller, a key keeps its payer.
+    pub payers: BTreeMap<Bytes, PaidBy>,
+    /// The acts copy or release messages that the coordinator holds, and so pass a quota of stored bytes.
+    pub moves_messages: bool,
+}
+
+/// The payer of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PaidBy {
+    Payer(Payer),
+    /// The payer of this other key before the decision.
+    PayerOf(Bytes),
 }

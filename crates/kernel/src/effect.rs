@@ -68,6 +68,8 @@ pub enum ShardMessage {
     Confirm { stage: Stage, number: u64 },
     /// From the driver, in a sibling's name: the sibling is reachable in this epoch, and earlier messages may be lost.
     Resync { epoch: ShardEpoch },
+    /// To every sibling: the sender's bytes in namespaces that have a quota of stored bytes.
+    Stored { sums: Vec<(model::NamespaceId, u64)> },
 }
 
 impl ShardMessage {
@@ -81,7 +83,8 @@ impl ShardMessage {
             | Self::Epoch { .. }
             | Self::Resync { .. }
             | Self::Transfer { .. }
-            | Self::Confirm { .. } => None,
+            | Self::Confirm { .. }
+            | Self::Stored { .. } => None,
         }
     }
 }

@@ -16,6 +16,12 @@ pub enum Full {
     Queues { party: Party, max: u64 },
     /// A namespace's or a user's quota of declared memory.
     Bytes { party: Party, max: u64 },
+    /// A namespace's or a user's share of a bound (`room.rs`).
+    Share { party: Party },
+    /// A head's bound on one kind of state.
+    Limit,
+    /// A namespace's quota of stored records.
+    Stored { max: u64 },
 }
 
 impl fmt::Display for Full {
@@ -26,6 +32,9 @@ impl fmt::Display for Full {
             Full::Bytes { party, max } => {
                 write!(f, "the {party} has reached its quota of {max} bytes of declared objects")
             }
+            Full::Share { party } => write!(f, "the {party} has reached its share of the node's memory"),
+            Full::Limit => f.write_str("the node has reached its limit for this kind of state"),
+            Full::Stored { max } => write!(f, "the namespace has reached its quota of {max} stored bytes"),
         }
     }
 }
@@ -73,6 +82,8 @@ pub enum PublishError {
     Overloaded {
         retry_after_ms: u32,
     },
+    /// The namespace has reached its quota of stored bytes, and nothing was appended.
+    Full(Full),
     /// Storage is full, and nothing was appended. Reads still work.
     StorageFull,
     /// The WAL has failed. The batch may or may not be stored.
@@ -203,6 +214,8 @@ pub enum CoordinatorError {
     NotFound,
     /// The decision exceeds [`crate::coordinator::DECISION_BYTES_MAX`].
     TooLarge,
+    /// The caller has no room for the decision, which had no effect.
+    Full(Full),
     /// The WAL is full, so the coordinator was not called. Retry after the given time.
     Overloaded {
         retry_after_ms: u32,
@@ -231,7 +244,7 @@ impl PublishError {
             PublishError::Overloaded { .. } | PublishError::KeysUnknown | PublishError::NotOwner => {
                 ErrorKind::Unavailable
             }
-            PublishError::StorageFull | PublishError::LogFailed => ErrorKind::Storage,
+            PublishError::Full(_) | PublishError::StorageFull | PublishError::LogFailed => ErrorKind::Storage,
         }
     }
 }

@@ -314,6 +314,8 @@ pub struct LeaseFigures {
 /// The reason why a whole command failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum LeaseError {
+    /// The caller has no room for another ledger.
+    Full(crate::error::Full),
     /// The partition or queue does not exist on this shard, or the ledger was deleted during the wait.
     NotFound,
     Denied,
@@ -321,7 +323,7 @@ pub enum LeaseError {
     Invalid,
     /// The queue is volatile, has priorities, or serves consumers or another group.
     Unsupported,
-    /// A bound on polls or ledgers is reached, or the log has no room. Retry later.
+    /// A bound on polls is reached, or the log has no room. Retry later.
     Overloaded,
     /// The next record cannot be read from storage.
     Unreadable,

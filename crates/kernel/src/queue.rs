@@ -11,9 +11,9 @@
 //! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
 //! or deleted.
 
+use crate::auth::Principal;
 use crate::drops::DropReason;
 use crate::error::Full;
-use crate::command::Ctx;
 use crate::origin::Origin;
 use crate::queue_ledger::{self, ConsumerId, Handle, SettleReason};
 use crate::routing::{self, BindError, Kind};
@@ -481,8 +481,8 @@ impl Atomic {
     }
 
     /// False if the command only settles, or if a head moves stored records between its own queues.
-    pub fn brings_records(&self, ctx: &Ctx) -> bool {
-        !self.routes.is_empty() && ctx.principal.is_client()
+    pub fn brings_records(&self, sender: &Principal) -> bool {
+        !self.routes.is_empty() && sender.is_client()
     }
 }
 

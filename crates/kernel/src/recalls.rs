@@ -11,7 +11,9 @@
 
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
+use crate::error::Full;
 use crate::format::v1::fields::{Fields, put_text};
+use crate::room::{Bound, Room};
 use bytes::Bytes;
 use model::{NamespaceId, Now, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,8 +59,11 @@ impl Recalls {
         self.by_key.get(key).copied()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+    /// Checks that the caller has room for a recall with this key.
+    pub(crate) fn check_room(&self, room: &Room, topic: &str, key: &[u8]) -> Result<(), Full> {
+        let bound = Bound { setting: "recalls", bytes_max: BYTES_MAX as u64, used_bytes: self.bytes as u64 };
+        let more_bytes = if self.by_key.contains_key(key) { 0 } else { ROW_BYTES + key.len() };
+        room.within(bound).check(format_args!("topic {topic}"), more_bytes as u64)
     }
 
     /// The expiry, namespace and key of each recall, earliest expiry first.

@@ -34,6 +34,8 @@ pub enum Survey {
     Bindings { topic: Arc<str>, behind: Option<BindingPosition> },
     /// The bindings to a queue or a topic.
     BindingsTo { destination: BindTo },
+    /// The namespace's use of its quotas. Needs the right to describe the namespace.
+    Usage,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -48,6 +50,16 @@ pub struct Surveyed {
     pub bindings: Vec<BindingFigures>,
     /// The cursor for the next page of bindings. `None` on the last page.
     pub bindings_behind: Option<BindingPosition>,
+    pub usage: Option<Box<Usage>>,
+}
+
+/// The part of a namespace's quotas that is in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Usage {
+    pub queue_count: u64,
+    pub declared_bytes: u64,
+    /// The sum over all shards. Only a namespace with a quota of stored bytes is counted.
+    pub stored_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -584,6 +584,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Cells { .. } => "cells",
         ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",
+        ShardMessage::Stored { .. } => "stored",
     }
 }
 

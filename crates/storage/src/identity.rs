@@ -20,8 +20,10 @@ use model::storage::StorageError;
 use std::fmt;
 
 const MAGIC: [u8; 4] = *b"PLID";
-/// The format of the whole directory: its file names and the meaning of their contents. Format 1 was never released.
-const FORMAT: u16 = 2;
+/// The format of the whole directory: its file names and the meaning of their contents.
+const FORMAT: u16 = 3;
+/// The oldest format that this version reads. Format 1 was never released.
+const FORMAT_MIN: u16 = 2;
 const FEATURES_KNOWN: u32 = 0;
 const BYTES: usize = 64;
 const CRC_AT: usize = 60;
@@ -61,7 +63,7 @@ impl fmt::Display for IdentityError {
             }
             IdentityError::Older { format } => write!(
                 f,
-                "the directory has the older format {format}, and this version reads only format {FORMAT}. \
+                "the directory has the older format {format}, and this version reads formats {FORMAT_MIN} to {FORMAT}. \
                  Use the version that wrote the directory, or start with an empty directory"
             ),
             IdentityError::Storage(error) => error.fmt(f),
@@ -93,9 +95,10 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// Records that the directory's WALs exist.
+/// Records that the directory's WALs exist, and raises an older format. Call this after recovery and before serving.
 pub fn finish(disk: &mut dyn Disk, identity: Identity) -> Result<Identity, IdentityError> {
-    if identity.made {
+    let is_current = |bytes: Vec<u8>| bytes == encode(identity);
+    if identity.made && read_all(disk, FileName::Identity, 0, BYTES as u64).is_ok_and(is_current) {
         return Ok(identity);
     }
     let made = Identity { made: true, ..identity };
@@ -151,7 +154,7 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         return Err(corrupt(CRC_AT, format!("the checksum is {computed:08x}, expected {:08x}", word(CRC_AT))));
     }
     let format = u16::from_le_bytes([head[4], head[5]]);
-    if format < FORMAT {
+    if format < FORMAT_MIN {
         return Err(IdentityError::Older { format });
     }
     if format > FORMAT {
@@ -192,6 +195,22 @@ mod tests {
     }
 
     #[test]
+    fn an_older_format_is_read_and_raised_only_at_the_end_of_a_start() {
+        let (mut disk, identity) = (TestDisk::new(), Identity { cluster_id: [3; 16], shard_count: 1, made: true });
+        let mut older = encode(identity).to_vec();
+        older[4] = FORMAT_MIN as u8;
+        let crc = crc32c(&older[..CRC_AT]);
+        older[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
+        let file = FileName::Identity;
+        run(&mut disk, DiskOp::Create { file }).unwrap();
+        run(&mut disk, DiskOp::WriteAt { file, at: 0, parts: vec![older.clone().into()] }).unwrap();
+        assert_eq!(open(&mut disk, [9; 16], 7), Ok(identity));
+        assert_eq!(read_all(&mut disk, file, 0, 99).unwrap(), older);
+        finish(&mut disk, identity).unwrap();
+        assert_eq!(read_all(&mut disk, file, 0, 99).unwrap(), encode(identity));
+    }
+
+    #[test]
     fn errors_name_the_damaged_position_or_the_newer_feature() {
         let good = encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true }).to_vec();
         for bit in 0..good.len() * 8 {
@@ -200,7 +219,7 @@ mod tests {
             assert!(matches!(decode(&bad), Err(IdentityError::Corrupt(_))), "bit {bit}");
         }
         assert!(matches!(decode(&good[..63]), Err(IdentityError::Corrupt(Corrupt { at: 63, .. }))));
-        for (at, value, name) in [(4, 3, "identity format 3"), (8, 2, "directory feature bit 1")] {
+        for (at, value, name) in [(4, 4, "identity format 4"), (8, 2, "directory feature bit 1")] {
             let mut newer = good.clone();
             newer[at] = value;
             let crc = crc32c(&newer[..CRC_AT]);

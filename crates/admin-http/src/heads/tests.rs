@@ -26,6 +26,7 @@ fn full() -> String {
         forward: Some(Default::default()),
         shards: [(0, ShardFigures::default())].into(),
         refusals: vec![("login".to_owned(), 1)],
+        stored: [("/".to_owned(), (0, 1))].into(),
         resident_bytes: Some(1),
         disk: Some(DiskLevels::default()),
         ..Levels::default()

@@ -192,7 +192,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
 
     /// Lists the quotas of users, client ids, namespaces and addresses.
-    quotas: GET "/v1/quotas", Required, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?);
+    quotas: GET "/v1/quotas", Required, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?).await;
     /// Sets or removes limits of one subject.
     change_quota: POST "/v1/quotas", Required, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog quota` manages the quotas of users, client ids, vhosts and addresses.
 //!
-//! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits}]}`; the other commands print `{"done":
-//! [subject]}`.
+//! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits, usage}]}`; the other commands print
+//! `{"done": [subject]}`.
 
 use crate::outcome::CommandError;
 use crate::remote::api::Api;
@@ -19,7 +19,7 @@ pub enum QuotaCommand {
     #[command(override_usage = "polylog quota set [OPTIONS] <--user|--vhost|...> <MEASURE=AMOUNT>...")]
     Set {
         /// Measures: in_bytes_per_s, out_bytes_per_s, requests_per_s, busy_percent, connections_per_s,
-        /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max
+        /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max, stored_bytes_max
         #[arg(value_name = "MEASURE=AMOUNT", required = true, value_parser = read_limit)]
         limits: Vec<(String, Option<Number>)>,
         #[command(flatten)]
@@ -27,7 +27,7 @@ pub enum QuotaCommand {
         #[command(flatten)]
         api: Api,
     },
-    /// List quotas
+    /// List quotas, and each vhost's use of its maximums
     List {
         #[command(flatten)]
         api: Api,
@@ -79,6 +79,7 @@ impl QuotaCommand {
                     (Column::Text("VHOST"), "vhost"),
                     (Column::Text("ADDRESS"), "address"),
                     (Column::Text("LIMITS"), "limits"),
+                    (Column::Text("USAGE"), "usage"),
                 ];
                 api.list("quotas", "", &columns)
             }

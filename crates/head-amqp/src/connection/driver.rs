@@ -125,7 +125,7 @@ impl contract::Session for Connection {
             self.return_credit();
         }
         let (shard, ticket, command) = self.commands.pop_front()?;
-        let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.as_system()) } else { self.ctx.clone() };
+        let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.unchecked()) } else { self.ctx.clone() };
         Some(Submission { shard, ctx, ticket, command })
     }
 

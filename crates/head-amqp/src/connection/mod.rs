@@ -608,7 +608,7 @@ impl Connection {
     /// Nacks a transient failure in confirm mode. Any other failure closes the channel or connection, so no loss is
     /// silent.
     fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
-        let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull);
+        let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull | QueueError::Full(_));
         if may_pass && ticket.confirm.is_some() {
             return self.published(now, ticket, Outcome::Rejected);
         }

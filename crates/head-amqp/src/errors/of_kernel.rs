@@ -79,6 +79,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         PublishError::Denied => QueueError::Denied { what: Denied::Queue { name, action: Action::Write } },
         PublishError::TooLarge { bytes_max } => QueueError::TooLarge { bytes_max },
         PublishError::Overloaded { retry_after_ms } => QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
+        PublishError::Full(full) => QueueError::Full(full),
         PublishError::StorageFull => QueueError::StorageFull,
         PublishError::LogFailed => QueueError::LogFailed,
         // This head sends no sequence numbers, transactional batches or epochs.

@@ -48,7 +48,9 @@ use content::Assembled;
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use heartbeat::Heartbeat;
+use kernel::auth::quotas::Measure;
 use kernel::queue::Lease;
+use kernel::refusal::Requester;
 use login::Credentials;
 use model::Now;
 use model::random::Random;
@@ -819,7 +821,11 @@ impl Session {
         }
         let method = crate::wire::methods::ChannelOpen::ID;
         if self.channel_quota.is_some_and(|quota| count >= quota) {
-            return self.fail(now, method, Refusal::ChannelLimit { user: self.user.clone() });
+            let refusal = Refusal::ChannelLimit { user: self.user.clone() };
+            let user = self.user.to_string();
+            let requester = Requester { user: Some(&user), protocol: Some("amqp"), ..Requester::default() };
+            requester.refused("channel", Measure::Channels.name(), &refusal);
+            return self.fail(now, method, refusal);
         }
         if self.charge.try_grow(CHANNEL_BYTES).is_err() {
             return self.fail(now, method, Refusal::NoSessionMemory);

@@ -20,6 +20,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{self, Action};
 use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::room::{self, Room};
 use model::{NamespaceId, Now, Ticket};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -36,6 +37,8 @@ const RESOURCE_BYTES_MAX: usize = 64 * 1024;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Short names and values take about this many times their length in maps and checkpoints.
 const SPREAD: u64 = 4;
+/// The price of a resource's map entry. An owner's bytes thus bound the number of its resources.
+const RESOURCE_BYTES_MIN: u64 = 128;
 
 /// The resource type of a broker, named by id. The empty name is the cluster default.
 pub const BROKER: i8 = 4;
@@ -124,8 +127,8 @@ pub struct Configs {
     given: BTreeMap<Key, Overrides>,
     /// Counted against `BYTES_MAX`.
     bytes: usize,
-    /// The growth that the node's budget allows. `None` until the shard has set a limit.
-    room_bytes: Option<u64>,
+    /// The room of the latest request.
+    room: Room,
 }
 
 impl Configs {
@@ -162,12 +165,23 @@ impl Configs {
         let wrong_value = if kind == BROKER { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         let rules = Rules { find, wrong_value };
         let after = change::apply(known.unwrap_or(&none), &changes, alter.is_complete, &rules)?;
-        let is_surplus = known.is_none() && !after.is_empty() && self.given.len() >= RESOURCES_MAX;
         let (before, bytes) = (known.map_or(0, |known| bytes_of(&key, known)), bytes_of(&key, &after));
         // A change that shrinks a resource always succeeds.
-        let is_too_much = bytes > RESOURCE_BYTES_MAX || self.bytes - before + bytes > BYTES_MAX;
-        let lacks_memory = self.room_bytes.is_some_and(|room| bytes.saturating_sub(before) as u64 * SPREAD > room);
-        if is_surplus || lacks_memory || (is_too_much && bytes > before) {
+        let fits = |setting, (max, used): (usize, usize), unit_bytes: u64, more_bytes| {
+            let bound =
+                room::Bound { setting, bytes_max: max as u64 * unit_bytes, used_bytes: used as u64 * unit_bytes };
+            self.room.within(bound).check(format_args!("settings of {name}"), more_bytes).is_ok()
+        };
+        let is_new = known.is_none() && !after.is_empty();
+        if (bytes > RESOURCE_BYTES_MAX && bytes > before)
+            || !fits("number of settings", (RESOURCES_MAX, self.given.len()), RESOURCE_BYTES_MIN, is_new.into())
+            || !fits(
+                "memory of settings",
+                (BYTES_MAX, self.bytes),
+                SPREAD,
+                bytes.saturating_sub(before) as u64 * SPREAD,
+            )
+        {
             return Err((ErrorCode::PolicyViolation, "There are too many settings.".to_owned()));
         }
         if alter.validate_only || after == *known.unwrap_or(&none) {
@@ -223,8 +237,13 @@ impl Coordinator for Configs {
         self.bytes as u64 * SPREAD
     }
 
-    fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = Some(bytes);
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        RESOURCE_BYTES_MIN + (key.len() + value.len()) as u64 * SPREAD
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
@@ -247,9 +266,9 @@ impl Coordinator for Configs {
             }
             Ok(Ask::List(list)) => Answer::Listed(self.list(namespace, list.resource_type)),
             // Only a bug in a verb gets here. The verb detects the empty answer.
-            Err(_) => return Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, Bytes::new())] },
+            Err(_) => return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() },
         };
-        Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, answer.encode())] }
+        Decision { notes, replies: vec![(ctx.holder, ticket, answer.encode())], ..Decision::default() }
     }
 
     fn apply(&mut self, note: &Note) {

@@ -46,6 +46,7 @@ use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
 use kernel::Ctx;
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
+use kernel::room::{Bound, Room};
 use messages::{
     Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
@@ -61,6 +62,8 @@ pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
 /// A checkpoint or a start holds a second copy of every note.
 const COPIES: u64 = 2;
+/// A payer is charged at least this much for a group: for one member, one offset or the group's note.
+const GROUP_BYTES_MIN: u64 = COPIES * stored::OFFSET_BYTES as u64;
 
 /// Work limits of one timer call: deadlines handled, and groups scanned for expired offsets. The next call follows
 /// immediately.
@@ -84,8 +87,8 @@ pub struct Groups {
     /// Restored groups whose session timers start at the next call that supplies the time.
     asleep: BTreeSet<u64>,
     is_awake: bool,
-    /// The size that the node's budget allows for `stored`.
-    bytes_max: usize,
+    /// The room of the latest request.
+    room: Room,
 }
 
 impl Groups {
@@ -98,7 +101,7 @@ impl Groups {
             check_from: 0,
             asleep: BTreeSet::new(),
             is_awake: false,
-            bytes_max: usize::MAX,
+            room: Room::default(),
         }
     }
 
@@ -133,7 +136,8 @@ impl Groups {
 
     /// Runs `act` on an active group.
     fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
-        let room_bytes = self.settings.memory_bytes_max.min(self.bytes_max).saturating_sub(self.stored.bytes);
+        let bytes_max = self.settings.memory_bytes_max as u64 * COPIES;
+        let room = self.room.within(Bound { setting: "memory of groups", bytes_max, used_bytes: self.held_bytes() });
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
             && let Some(live) = &mut group.live
         {
@@ -148,7 +152,7 @@ impl Groups {
                 offsets: &group.offsets,
                 offset_bytes: group.offset_bytes,
                 topic_names,
-                room_bytes,
+                room,
             });
         }
     }
@@ -167,6 +171,12 @@ impl Groups {
     fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
         self.wake(now, number);
         self.turn(now, number, out, act);
+        if let Some(group) = self.stored.get_mut(number) {
+            let bytes = group.live.as_ref().map_or(0, |live| live.bytes());
+            if std::mem::replace(&mut group.charged_live_bytes, bytes) != bytes {
+                out.volatile_bytes.insert(notes::Key::Group(group.name.clone()).encode(), bytes as u64 * COPIES);
+            }
+        }
         self.settle(number);
     }
 
@@ -206,7 +216,11 @@ impl Groups {
         if name.group.as_str().len() > self.settings.group_id_bytes_max as usize {
             return Err(ErrorCode::InvalidGroupId);
         }
-        if self.stored.len() >= self.settings.groups_max as usize {
+        // An owner's bytes bound the number of its groups, which gives the owner a share of the count too.
+        let (bytes_max, used_bytes) = (u64::from(self.settings.groups_max), self.stored.len() as u64);
+        let [bytes_max, used_bytes] = [bytes_max, used_bytes].map(|count| count * GROUP_BYTES_MIN);
+        let room = self.room.within(Bound { setting: "kafka.groups_max", bytes_max, used_bytes });
+        if room.check(format_args!("group {}", name.group.as_str()), 1).is_err() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         Ok(self.stored.make(name))
@@ -420,8 +434,13 @@ impl Coordinator for Groups {
         self.stored.bytes as u64 * COPIES
     }
 
-    fn set_room(&mut self, bytes: u64) {
-        self.bytes_max = self.stored.bytes.saturating_add((bytes / COPIES) as usize);
+    fn note_bytes(&self, _key: &[u8], value: &[u8]) -> u64 {
+        (stored::OFFSET_BYTES + value.len()) as u64 * COPIES
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {

@@ -107,8 +107,10 @@ impl GroupContext<'_> {
         let offset_count = self.offsets.len() + new_count;
         let are_too_many = offset_count * notes::tombstone_bytes(&self.name.group) > NOTES_BYTES_MAX
             || offset_count > self.settings.offsets_max as usize;
-        let is_too_large =
-            self.offset_bytes + more_bytes > self.settings.offsets_bytes_max as usize || more_bytes > self.room_bytes;
+        // The shard keeps the key of each offset, which contains the group id.
+        let key_bytes = new_count * notes::tombstone_bytes(&self.name.group);
+        let is_too_large = self.offset_bytes + more_bytes > self.settings.offsets_bytes_max as usize
+            || !self.may_grow(more_bytes + key_bytes);
         let is_too_much =
             frame_bytes > NOTES_BYTES_MAX || (new_count > 0 && are_too_many) || (more_bytes > 0 && is_too_large);
         if is_too_much {

@@ -22,6 +22,7 @@ use super::timers::{Alarm, Timer, Timers};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::coordinator::{Decision, Note};
+use kernel::room::Room;
 use model::planted::{Bug, planted};
 use model::{Now, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,8 +44,8 @@ pub struct GroupContext<'a> {
     pub offset_bytes: usize,
     /// The names of all topics with committed offsets.
     pub topic_names: &'a BTreeMap<TopicId, Text>,
-    /// The remaining memory budget of all groups.
-    pub room_bytes: usize,
+    /// The caller's room.
+    pub room: Room,
 }
 
 /// The member id and error code for a rejected join.
@@ -108,6 +109,11 @@ impl GroupContext<'_> {
         }
     }
 
+    /// True if the caller has room for `bytes` more in this group.
+    pub fn may_grow(&self, bytes: usize) -> bool {
+        self.room.check(format_args!("group {}", self.name.group.as_str()), bytes as u64 * super::COPIES).is_ok()
+    }
+
     /// Checks the size limits before anything is copied.
     fn check_size(&self, join: &Join) -> Result<(), ErrorCode> {
         let texts =
@@ -121,7 +127,7 @@ impl GroupContext<'_> {
             Err(ErrorCode::MessageTooLarge)
         } else if group_bytes > self.settings.group_bytes_max as usize {
             Err(ErrorCode::GroupMaxSizeReached)
-        } else if bytes.saturating_sub(before) > self.room_bytes {
+        } else if !self.may_grow(bytes.saturating_sub(before)) {
             Err(ErrorCode::CoordinatorNotAvailable)
         } else {
             Ok(())
@@ -428,7 +434,7 @@ impl GroupContext<'_> {
         let before: usize = self.live.members().map(|(_, member)| member.assignment.len()).sum();
         let group_bytes = (self.live.bytes() + bytes).saturating_sub(before);
         let is_too_much =
-            group_bytes > self.settings.group_bytes_max as usize || bytes.saturating_sub(before) > self.room_bytes;
+            group_bytes > self.settings.group_bytes_max as usize || !self.may_grow(bytes.saturating_sub(before));
         if is_too_much { Err(ErrorCode::MessageTooLarge) } else { Ok(()) }
     }
 

@@ -18,7 +18,7 @@ use model::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Memory overhead per offset, besides its metadata.
-const OFFSET_BYTES: usize = 128;
+pub const OFFSET_BYTES: usize = 128;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,8 @@ pub struct Group {
     pub live: Option<Box<ActiveGroup>>,
     /// This group's share of the total at the last accounting.
     pub counted_bytes: usize,
+    /// The size of `live` that the shard has last heard of.
+    pub charged_live_bytes: usize,
 }
 
 impl Group {
@@ -167,6 +169,7 @@ impl Stored {
             lingers: false,
             live: None,
             counted_bytes: 0,
+            charged_live_bytes: 0,
         };
         self.groups.insert(number, group);
         number

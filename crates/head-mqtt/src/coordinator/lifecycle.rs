@@ -14,12 +14,12 @@ use super::notes::{self, IN_USE, Key, MessageNote, NEVER, RECEIVED, SUBSCRIPTION
 use super::store::{NOTE_BYTES, Table};
 use super::verb::{Open, Opened, Verb};
 use super::{Request, Sequel, Sessions, first_failure};
-use crate::message::Message;
 use crate::topic::{DOLLAR_EXCHANGE, EXCHANGE, LOG};
 use crate::wire::properties::WILL_DELAY;
 use crate::wire::{Reader, Reason};
 use crate::{errors, record};
-use kernel::coordinator::Acted;
+use kernel::coordinator::{Acted, PaidBy};
+use kernel::payer::Payer;
 use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
 use kernel::routing::{Arguments, Kind};
 use kernel::{Command, Ctx, Reply};
@@ -174,9 +174,7 @@ impl Sessions {
         }
         let stored = self.will(&session).filter(|will| will.message.retain).map(MessageNote::encode);
         if let Some(MessageNote { message, .. }) = stored.as_deref().and_then(MessageNote::decode) {
-            // A stale "online" would mislead more than no retained message.
-            let fits = self.retained_growth(session.namespace(), &message).is_some();
-            self.retain(session.namespace(), &if fits { message } else { Message { payload: &[], ..message } });
+            self.retain_will(session.sibling(WILL, &[]), &message);
         }
         self.remove(Table::Durable, session.sibling(WILL, &[]));
         self.store.wake(session);
@@ -251,6 +249,10 @@ impl Sessions {
         match open.will.map(|message| MessageNote { due_ms: IN_USE, message }) {
             Some(will) => self.put(Table::Durable, session.sibling(WILL, &[]), will.encode()),
             None => self.remove(Table::Durable, session.sibling(WILL, &[])),
+        }
+        // After a take-over, this decision has no caller.
+        for key in [session.clone(), session.sibling(WILL, &[])] {
+            self.decision.payers.insert(key.0, PaidBy::Payer(Payer::of(&request.ctx)));
         }
         self.count_connection(session.namespace(), 1);
         self.online.insert(session, Online { holder, watch: None, drops_will: false, expiry_s: None });

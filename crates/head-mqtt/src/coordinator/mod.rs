@@ -31,6 +31,7 @@ use kernel::auth::{OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
 use kernel::drops::DropReason;
 use kernel::queue::{QueueSettings, Shedding};
+use kernel::room::Room;
 use kernel::{Command, Ctx};
 use lifecycle::Online;
 use model::time::JumpGuard;
@@ -83,8 +84,8 @@ pub struct Sessions {
     /// The time of the latest call, without sudden jumps: a wrong clock must not expire every session.
     now: Now,
     jump_guard: JumpGuard,
-    /// The bytes by which the node's budget lets the store grow.
-    room_bytes: usize,
+    /// The room of the latest request.
+    room: Room,
     retained_bytes_max: usize,
     sys_interval_ms: u64,
     /// The settings that all queues of a [`Table`] share.
@@ -105,7 +106,7 @@ impl Sessions {
             sequels: Vec::new(),
             now: Now::default(),
             jump_guard: JumpGuard::default(),
-            room_bytes: usize::MAX,
+            room: Room::default(),
             retained_bytes_max: settings.retained_bytes_max as usize,
             sys_interval_ms: settings.sys_interval_ms,
             queue_settings: limits::queue_settings(settings, 0),
@@ -197,13 +198,17 @@ impl Sessions {
         self.decision_bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         match table {
             Table::Durable => self.decision.notes.push(Note { key, value: value.map(Bytes::from) }),
-            Table::Volatile => self.store.set(table, &key, value.as_deref()),
+            Table::Volatile => {
+                self.store.set(table, &key, value.as_deref());
+                let bytes = value.map_or(0, |value| self.note_bytes(&key, &value));
+                self.decision.volatile_bytes.insert(key, bytes);
+            }
         }
     }
 
-    /// Takes `bytes` from the node's budget. Returns false if the budget has no room.
+    /// Takes `bytes` from the caller's room. Returns false if the caller has no room.
     fn reserve(&mut self, bytes: usize) -> bool {
-        self.room_bytes.checked_sub(bytes).map(|left| self.room_bytes = left).is_some()
+        self.room.take("session", bytes as u64).is_ok()
     }
 
     /// Adds an act of the broker itself, and returns its index.
@@ -275,8 +280,9 @@ impl Coordinator for Sessions {
         self.store.bytes() as u64
     }
 
-    fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = bytes as usize;
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
     }
 
     fn set_storage_bytes(&mut self, bytes: u64) {

@@ -12,8 +12,13 @@ use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::wire::Reason;
 use crate::{errors, record};
+use kernel::coordinator::PaidBy;
+use kernel::refusal::Requester;
+use kernel::room::{Bound, Room};
 use kernel::{Command, Reply};
 use model::NamespaceId;
+
+const RETAINED_SETTING: &str = "mqtt.retained_bytes_max";
 
 /// The key of the note that a QoS 2 publish has until its PUBREL.
 pub(super) fn receipt(session: &Key, packet_id: u16) -> Key {
@@ -27,9 +32,14 @@ impl Sessions {
         }
         let receipt_bytes = receipt.as_ref().map_or(0, |receipt| NOTE_BYTES + receipt.0.len());
         let growth = self.retained_growth(request.ctx.namespace, message);
-        if !growth.is_some_and(|bytes| self.reserve(bytes + receipt_bytes)) {
+        let fits =
+            growth == 0 || self.retained_room().check(format_args!("topic {}", message.topic), growth as u64).is_ok();
+        if !fits || !self.reserve(growth + receipt_bytes) {
             return self.answer(&request, Reason::QUOTA_EXCEEDED, &[]);
         }
+        let key = || Key::new(RETAINED, request.ctx.namespace, message.topic.as_bytes());
+        let frees = message.retain && message.payload.is_empty() && self.store.get(Table::Durable, &key()).is_some();
+        self.decision.moves_messages = frees;
         let route = record::route(self.now.wall_ms, message, delay_s);
         let act = self.act_as(request.ctx.clone(), Command::Route(Box::new(route)));
         self.sequels.push(Sequel::Published { request, receipt, act });
@@ -51,21 +61,39 @@ impl Sessions {
         }
     }
 
-    /// The bytes that the message adds to the retained messages. `None` if the message would exceed their limit.
-    pub(super) fn retained_growth(&self, namespace: NamespaceId, message: &Message<'_>) -> Option<usize> {
+    fn retained_room(&self) -> Room {
+        let (bytes_max, used_bytes) = (self.retained_bytes_max as u64, self.store.retained_bytes() as u64);
+        self.room.for_messages().within(Bound { setting: RETAINED_SETTING, bytes_max, used_bytes })
+    }
+
+    /// Retains a routed will at the cost of the will's payer. The will's own note ends, so the payer gains no memory.
+    pub(super) fn retain_will(&mut self, will: Key, message: &Message<'_>) {
+        let (namespace, topic) = (will.namespace(), message.topic);
+        let growth = self.retained_growth(namespace, message);
+        // No caller's share applies, so wills leave a tenth of the limit to other owners.
+        if growth > 0 && self.store.retained_bytes() + growth > self.retained_bytes_max / 10 * 9 {
+            Requester::default().refused(format_args!("topic {topic}"), RETAINED_SETTING, "a will is not retained");
+            // A stale "online" would mislead more than no retained message.
+            return self.retain(namespace, &Message { payload: &[], ..*message });
+        }
+        self.decision.payers.insert(Key::new(RETAINED, namespace, topic.as_bytes()).0, PaidBy::PayerOf(will.0));
+        self.retain(namespace, message);
+    }
+
+    /// The bytes that the message adds to the retained messages.
+    fn retained_growth(&self, namespace: NamespaceId, message: &Message<'_>) -> usize {
         if !message.retain || message.payload.is_empty() {
-            return Some(0);
+            return 0;
         }
         let key = Key::new(RETAINED, namespace, message.topic.as_bytes());
-        let growth = match self.store.get(Table::Durable, &key).and_then(MessageNote::decode) {
+        match self.store.get(Table::Durable, &key).and_then(MessageNote::decode) {
             Some(old) => message.bytes().saturating_sub(old.message.bytes()),
             None => NOTE_BYTES + key.0.len() + message.bytes(),
-        };
-        (growth == 0 || self.store.retained_bytes() + growth <= self.retained_bytes_max).then_some(growth)
+        }
     }
 
     /// Replaces the retained message of a topic. An empty payload removes the retained message.
-    pub(super) fn retain(&mut self, namespace: NamespaceId, message: &Message<'_>) {
+    fn retain(&mut self, namespace: NamespaceId, message: &Message<'_>) {
         let note = MessageNote { due_ms: message.expires_ms().unwrap_or(NEVER), message: *message };
         let value = (!message.payload.is_empty()).then(|| note.encode());
         self.write(Table::Durable, Key::new(RETAINED, namespace, message.topic.as_bytes()), value);

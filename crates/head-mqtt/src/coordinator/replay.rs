@@ -87,6 +87,7 @@ impl Sessions {
         }
         let route = collector.records.address(&page.session.queue());
         self.act(page.session.namespace(), Command::Route(Box::new(route)));
+        self.decision.moves_messages = true;
         self.sequels.push(Sequel::Paged(page));
     }
 

@@ -12,6 +12,8 @@ use crate::message::Message;
 use crate::record;
 use crate::wire::{Properties, Qos, Reason};
 use kernel::Command;
+use kernel::coordinator::PaidBy;
+use kernel::payer::Payer;
 use model::NamespaceId;
 
 /// The figures of one namespace since the node started.
@@ -70,6 +72,7 @@ impl Sessions {
             let key = Key::new(RETAINED, namespace, message.topic.as_bytes());
             let note = MessageNote { due_ms: NEVER, message }.encode();
             if self.store.get(Table::Volatile, &key) != Some(&note) {
+                self.decision.payers.insert(key.0.clone(), PaidBy::Payer(Payer { namespace, user: None }));
                 self.put(Table::Volatile, key, note);
                 self.act(namespace, Command::Route(Box::new(record::route(self.now.wall_ms, &message, 0))));
             }

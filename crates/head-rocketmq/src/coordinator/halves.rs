@@ -23,6 +23,7 @@ use bytes::Bytes;
 use kernel::auth::{Action, Principal};
 use kernel::coordinator::{Act, Acted, Note};
 use kernel::drops::{DropReason, Dropped};
+use kernel::room::Bound;
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
@@ -33,7 +34,7 @@ const AGE_MS_MAX: u64 = 72 * 3_600_000;
 /// One decision stops checking at this size, and the next decision continues.
 const ROUND_BYTES_MAX: usize = 1024 * 1024;
 /// The entries of one half message in the three indexes, with typical names.
-const INDEX_BYTES: usize = 640;
+pub(super) const INDEX_BYTES: usize = 640;
 
 /// Indexes of the notes.
 #[derive(Default)]
@@ -116,9 +117,10 @@ impl Registry {
         {
             return Ok(number);
         }
-        if (self.halves.stored_bytes + batch.len()) as u64 > self.declared.half_bytes_max {
-            return Err(Error::Busy);
-        }
+        let (bytes_max, used_bytes) = (self.declared.half_bytes_max, self.halves.stored_bytes as u64);
+        let room = self.room.for_messages().within(Bound { setting: "rocketmq.half_bytes_max", bytes_max, used_bytes });
+        room.check_stored(format_args!("topic {}", half.topic))?;
+        room.check(format_args!("topic {}", half.topic), (INDEX_BYTES + batch.len()) as u64)?;
         // The clock keeps a restarted broker from reusing the number of a decided message.
         let number = (self.halves.last_number + 1).max(by.now.wall_ms << 10);
         self.reserve(INDEX_BYTES)?;
@@ -140,6 +142,7 @@ impl Registry {
         let message = self.half_message(namespace, number).ok_or_else(Error::unexpected)?;
         let command = Command::Route(Box::new(send::route(&half.topic, half.queue, &message, by.now.wall_ms)));
         self.out.acts.push(Act { ctx: by.ctx.clone(), ticket: Ticket(number), command });
+        self.out.moves_messages = true;
         self.halves.committer = Some((by.ctx.holder, by.ticket));
         Ok(())
     }
@@ -206,6 +209,7 @@ impl Registry {
         let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, holder: HolderId::default() };
         let command = Command::Route(Box::new(send::route(topics::UNDECIDED, 0, &message, now.wall_ms)));
         self.out.acts.push(Act { ctx, ticket: Ticket(number), command });
+        self.out.moves_messages = true;
     }
 
     fn half_message(&self, namespace: NamespaceId, number: u64) -> Option<Message> {

@@ -4,11 +4,13 @@
 //! A connection's open `Listen` takes one push. Further pushes wait here, so a slow client holds bounded memory.
 
 use super::members::ClientKey;
+use super::notes::{Key, Volatile};
 use super::{Caller, Registry, verbs};
 use crate::clients::{Inquiry, Push};
 use crate::errors::Error;
 use bytes::Bytes;
 use kernel::auth::Action;
+use kernel::room::Bound;
 use model::{HolderId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,12 +28,14 @@ pub(super) struct Inboxes {
     waiting_bytes: usize,
     calls: BTreeMap<u64, Call>,
     last_call: u64,
+    last_push: u64,
 }
 
 #[derive(Default)]
 struct Inbox {
     listener: Option<Ticket>,
-    waiting: VecDeque<Bytes>,
+    /// Each push has a number, under which its sender pays.
+    waiting: VecDeque<(u64, Bytes)>,
     bytes: usize,
 }
 
@@ -54,13 +58,25 @@ impl Inboxes {
 impl Registry {
     pub(super) fn listen(&mut self, by: Caller<'_>) {
         let inbox = self.inboxes.by_holder.entry(by.ctx.holder).or_default();
-        if let Some(push) = inbox.waiting.pop_front() {
+        if let Some((number, push)) = inbox.waiting.pop_front() {
+            self.out.volatile_bytes.insert(Key::volatile(Volatile::Push, number).into_bytes(), 0);
             inbox.bytes -= ENTRY_BYTES + push.len();
             self.inboxes.waiting_bytes -= ENTRY_BYTES + push.len();
             self.out.replies.push((by.ctx.holder, by.ticket, push));
         } else if let Some(replaced) = inbox.listener.replace(by.ticket) {
             self.out.replies.push((by.ctx.holder, replaced, verbs::refusal(Error::Busy)));
         }
+    }
+
+    /// Checks that the caller has room for a message that must wait in an inbox.
+    pub(super) fn check_push(&self, (holder, _, id): &ClientKey, batch: &[u8]) -> Result<(), Error> {
+        if self.inboxes.by_holder.get(holder).is_some_and(|inbox| inbox.listener.is_some()) {
+            return Ok(());
+        }
+        let (bytes_max, used_bytes) = (ALL_BYTES_MAX as u64, self.inboxes.waiting_bytes as u64);
+        let room =
+            self.room.for_messages().within(Bound { setting: "memory of waiting replies", bytes_max, used_bytes });
+        Ok(room.check(format_args!("client {id}"), (ENTRY_BYTES + batch.len()) as u64)?)
     }
 
     pub(super) fn push(&mut self, (holder, _, id): &ClientKey, push: &Push, batch: &[u8]) -> Result<(), Error> {
@@ -72,10 +88,13 @@ impl Registry {
         let sealed = verbs::answer(&(id, push), batch);
         if let Some(ticket) = inbox.listener.take() {
             self.out.replies.push((*holder, ticket, sealed));
-        } else if inbox.waiting.back() != Some(&sealed) {
+        } else if inbox.waiting.back().is_none_or(|(_, last)| *last != sealed) {
             inbox.bytes += ENTRY_BYTES + sealed.len();
             self.inboxes.waiting_bytes += ENTRY_BYTES + sealed.len();
-            inbox.waiting.push_back(sealed);
+            self.inboxes.last_push += 1;
+            let key = Key::volatile(Volatile::Push, self.inboxes.last_push).into_bytes();
+            self.out.volatile_bytes.insert(key, (ENTRY_BYTES + sealed.len()) as u64);
+            inbox.waiting.push_back((self.inboxes.last_push, sealed));
         }
         Ok(())
     }
@@ -92,18 +111,21 @@ impl Registry {
         by.needs_group(&group, Action::Read)?;
         let offline = || Error::Offline(format!("The Consumer <{group}> <{client_id}>"));
         let to = self.members.consumer(by.ctx.namespace, &group, &client_id).ok_or_else(offline)?;
+        self.check_push(&to, batch)?;
         self.reserve(ENTRY_BYTES)?;
         self.inboxes.last_call += 1;
         let number = self.inboxes.last_call;
         self.push(&to, &Push::Call { number, group, inquiry }, batch)?;
         let call = Call { asker: (by.ctx.holder, by.ticket), target: to.0, due_us: by.now.mono_us_after_ms(CALL_MS) };
         self.inboxes.calls.insert(number, call);
+        self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), ENTRY_BYTES as u64);
         Ok(())
     }
 
     pub(super) fn answer(&mut self, by: Caller<'_>, number: u64, answer: Result<Bytes, Error>) -> Result<(), Error> {
         let mut own = self.inboxes.calls.extract_if(number..=number, |_, call| call.target == by.ctx.holder);
         let (_, Call { asker: (holder, ticket), .. }) = own.next().ok_or(Error::Offline("The operator".to_owned()))?;
+        self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), 0);
         let reply = answer.map_or_else(verbs::refusal, |body| verbs::answer(&(), &body));
         self.out.replies.push((holder, ticket, reply));
         Ok(())
@@ -112,12 +134,17 @@ impl Registry {
     pub(super) fn close_inbox(&mut self, holder: HolderId) {
         if let Some(inbox) = self.inboxes.by_holder.remove(&holder) {
             self.inboxes.waiting_bytes -= inbox.bytes;
+            for (number, _) in inbox.waiting {
+                self.out.volatile_bytes.insert(Key::volatile(Volatile::Push, number).into_bytes(), 0);
+            }
             self.end_calls(|call| call.target == holder);
         }
     }
 
     pub(super) fn end_calls(&mut self, is_over: impl Fn(&Call) -> bool) {
-        for (_, Call { asker: (holder, ticket), .. }) in self.inboxes.calls.extract_if(.., |_, call| is_over(call)) {
+        for (number, Call { asker: (holder, ticket), .. }) in self.inboxes.calls.extract_if(.., |_, call| is_over(call))
+        {
+            self.out.volatile_bytes.insert(Key::volatile(Volatile::Call, number).into_bytes(), 0);
             let error = Error::Failed("the consumer did not answer".to_owned());
             self.out.replies.push((holder, ticket, verbs::refusal(error)));
         }

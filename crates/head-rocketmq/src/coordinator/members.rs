@@ -4,9 +4,11 @@
 //! Clients divide a group's queues among themselves. The broker only lists the members and announces changes.
 //! A lock outlives its connection, because a disconnected client goes on consuming until the lock's time is up.
 
+use super::notes::{Key, Volatile};
 use super::{Caller, Registry};
 use crate::clients::{Client, Push, Selection, Style, Subscription};
 use crate::errors::Error;
+use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Action, Resource};
 use model::{HolderId, NamespaceId, Now};
@@ -38,6 +40,8 @@ pub(super) struct Members {
     by_name: BTreeMap<(NamespaceId, Role, String), BTreeSet<ClientKey>>,
     locks: BTreeMap<LockKey, Lock>,
     held_bytes: usize,
+    /// The new sizes of clients and locks, for the next decision.
+    pub changed_bytes: BTreeMap<Bytes, u64>,
 }
 
 pub(super) struct Member {
@@ -132,6 +136,7 @@ impl Members {
             if self.locks.get(&key).is_some_and(|lock| lock.client_id == client_id) {
                 self.locks.remove(&key);
                 self.held_bytes -= lock_bytes(&key, client_id);
+                self.changed_bytes.insert(lock_key(&key), 0);
             }
         }
         Ok(())
@@ -142,6 +147,7 @@ impl Members {
             self.by_name.entry((key.1, role, name.clone())).or_default().insert(key.clone());
         }
         self.held_bytes += member.bytes;
+        self.changed_bytes.insert(client_key(&key), member.bytes as u64);
         self.clients.insert(key, member);
     }
 
@@ -154,6 +160,7 @@ impl Members {
             }
         }
         self.held_bytes -= member.bytes;
+        self.changed_bytes.insert(client_key(key), 0);
         Some(member)
     }
 }
@@ -202,9 +209,10 @@ impl Registry {
     }
 
     pub(super) fn expire_members(&mut self, now: Now) {
-        let Members { clients, locks, held_bytes, .. } = &mut self.members;
+        let Members { clients, locks, held_bytes, changed_bytes, .. } = &mut self.members;
         for (key, lock) in locks.extract_if(.., |_, lock| lock.until_us <= now.mono_us) {
             *held_bytes -= lock_bytes(&key, &lock.client_id);
+            changed_bytes.insert(lock_key(&key), 0);
         }
         let idle_us = self.declared.idle_ms_max * 1000;
         let silent = clients.iter().filter(|(_, member)| member.seen_us + idle_us <= now.mono_us);
@@ -245,6 +253,7 @@ impl Registry {
             return false;
         }
         self.members.held_bytes = self.members.held_bytes + bytes - old_bytes;
+        self.members.changed_bytes.insert(lock_key(&key), bytes as u64);
         let lock = Lock { client_id: client_id.to_owned(), until_us: now.mono_us_after_ms(LOCK_MS) };
         self.members.locks.insert(key, lock);
         true
@@ -292,6 +301,18 @@ fn check_id(id: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!("a client id has 1 to {ID_BYTES_MAX} bytes")))
+}
+
+fn client_key((holder, namespace, id): &ClientKey) -> Bytes {
+    Key::volatile(Volatile::Client, holder.0).bytes(&namespace.0.to_be_bytes()).bytes(id.as_bytes()).into_bytes()
+}
+
+fn lock_key((namespace, group, topic, queue): &LockKey) -> Bytes {
+    Key::volatile(Volatile::Lock, namespace.0)
+        .text(group)
+        .bytes(&queue.to_be_bytes())
+        .bytes(topic.as_bytes())
+        .into_bytes()
 }
 
 fn lock_bytes((_, group, topic, _): &LockKey, client_id: &str) -> usize {

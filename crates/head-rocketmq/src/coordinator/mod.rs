@@ -20,8 +20,8 @@ mod purge;
 mod tunables;
 mod verbs;
 
-pub(crate) use verbs::{attachment_bytes, seal};
 pub use verbs::{Half, NUMBER, Verb, read_answer};
+pub(crate) use verbs::{attachment_bytes, seal};
 
 use crate::clients::Push;
 use crate::errors::Error;
@@ -32,6 +32,7 @@ use kernel::auth::{Action, OriginalOf};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
 use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
+use kernel::room::Room;
 use model::{HolderId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -50,7 +51,8 @@ pub struct Registry {
     /// The latest time seen, which relates the two clocks. `None` until the first call after a start.
     clock: Option<Now>,
     sweep_us: Option<u64>,
-    room_bytes: u64,
+    /// The room of the latest request.
+    room: Room,
     /// The decision in the making.
     out: Decision,
 }
@@ -81,7 +83,7 @@ impl Registry {
             purges: Vec::new(),
             clock: None,
             sweep_us: None,
-            room_bytes: u64::MAX,
+            room: Room::default(),
             out: Decision::default(),
         }
     }
@@ -127,6 +129,7 @@ impl Registry {
             Verb::Reply { client_id, topic, producer_group } => {
                 allowed(by.ctx.may_topic(&topic, Action::Write))?;
                 let to = self.members.with_id(by.ctx.namespace, &client_id).ok_or(Error::Offline(client_id))?;
+                self.check_push(&to, &attachment)?;
                 now(self.push(&to, &Push::Reply { topic, producer_group }, &attachment))
             }
             Verb::Call { group, client_id, inquiry } => {
@@ -145,8 +148,7 @@ impl Registry {
 
     /// Takes memory from the room that the shard granted for this request.
     fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
-        self.room_bytes = self.room_bytes.checked_sub(bytes as u64).ok_or(Error::Busy)?;
-        Ok(())
+        Ok(self.room.take("groups and clients", bytes as u64)?)
     }
 
     /// Adds a note to the decision, unless the value is stored already.
@@ -171,6 +173,7 @@ impl Registry {
         if self.members.held_bytes() > 0 || self.inboxes.has_calls() {
             self.sweep_us.get_or_insert(now.mono_us_after_ms(SWEEP_MS.min(self.declared.idle_ms_max)));
         }
+        self.out.volatile_bytes.append(&mut self.members.changed_bytes);
         std::mem::take(&mut self.out)
     }
 }
@@ -275,8 +278,14 @@ impl Coordinator for Registry {
         (self.notes.held_bytes() + self.halves.index_bytes() + volatile_bytes) as u64
     }
 
-    fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = bytes;
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        let is_half = key.first() == Some(&(notes::Kind::Half as u8));
+        (notes::held_bytes(key, value) + if is_half { halves::INDEX_BYTES } else { 0 }) as u64
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
     }
 }
 

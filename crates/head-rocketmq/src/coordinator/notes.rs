@@ -35,6 +35,15 @@ pub(super) enum Kind {
     Half = 6,
 }
 
+/// The kinds of volatile state, whose keys only tell the shard whom to charge.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Volatile {
+    Client = 0x80,
+    Lock,
+    Push,
+    Call,
+}
+
 /// A key, or the prefix of several keys.
 pub(super) struct Key(Vec<u8>);
 
@@ -49,6 +58,10 @@ impl Kind {
 }
 
 impl Key {
+    pub fn volatile(kind: Volatile, number: u64) -> Key {
+        Key(vec![kind as u8]).bytes(&number.to_be_bytes())
+    }
+
     pub fn new(kind: Kind, namespace: NamespaceId) -> Key {
         Key(vec![kind as u8]).bytes(&namespace.0.to_be_bytes())
     }

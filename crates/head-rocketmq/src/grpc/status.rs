@@ -106,7 +106,7 @@ impl From<Error> for Status {
             Error::IllegalFilter(_) => Code::IllegalFilterExpression,
             Error::IllegalMessage(_) | Error::Invalid(_) => Code::BadRequest,
             Error::TooLarge { .. } => Code::MessageBodyTooLarge,
-            Error::Busy => Code::TooManyRequests,
+            Error::Busy | Error::Full(_) => Code::TooManyRequests,
             Error::StorageFull | Error::Failed(_) => Code::InternalServerError,
         };
         code.because(error.to_string())

@@ -17,7 +17,7 @@ use crate::filter::Filter;
 use crate::groups::{Committed, GroupSettings};
 use crate::properties::DLQ_ORIGIN_TOPIC;
 use crate::tasks::Broker;
-use crate::topics::Topic;
+use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::catalog::Placement;
@@ -74,8 +74,8 @@ impl Broker {
         let until_us = self.now().mono_us_after_ms(receive.wait_ms);
         let topic = self.leased_topic(receive.group, receive.topic)?;
         let group = self.adopt_offsets(receive.group, &topic).await?;
-        let rules = rules(receive, &group, self.dead_letters(receive.group, &topic).await?);
-        let rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
+        let rules = rules(receive, &group, self.existing_dead_letters(receive.group, &topic));
+        let mut rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
         let mut sources = self.sources(receive, &topic).await?;
         let resent = self.resent_queue(receive.group, &topic).filter(|_| receive.lite.is_none());
         sources.extend(resent);
@@ -84,10 +84,18 @@ impl Broker {
             return Ok(Acquired::default());
         }
         // The rights on a topic cover its lite topics and its resent messages, which only the head knows.
-        let system = self.as_system();
+        let system = self.acting_as(self.ctx.unchecked().into());
         loop {
             self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?;
             let mut acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
+            if rules.dead_letters.is_none()
+                && system.send_first_dead_letters(receive, &group, &topic, &sources, &mut acquired).await
+            {
+                rules = with_dead_letters(rules, &group, self.existing_dead_letters(receive.group, &topic));
+                if acquired.records.is_empty() {
+                    continue;
+                }
+            }
             for leased in &mut acquired.records {
                 if resent.is_some_and(|at| at.partition == leased.receipt.partition) {
                     leased.index = RESENT_QUEUE;
@@ -158,8 +166,39 @@ impl Broker {
 
     /// The destination of the group's dead letters from `origin`. The caller has checked the rights on the group.
     pub async fn dead_letters(&self, group: &str, origin: &Topic) -> Result<DeadLetters, Error> {
-        let Placement { shard, partition, .. } = self.dead_letter_topic(group).await?.queue(0)?;
-        Ok(DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin.name().to_owned().into())] })
+        Ok(destination(self.dead_letter_topic(group).await?.queue(0)?, origin))
+    }
+
+    fn existing_dead_letters(&self, group: &str, origin: &Topic) -> Option<DeadLetters> {
+        let (catalog, name) = (self.catalog(), format!("{DEAD_LETTER_PREFIX}{group}"));
+        Some(destination(*catalog.by_name(&self.ctx.as_system(), &name)?.partitions.first()?, origin))
+    }
+
+    /// Without a dead-letter topic, the kernel leases exhausted messages too. This creates the topic, and moves such
+    /// messages from `acquired` to the topic. Returns true if any message has moved.
+    ///
+    /// A message that cannot move stays in `acquired`: another delivery is better than a lost message.
+    async fn send_first_dead_letters(
+        &self,
+        receive: &Receive<'_>,
+        group: &GroupSettings,
+        origin: &Topic,
+        sources: &[Placement],
+        acquired: &mut Acquired,
+    ) -> bool {
+        let exhausted = acquired.records.iter().filter(|leased| leased.deliveries > deliveries_max(group));
+        let (receipts, count_before): (Vec<Receipt>, _) =
+            (exhausted.map(|leased| leased.receipt).collect(), acquired.records.len());
+        for receipt in receipts {
+            let Some(at) = sources.iter().find(|at| at.partition == receipt.partition) else { continue };
+            let Ok(to) = self.dead_letters(receive.group, origin).await else { break };
+            let how = Resolution::Reject(Some(to));
+            let reject = Box::new(Resolve { group: receive.group.into(), receipts: vec![receipt], how });
+            if self.ask(at.shard, Command::Resolve(reject)).await == Reply::Resolved(Ok(vec![Ok(())])) {
+                acquired.records.retain(|leased| leased.receipt != receipt);
+            }
+        }
+        acquired.records.len() < count_before
     }
 
     /// Applies `action` to the group's ledgers on these queues of `topic`.
@@ -224,7 +263,20 @@ fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {
     Command::Ledgers(Box::new(Manage { group: Some(group.into()), partitions, action }))
 }
 
-fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters) -> Acquire {
+fn destination(Placement { shard, partition, .. }: Placement, origin: &Topic) -> DeadLetters {
+    DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin.name().to_owned().into())] }
+}
+
+fn deliveries_max(group: &GroupSettings) -> u32 {
+    group.retry_max_times.saturating_add(1)
+}
+
+/// Without a destination the kernel would drop exhausted messages, so the rules then name no limit.
+fn with_dead_letters(rules: Acquire, group: &GroupSettings, dead_letters: Option<DeadLetters>) -> Acquire {
+    Acquire { deliveries_max: dead_letters.is_some().then(|| deliveries_max(group)), dead_letters, ..rules }
+}
+
+fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: Option<DeadLetters>) -> Acquire {
     let order = match (receive.is_ordered || receive.lite.is_some(), group.consume_message_orderly) {
         (true, _) => Order::Source,
         (false, true) if planted(Bug::MessageGroupsUnordered) => Order::None,
@@ -232,14 +284,13 @@ fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters
         (false, false) => Order::None,
     };
     let lease_ms = if planted(Bug::InvisibleTimeHalved) { receive.invisible_ms / 2 } else { receive.invisible_ms };
-    Acquire {
+    let rules = Acquire {
         start: if receive.starts_first || receive.lite.is_some() { Start::First } else { USUAL_START },
         records_max: receive.count_max.min(COUNT_MAX),
         order,
         filter: receive.filter.for_leases(),
         attempt: receive.attempt.clone(),
-        deliveries_max: Some(group.retry_max_times.saturating_add(1)),
-        dead_letters: Some(dead_letters),
         ..Acquire::plain(receive.group.into(), Vec::new(), lease_ms)
-    }
+    };
+    with_dead_letters(rules, group, dead_letters)
 }

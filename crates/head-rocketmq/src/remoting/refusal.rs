@@ -40,7 +40,7 @@ impl From<Error> for Refusal {
             Error::IllegalTopic(_) | Error::IllegalGroup(_) => code::INVALID_PARAMETER,
             Error::IllegalMessage(_) | Error::IllegalDelay(_) | Error::TooLarge { .. } => code::MESSAGE_ILLEGAL,
             Error::IllegalFilter(_) => code::SUBSCRIPTION_PARSE_FAILED,
-            Error::Busy => code::SYSTEM_BUSY,
+            Error::Busy | Error::Full(_) => code::SYSTEM_BUSY,
             Error::StorageFull => code::SERVICE_NOT_AVAILABLE,
             Error::NoMessage | Error::Invalid(_) | Error::Failed(_) => code::SYSTEM_ERROR,
         };

@@ -39,12 +39,14 @@ pub enum Measure {
     Connections = 6,
     Channels = 7,
     Queues = 8,
-    /// Memory of declared objects.
+    /// Memory of declared objects and of the coordinators' state.
     DeclaredBytes = 9,
+    /// Records in durable topics and queues.
+    StoredBytes = 10,
 }
 
 impl Measure {
-    pub const ALL: [Measure; 10] = [
+    pub const ALL: [Measure; 11] = [
         Measure::BytesIn,
         Measure::BytesOut,
         Measure::Requests,
@@ -55,6 +57,7 @@ impl Measure {
         Measure::Channels,
         Measure::Queues,
         Measure::DeclaredBytes,
+        Measure::StoredBytes,
     ];
 
     /// The name by which operators set the quota.
@@ -70,6 +73,7 @@ impl Measure {
             Measure::Channels => "channels_max",
             Measure::Queues => "queues_max",
             Measure::DeclaredBytes => "declared_bytes_max",
+            Measure::StoredBytes => "stored_bytes_max",
         }
     }
 
@@ -135,6 +139,7 @@ pub enum QuotaError {
     Name,
     Address,
     OwnsNothing,
+    StoresNothing,
     NotPositive,
     NotWhole,
 }
@@ -146,6 +151,7 @@ impl fmt::Display for QuotaError {
             QuotaError::Name => "a name has at most 255 bytes and no control characters",
             QuotaError::Address => "the address is not a valid IP address",
             QuotaError::OwnsNothing => "only a namespace or a user has this quota",
+            QuotaError::StoresNothing => "only a namespace has this quota",
             QuotaError::NotPositive => "a rate must be finite and greater than 0",
             QuotaError::NotWhole => "the quota must be a whole number from 0 to 2^63",
         })
@@ -197,6 +203,7 @@ impl Subject {
             {
                 Err(QuotaError::OwnsNothing)
             }
+            Measure::StoredBytes if !matches!(self.0[..], [(Party::Namespace, _)]) => Err(QuotaError::StoresNothing),
             _ if measure.is_rate() && !is_positive => Err(QuotaError::NotPositive),
             Measure::Requests | Measure::BusyPercent | Measure::Declarations => Ok(()),
             _ if is_whole => Ok(()),

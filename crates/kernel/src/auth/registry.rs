@@ -19,6 +19,7 @@ use super::{Action, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
+use crate::room::Room;
 use bytes::Bytes;
 use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub struct Registry {
     facts: usize,
     /// The prices of all facts, which count as declared memory.
     bytes: u64,
-    room_bytes: u64,
+    room: Room,
     shard_count: u32,
 }
 
@@ -133,7 +134,7 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        Registry { access: Arc::default(), facts: 0, bytes: 0, room_bytes: u64::MAX, shard_count: shard_count.max(1) }
+        Registry { access: Arc::default(), facts: 0, bytes: 0, room: Room::default(), shard_count: shard_count.max(1) }
     }
 
     /// Adds the heads' knowledge of their copies to every principal.
@@ -179,7 +180,9 @@ impl Registry {
             notes.push(after.note_of(key, fact));
         }
         // A full node still takes a new password or a narrower grant.
-        if after.facts > self.facts && after.bytes.saturating_sub(self.bytes) > self.room_bytes {
+        if after.facts > self.facts
+            && self.room.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
+        {
             return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
         }
         if after.facts > FACTS_MAX && after.facts > self.facts {
@@ -341,7 +344,7 @@ impl Coordinator for Registry {
                 Vec::new()
             }
         };
-        Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, answer.into())] }
+        Decision { notes, replies: vec![(ctx.holder, ticket, answer.into())], ..Decision::default() }
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -358,8 +361,9 @@ impl Coordinator for Registry {
         self.bytes
     }
 
-    fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = bytes;
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
     }
 
     fn access(&self) -> Option<Arc<Access>> {
@@ -384,6 +388,7 @@ mod tests {
     use super::*;
     use crate::auth::facts::{Account, NameGrant, Namespace};
     use crate::auth::{Kind, Names, Principal, Verdict, decide};
+    use crate::room::Bound;
     use model::HolderId;
 
     fn user(name: &str) -> FactKey {
@@ -418,6 +423,10 @@ mod tests {
         let mut notes = Vec::new();
         registry.snapshot(&mut |note| notes.push((note.key, note.value)));
         notes
+    }
+
+    fn no_room() -> Room {
+        Room::default().within(Bound { setting: "", bytes_max: 0, used_bytes: 0 })
     }
 
     #[test]
@@ -509,7 +518,7 @@ mod tests {
         let (mut registry, here) = (Registry::new(1), NamespaceId::DEFAULT);
         let [first, second] = ["ann", "bob"].map(|user| Rule::allow(user, Action::Read, Kind::Topic, Names::Any));
         change(&mut registry, &[first.put(here)]).unwrap();
-        registry.set_room(0);
+        registry.set_room(&no_room());
         assert!(change(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
         change(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
         assert_eq!(registry.held_bytes(), 0);
@@ -522,7 +531,7 @@ mod tests {
         change(&mut registry, &[namespace("/")]).unwrap();
         let bytes_before = registry.held_bytes();
         change(&mut registry, &[ann, grant(0, "ann", ".*")]).unwrap();
-        registry.set_room(0);
+        registry.set_room(&no_room());
         assert!(change(&mut registry, &[bob]).unwrap_err().contains("no memory"));
         change(&mut registry, &[grant(0, "ann", "^mail")]).unwrap();
         assert!(registry.held_bytes() > EXPRESSION_BYTES);

@@ -15,7 +15,7 @@
 //! change.
 
 use crate::command::{Command, Ctx};
-use crate::error::{CoordinatorError, PublishError};
+use crate::error::{CoordinatorError, Full, PublishError};
 use crate::queue::QueueError;
 use crate::reply::Reply;
 use model::{HolderId, Now, Ticket};
@@ -42,6 +42,7 @@ pub fn batch_bytes(command: &Command) -> Option<usize> {
 /// Why admission refuses a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
+    Full(Full),
     StorageFull,
     Overloaded { retry_after_ms: u32 },
     LogFailed,
@@ -51,6 +52,7 @@ impl Refusal {
     /// The reply to a refused command, which is a publish or a command for the queues.
     pub fn reply(self, command: &Command) -> Reply {
         let (publish_error, error) = match self {
+            Refusal::Full(full) => (PublishError::Full(full), QueueError::Full(full)),
             Refusal::StorageFull => (PublishError::StorageFull, QueueError::StorageFull),
             Refusal::Overloaded { retry_after_ms } => (
                 PublishError::Overloaded { retry_after_ms },
@@ -61,6 +63,7 @@ impl Refusal {
         match command {
             Command::Publish(_) => Reply::Published(Err(publish_error)),
             Command::PublishVia { .. } => Reply::Coordinated(Err(match self {
+                Refusal::Full(full) => CoordinatorError::Full(full),
                 Refusal::StorageFull => CoordinatorError::StorageFull,
                 Refusal::Overloaded { retry_after_ms } => CoordinatorError::Overloaded { retry_after_ms },
                 Refusal::LogFailed => CoordinatorError::LogFailed,

@@ -228,6 +228,8 @@ impl Journal {
         for run in dropped.iter().flat_map(|partition| &partition.runs) {
             self.segments.release(run);
         }
+        let changed = touched.iter().map(|touched| touched.partition);
+        self.recount_stored(changed.chain(dropped.iter().map(|partition| partition.id)));
         self.release.closed(ClosedFrame { lsn, touched, dropped });
         self.effects.push_back(Effect::Wal(WalOp::Append { lsn, body }));
     }

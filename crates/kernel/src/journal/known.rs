@@ -10,6 +10,7 @@ use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{self, Object};
+use crate::holdings::Holdings;
 use crate::outbox::Outbox;
 use crate::recalls::Recalls;
 use crate::segments::checkpoint::LoadedCheckpoints;
@@ -27,7 +28,7 @@ pub fn check_known<'a>(
     frames: impl Iterator<Item = (Lsn, &'a Bytes)>,
     heads: &[Box<dyn Coordinator>],
 ) -> Result<(), OpenError> {
-    let own: [&dyn Coordinator; _] = [&Registry::new(1), &Recalls::default(), &Outbox::default()];
+    let own: [&dyn Coordinator; _] = [&Registry::new(1), &Recalls::default(), &Outbox::default(), &Holdings::default()];
     let check_note = |which: u8, key: &[u8], value: Option<&[u8]>| {
         let feature = match heads.iter().map(|head| &**head).chain(own).find(|machine| machine.which() == which) {
             Some(machine) if machine.knows(key, value) => return Ok(()),

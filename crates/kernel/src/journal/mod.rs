@@ -35,6 +35,7 @@ mod room;
 mod searches;
 pub(crate) mod spill;
 mod starved;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -58,6 +59,7 @@ use crate::figures::ShardFigures;
 use crate::log::tail::Tail;
 use crate::segments::table::Segments;
 use crate::state::State;
+use crate::state::stored::Stored;
 use crate::timer::Wheel;
 use model::storage::WalDone;
 use model::{Now, PartitionId, ShardEpoch};
@@ -86,6 +88,7 @@ pub(crate) struct Journal {
     compaction: spill::compaction::Compaction,
     timers: Wheel<upkeep::Timer>,
     upkeep: upkeep::Upkeep,
+    stored: Stored,
     effects: VecDeque<Effect>,
     /// Partitions that closed frames have dropped since the last `take_dropped`.
     dropped: Vec<PartitionId>,

@@ -25,6 +25,7 @@ use crate::figures::ShardFigures;
 use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{Compacted, Object};
 use crate::format::v1::segment::SegmentIndex;
+use crate::holdings::Holdings;
 use crate::journal::Journal;
 use crate::journal::cold::Cold;
 use crate::journal::load::Loaded;
@@ -57,7 +58,7 @@ pub(crate) fn open(
     let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
     let registry = Registry::new(config.shard_count).with_originals(originals);
     let own: [Box<dyn Coordinator>; _] =
-        [Box::new(registry), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch))];
+        [Box::new(registry), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch)), Box::<Holdings>::default()];
     let coordinators = coordinators.into_iter().chain(own);
     let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();
@@ -108,6 +109,7 @@ pub(crate) fn open(
         finds: Default::default(),
         ledger_events: Default::default(),
         dropped: Default::default(),
+        stored: Default::default(),
         upkeep: Default::default(),
         effects: VecDeque::<Effect>::new(),
         failed: false,

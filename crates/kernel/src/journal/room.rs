@@ -1,20 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decides whether the node has memory for another declared object or for more state of a coordinator.
 //!
-//! Owns: the division of the budget, and the quotas on objects. Must not know: the prices (`footprint.rs`).
+//! Owns: the division of the budget, and the quotas on memory. Must not know: the prices (`footprint.rs`,
+//! `holdings.rs`), or the shares of each bound (`room.rs`).
+//!
+//! | kind | stops when the node uses | and when its coordinator uses |
+//! |---|---|---|
+//! | stored messages: retained, half, waiting replies | 3/4 of the budget | 3/8 |
+//! | topics, queues, routed topics, bindings | 15/16 | |
+//! | sessions, members, offsets, ledgers, settings | all | 1/2 |
 //!
 //! Invariants:
 //! - Only growth is refused. Recovery, deletion and the use of existing objects work at any level of the budget.
-//! - Objects leave an eighth of the budget to coordinators, so consumers can still store their positions.
-//! - One coordinator takes at most half of the budget.
+//! - Stored messages leave room for logins and commits, in the budget and in a quota.
+//! - A full share in one row leaves other owners room in the last two rows.
 
-use crate::auth::Access;
 use crate::auth::quotas::{Measure, Party};
+use crate::auth::{Access, Principal};
+use crate::command::Ctx;
 use crate::error::Full;
 use crate::footprint::{Footprint, Tally};
+use crate::format::v1::entry::Entry;
+use crate::holdings::{HOLDINGS, Holdings, Life, has_payers};
 use crate::journal::Journal;
-use model::NamespaceId;
+use crate::payer::Payer;
+use crate::room::{Bound, Left, Owned, Room};
+use model::{NamespaceId, PartitionId};
+use std::fmt::Display;
 use std::sync::Arc;
+
+const SETTING: &str = "memory.declared_bytes_max";
 
 impl Journal {
     /// The memory of this shard's objects, coordinators and group ledgers.
@@ -30,27 +45,73 @@ impl Journal {
         }
     }
 
-    /// Checks that the objects of a namespace and an owner may grow by `more`.
+    /// Checks that the objects of the caller's namespace and of `owner` may grow by `more`.
     pub(crate) fn check_room(
         &self,
-        namespace: NamespaceId,
+        ctx: &Ctx,
+        object: impl Display,
         owner: Option<&Arc<str>>,
         more: Footprint,
     ) -> Result<(), Full> {
-        self.check_quotas(namespace, owner, more)?;
-        let room_bytes = self.free_bytes().saturating_sub(self.config.declared.bytes_max / 8);
-        if more.bytes > room_bytes { Err(Full::Memory) } else { Ok(()) }
+        let payer = Payer { namespace: ctx.namespace, user: owner.cloned() };
+        for (party, max, used) in self.quotas(&payer, Measure::Queues) {
+            if more.queue_count > 0 && used.queue_count + more.queue_count > max {
+                let full = Full::Queues { party, max };
+                ctx.refused(object, Measure::Queues.name(), full);
+                return Err(full);
+            }
+        }
+        let bytes_max = self.config.declared.bytes_max / 16 * 15;
+        let left = Left::ALL.within(self.node_bound(bytes_max), owned(&payer, self.all_tallies()), Full::Memory);
+        let quotas = self.quotas(&payer, Measure::DeclaredBytes);
+        let left =
+            quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)));
+        left.check(&ctx.principal, object, more.bytes)
     }
 
-    /// The number of bytes by which a coordinator may grow.
-    pub(crate) fn coordinator_room_bytes(&self, which: u8) -> u64 {
+    /// The room of a caller in a coordinator.
+    pub(crate) fn coordinator_room(&self, ctx: &Ctx, which: u8) -> Room {
         let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
-        self.room_bytes(held_bytes)
+        let tally = self.state.holdings().and_then(|holdings| holdings.tally(which));
+        // No share or quota may keep an operator from changing users and quotas.
+        let payer = has_payers(which).then(|| Payer::of(ctx));
+        let room = self.room(payer.as_ref(), held_bytes, tally);
+        Room { principal: ctx.principal.clone(), stored: self.check_stored(ctx.namespace).err(), ..room }
     }
 
-    /// The number of bytes by which a coordinator or the group ledgers may grow from `held_bytes`.
-    pub(crate) fn room_bytes(&self, held_bytes: u64) -> u64 {
-        self.free_bytes().min((self.config.declared.bytes_max / 2).saturating_sub(held_bytes))
+    /// The room of a payer among the group ledgers.
+    pub(crate) fn ledger_room(&self, principal: Principal, payer: Option<&Payer>) -> Room {
+        Room { principal, ..self.room(payer, self.state.ledgers.bytes, Some(&self.state.ledgers.tally)) }
+    }
+
+    /// Charges a ledger to the user who reads through the ledger.
+    pub(crate) fn charge_ledger(&mut self, ctx: &Ctx, id: PartitionId, group: &str) {
+        self.state.charge_ledger(id, group, Payer::of(ctx));
+    }
+
+    /// Gives a note that the open frame holds its payer.
+    pub(crate) fn charge_note(&mut self, which: u8, key: &[u8], payer: &Payer) {
+        if let Some(note) = self.state.holdings().and_then(|holdings| holdings.assignment(which, key, payer)) {
+            self.log(Entry::Note { which: HOLDINGS, note });
+        }
+    }
+
+    /// Enters, resizes or ends a piece of a coordinator's volatile state.
+    pub(crate) fn charge_volatile(&mut self, which: u8, key: &[u8], bytes: u64, payer: Option<Payer>) {
+        let Some(holdings) = self.state.holdings_mut() else { return };
+        if bytes == 0 {
+            holdings.remove(which, Life::Volatile, key);
+            return;
+        }
+        holdings.put(which, Life::Volatile, key, bytes);
+        if let Some(payer) = payer {
+            holdings.assign(which, Life::Volatile, key, payer);
+        }
+    }
+
+    /// The memory and the queues of one owner, or without an owner of the whole namespace.
+    pub(crate) fn footprint(&self, namespace: NamespaceId, owner: Option<&Arc<str>>) -> Footprint {
+        self.all_tallies().map(|tally| tally.of(namespace, owner)).fold(Footprint::default(), Footprint::plus)
     }
 
     /// Volatile queues have no record, so their owner keeps their part of the tally.
@@ -60,37 +121,61 @@ impl Journal {
 
     /// Returns the previous tables.
     pub(crate) fn replace_access(&mut self, access: Arc<Access>) -> Arc<Access> {
-        std::mem::replace(&mut self.state.published_access, access)
+        let before = std::mem::replace(&mut self.state.published_access, access);
+        self.read_stored_quotas();
+        before
     }
 
-    fn check_quotas(&self, namespace: NamespaceId, owner: Option<&Arc<str>>, more: Footprint) -> Result<(), Full> {
-        let access = &self.state.published_access;
-        if access.quotas.is_empty() {
-            return Ok(());
+    /// The room in one coordinator, or among the ledgers, which hold `held_bytes` with the sums in `tally`.
+    fn room(&self, payer: Option<&Payer>, held_bytes: u64, tally: Option<&Tally>) -> Room {
+        let in_node = payer.map_or_else(Owned::default, |payer| owned(payer, self.all_tallies()));
+        let owned = payer.map_or_else(Owned::default, |payer| owned(payer, tally.into_iter()));
+        let node = self.node_bound(0);
+        let left = |node_eighths, own_eighths| {
+            let eighth = self.config.declared.bytes_max / 8;
+            let own = Bound { bytes_max: eighth * own_eighths, used_bytes: held_bytes, ..node };
+            let left = Left::ALL.within(Bound { bytes_max: eighth * node_eighths, ..node }, in_node, Full::Memory);
+            left.within(own, owned, Full::Memory)
+        };
+        let mut room = Room { owned, left: left(8, 4), left_for_messages: left(6, 3), ..Room::default() };
+        for (party, max, used) in payer.into_iter().flat_map(|payer| self.quotas(payer, Measure::DeclaredBytes)) {
+            let bytes = max.saturating_sub(used.bytes);
+            room.left = room.left.within_quota(party, max, bytes);
+            room.left_for_messages = room.left_for_messages.within_quota(party, max, bytes.saturating_sub(max / 8));
         }
-        let payers = [(Party::Namespace, access.namespace_name(namespace), None), (Party::User, owner, owner)];
-        for (party, name, owner) in payers {
-            let Some(name) = name else { continue };
-            let after = self.tallies().into_iter().map(|tally| tally.of(namespace, owner)).fold(more, Footprint::plus);
-            let exceeded = |measure, part: fn(Footprint) -> u64| {
-                access.quotas.limit(party, name, measure).filter(|max| part(more) > 0 && part(after) > *max)
-            };
-            if let Some(max) = exceeded(Measure::Queues, |footprint| footprint.queue_count) {
-                return Err(Full::Queues { party, max });
-            }
-            if let Some(max) = exceeded(Measure::DeclaredBytes, |footprint| footprint.bytes) {
-                return Err(Full::Bytes { party, max });
-            }
-        }
-        Ok(())
+        room
     }
 
-    fn free_bytes(&self) -> u64 {
-        let budget = &self.config.declared;
-        budget.bytes_max.saturating_sub(budget.bytes_beside(self.config.shard) + self.declared_bytes())
+    /// The quotas of the payer's namespace and user, each with its use.
+    fn quotas(&self, payer: &Payer, measure: Measure) -> impl Iterator<Item = (Party, u64, Footprint)> {
+        let (access, user) = (&self.state.published_access, payer.user.as_ref());
+        let parties = [(Party::Namespace, None), (Party::User, user)];
+        parties.into_iter().filter(|_| !access.quotas.is_empty()).filter_map(move |(party, owner)| {
+            let name = if party == Party::User { owner } else { access.namespace_name(payer.namespace) };
+            Some((party, access.quotas.limit(party, name?, measure)?, self.footprint(payer.namespace, owner)))
+        })
+    }
+
+    fn node_bound(&self, bytes_max: u64) -> Bound {
+        let used_bytes = self.config.declared.bytes_beside(self.config.shard) + self.declared_bytes();
+        Bound { setting: SETTING, bytes_max, used_bytes }
+    }
+
+    fn all_tallies(&self) -> impl Iterator<Item = &Tally> {
+        let holdings = self.state.holdings().into_iter().flat_map(Holdings::tallies);
+        self.tallies().into_iter().chain([&self.state.ledgers.tally]).chain(holdings)
     }
 
     fn tallies(&self) -> [&Tally; 3] {
         [&self.state.topics.tally, &self.state.queue_tally, &self.state.routes.tally]
     }
+}
+
+fn owned<'a>(payer: &Payer, tallies: impl Iterator<Item = &'a Tally>) -> Owned {
+    let (mut namespace_bytes, mut user_bytes) = (0, 0);
+    for tally in tallies {
+        namespace_bytes += tally.of(payer.namespace, None).bytes;
+        user_bytes += tally.of(payer.namespace, payer.user.as_ref()).bytes;
+    }
+    Owned { namespace: Some(namespace_bytes), user: payer.user.is_some().then_some(user_bytes) }
 }

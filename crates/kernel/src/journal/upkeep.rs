@@ -106,12 +106,14 @@ impl Journal {
         for (partition, removed) in removals {
             self.log(Entry::Trim { partition, before: removed.end });
         }
+        self.recount_stored(ids.iter().copied());
         let more_producers = self.forget_idle(now);
         if ids.len() == PARTITIONS_A_SLICE && pieces > 0 {
             self.upkeep.retention_from = ids.last().map(|id| PartitionId(id.0 + 1));
         }
         if self.upkeep.retention_from.is_none() {
             self.free_space();
+            self.report_stored(self.stored_here());
         }
         let more = more_producers || self.upkeep.retention_from.is_some();
         let wait_ms = if more { 1 } else { self.config.retention_check_ms.max(1) };

@@ -22,6 +22,7 @@ use crate::live_queue::LiveQueue;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
+use crate::payer::Payer;
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -52,6 +53,8 @@ pub struct HostedLedger {
     pub last_lsn: Lsn,
     /// The ledger's share of the shard's count of ledger memory.
     pub counted_bytes: u64,
+    /// The latest reader. A start knows only the namespace, until the next poll.
+    pub payer: Option<Payer>,
 }
 
 /// Ledgers by group name. The box keeps the map's nodes small.

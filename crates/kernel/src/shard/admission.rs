@@ -8,8 +8,10 @@
 //! parked change, because they may refer to that change. Commands wait for a spill, never for an operator:
 //! on a full disk they are refused.
 
+use crate::auth::quotas::Measure;
 use crate::backpressure::{Admission, Admit, Parked, Refusal, batch_bytes};
 use crate::command::{Command, Ctx};
+use crate::error::Full;
 use crate::journal::{Alarm, Journal};
 use crate::queue::{Lifetime, VOLATILE_FROM};
 use crate::reply::Reply;
@@ -45,11 +47,13 @@ impl Gate {
     pub(super) fn judge(&self, now: Now, journal: &Journal, queues: &Queues, ctx: &Ctx, command: &Command) -> Verdict {
         match batch_bytes(command) {
             Some(_) if journal.has_failed() => Verdict::Refuse(Refusal::LogFailed),
-            Some(bytes) => match self.judge_records(now, journal, bytes) {
-                Verdict::Pass => Verdict::Pass,
-                _ if self.needs_no_room(journal, queues, ctx, command) => Verdict::Pass,
-                verdict => verdict,
-            },
+            Some(bytes) => {
+                match judge_quota(journal, ctx, command).unwrap_or_else(|| self.judge_records(now, journal, bytes)) {
+                    Verdict::Pass => Verdict::Pass,
+                    _ if self.needs_no_room(journal, queues, ctx, command) => Verdict::Pass,
+                    verdict => verdict,
+                }
+            }
             None if self.must_wait(journal, queues, ctx, command) => {
                 match self.line.decide(now, journal.tail_fill_bytes(), 1, 0) {
                     Admit::Park(due_us) => Verdict::Park { due_us },
@@ -193,5 +197,30 @@ impl Gate {
     /// How many commands with records have had to wait since the shard opened.
     pub(super) fn parked_count(&self) -> u64 {
         self.parked_count
+    }
+}
+
+/// Refuses new records beyond the namespace's quota of stored bytes.
+#[inline]
+fn judge_quota(journal: &Journal, ctx: &Ctx, command: &Command) -> Option<Verdict> {
+    let full = journal.check_stored(ctx.namespace).err()?;
+    match command {
+        // The request may free state. Its acts meet the quota one by one.
+        Command::PublishVia { .. } => None,
+        Command::Atomic(atomic) if !atomic.brings_records(&ctx.principal) => None,
+        _ => Some(Verdict::Refuse(Refusal::Full(full))),
+    }
+}
+
+/// Logs that the quota of stored bytes has refused a command.
+pub(super) fn report_stored(journal: &Journal, ctx: &Ctx, command: &Command, full: Full) {
+    let name = match command {
+        Command::Publish(publish) => journal.state().partitions.get(publish.partition).map(|found| &found.hosted.name),
+        Command::Route(route) => Some(&route.topic),
+        _ => None,
+    };
+    match name.filter(|name| !name.is_empty()) {
+        Some(name) => ctx.refused(format_args!("topic {name}"), Measure::StoredBytes.name(), full),
+        None => ctx.refused("publish", Measure::StoredBytes.name(), full),
     }
 }

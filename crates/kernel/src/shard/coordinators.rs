@@ -1,19 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs the heads' coordinators: hands them verbs and timeouts, logs their notes and acts, and sends their replies.
 //!
-//! Owns: when a coordinator may decide, and which frame its replies wait for. Must not know: what a note means.
+//! Owns: when a coordinator may decide, who pays for its state, and which frame its replies wait for.
+//! Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
 use crate::backpressure::batch_bytes;
 use crate::command::{Command, Ctx};
-use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
+use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, PaidBy};
 use crate::drops::Dropped;
 use crate::error::CoordinatorError;
 use crate::format::v1::entry::{self, Entry};
+use crate::holdings::{Holdings, Life, has_payers};
 use crate::journal::Journal;
+use crate::payer::Payer;
 use crate::reply::Reply;
 use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
+use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, Ticket};
@@ -35,14 +39,16 @@ struct Chain {
     acted_lsn: Lsn,
     /// An act has bound a topic with partitions on other shards.
     awaits_owners: bool,
+    /// The notes that get a new payer at the end of the chain.
+    payers: Vec<(Bytes, Payer)>,
 }
 
 impl CoordinatorOps<'_> {
-    pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &bytes::Bytes) {
+    pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &Bytes) {
         let has_room = self.journal.has_room_for_notes();
         let has_failed = self.journal.has_failed();
         let is_full = self.journal.is_storage_full();
-        let room_bytes = self.journal.coordinator_room_bytes(which);
+        let room = self.journal.coordinator_room(ctx, which);
         let error = match self.journal.coordinator(which) {
             Some(machine) if !machine.permits(ctx, input) => CoordinatorError::Denied,
             _ if has_failed => CoordinatorError::LogFailed,
@@ -52,7 +58,7 @@ impl CoordinatorOps<'_> {
                 false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
             },
             Some(machine) => {
-                machine.set_room(room_bytes);
+                let checks_room = machine.set_room(&room);
                 let mut decision = machine.handle(now, ctx, ticket, input);
                 let is_own = |reply: &mut (HolderId, Ticket, _)| (reply.0, reply.1) == (ctx.holder, ticket);
                 if machine.is_query(input)
@@ -62,20 +68,68 @@ impl CoordinatorOps<'_> {
                     let again = || Command::Coordinator { which, input: input.clone() };
                     self.journal.report_after(after, (ctx, ticket), Reply::Coordinated(Ok(answer)), again);
                 }
-                return self.decided(now, which, decision);
+                let more_bytes = if checks_room { 0 } else { self.growth_bytes(which, &decision) };
+                match room.check(format_args!("coordinator {which}"), more_bytes) {
+                    Ok(()) => return self.decided(now, which, Some(&Payer::of(ctx)), decision),
+                    Err(full) => CoordinatorError::Full(full),
+                }
             }
         };
         self.journal.reply_now(ctx.holder, ticket, Reply::Coordinated(Err(error)));
     }
 
+    /// The bytes by which a decision would grow the coordinator's holdings.
+    fn growth_bytes(&self, which: u8, decision: &Decision) -> u64 {
+        let state = self.journal.state();
+        let (Some(holdings), Some(hosted)) = (state.holdings(), state.coordinators.get(&which)) else { return 0 };
+        let notes = decision.notes.iter().map(|note| {
+            (Life::Durable, &note.key, note.value.as_ref().map(|value| hosted.machine.note_bytes(&note.key, value)))
+        });
+        let volatile = decision.volatile_bytes.iter();
+        let volatile = volatile.map(|(key, bytes)| (Life::Volatile, key, (*bytes > 0).then_some(*bytes)));
+        let (mut before_bytes, mut after_bytes) = (0, 0u64);
+        for (life, key, bytes) in notes.chain(volatile) {
+            before_bytes += holdings.bytes(which, life, key);
+            after_bytes += bytes.map_or(0, |bytes| Holdings::price(key, bytes));
+        }
+        after_bytes.saturating_sub(before_bytes)
+    }
+
+    /// Charges a decision's volatile state, and finds the payers of its notes.
+    fn charge(&mut self, which: u8, caller: Option<&Payer>, decision: &Decision, chain: &mut Chain) {
+        let Some(holdings) = self.journal.state().holdings().filter(|_| has_payers(which)) else { return };
+        let payer = |key: &Bytes, caller: Option<&Payer>| match decision.payers.get(key) {
+            Some(PaidBy::Payer(payer)) => Some(payer.clone()),
+            Some(PaidBy::PayerOf(other)) => holdings.payer(which, other).cloned(),
+            // The broker's own request takes no state away from a user.
+            None => caller.filter(|caller| caller.user.is_some()).or(holdings.payer(which, key)).or(caller).cloned(),
+        };
+        for note in decision.notes.iter().filter(|note| note.value.is_some()) {
+            let before = holdings.payer_of(which, Life::Durable, &note.key);
+            if let Some(payer) = payer(&note.key, caller).filter(|payer| Some(payer) != before) {
+                chain.payers.push((note.key.clone(), payer));
+            }
+        }
+        let volatile = decision.volatile_bytes.iter().map(|(key, bytes)| {
+            let before_bytes = holdings.bytes(which, Life::Volatile, key);
+            let grows = Holdings::price(key, *bytes) > before_bytes;
+            (key, *bytes, if grows || decision.payers.contains_key(key) { payer(key, caller) } else { None })
+        });
+        for (key, bytes, payer) in volatile.collect::<Vec<_>>() {
+            self.journal.charge_volatile(which, key, bytes, payer);
+        }
+    }
+
     /// Logs a decision, its acts and the decisions that follow from the acts in a single frame.
-    fn decided(&mut self, now: Now, which: u8, mut decision: Decision) {
+    fn decided(&mut self, now: Now, which: u8, caller: Option<&Payer>, mut decision: Decision) {
+        let mut chain = Chain::default();
+        self.charge(which, caller, &decision, &mut chain);
         if decision.notes.is_empty() && decision.acts.is_empty() && decision.replies.is_empty() {
             return;
         }
-        let mut chain = Chain::default();
         self.journal.begin_group(payload_bytes(&decision).min(FRAME_BODY_BYTES_MAX));
         for left in (0..DECISION_CHAIN_MAX).rev() {
+            let moves_messages = decision.moves_messages;
             let acts = self.log_notes(which, decision, &mut chain);
             if acts.is_empty() {
                 break;
@@ -84,8 +138,13 @@ impl CoordinatorOps<'_> {
             if planted(Bug::ActedLater) {
                 self.journal.close_frame();
             }
-            let results = acts.into_iter().map(|act| self.act(now, act, &mut chain)).collect();
+            let results = acts.into_iter().map(|act| self.act(now, act, moves_messages, &mut chain)).collect();
             decision = self.journal.coordinator(which).map(|machine| machine.acted(now, results)).unwrap_or_default();
+            self.charge(which, caller, &decision, &mut chain);
+        }
+        // The payers come last, so that they never take the frame's room from a decision.
+        if chain.has_notes {
+            chain.payers.iter().for_each(|(key, payer)| self.journal.charge_note(which, key, payer));
         }
         self.journal.end_group();
         let drops = self.journal.coordinator(which).map(|machine| machine.take_drops()).unwrap_or_default();
@@ -97,7 +156,7 @@ impl CoordinatorOps<'_> {
 
     /// Logs a decision's notes and returns its acts. A rejected decision gets error replies and no acts.
     fn log_notes(&mut self, which: u8, decision: Decision, chain: &mut Chain) -> Vec<Act> {
-        let Decision { notes, acts, replies } = decision;
+        let Decision { notes, acts, replies, .. } = decision;
         let entries: Vec<Entry> = notes.into_iter().map(|note| Entry::Note { which, note }).collect();
         let bytes: usize = entries.iter().map(entry::put_bytes).sum();
         let changes = !entries.is_empty() || !acts.is_empty();
@@ -116,12 +175,13 @@ impl CoordinatorOps<'_> {
         acts
     }
 
-    fn act(&mut self, now: Now, act: Act, chain: &mut Chain) -> Acted {
+    fn act(&mut self, now: Now, act: Act, moves_messages: bool, chain: &mut Chain) -> Acted {
         let Act { ctx, ticket, command } = act;
+        let quota = if moves_messages { Ok(()) } else { self.journal.check_stored(ctx.namespace) };
         chain.awaits_owners |= self.queues.with(self.journal).spread_source(&ctx, &command).is_some();
         let (reply, lsn) = match Reply::not_owner(&command) {
             Some(reply) if !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
-            _ => self.queues.with(self.journal).act(now, &ctx, command),
+            _ => self.queues.with(self.journal).act(now, &ctx, command, quota),
         };
         chain.acted_lsn = chain.acted_lsn.max(lsn);
         Acted { holder: ctx.holder, ticket, reply }
@@ -153,7 +213,7 @@ impl CoordinatorOps<'_> {
         let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
         for which in numbers {
             if let Some(decision) = self.journal.coordinator(which).and_then(&mut ask) {
-                self.decided(now, which, decision);
+                self.decided(now, which, None, decision);
             }
         }
     }

@@ -49,7 +49,7 @@ use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobTag, ShardImage, WalDone, WalOpened};
-use model::{HolderId, Now, ShardEpoch, ShardId, Ticket};
+use model::{HolderId, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
 use queues::{QueueOps, Queues, Taker};
@@ -221,6 +221,9 @@ impl Shard {
         if let Command::Publish(publish) = command {
             self.producers.note_refusal(self.journal.state(), publish);
         }
+        if let Refusal::Full(full) = refusal {
+            admission::report_stored(&self.journal, ctx, command, full);
+        }
         self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
     }
 
@@ -256,6 +259,7 @@ impl Shard {
                 return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
             }
             ShardMessage::Confirm { stage, number } => return self.journal.transfers_confirmed(link(*stage), *number),
+            ShardMessage::Stored { sums } => return self.journal.note_stored_elsewhere(from, sums),
             _ => {}
         }
         self.placements().message(from, message);
@@ -431,6 +435,11 @@ impl Shard {
         figures.malformed_batches += self.inbox.malformed_count;
         self.queues.report(self.journal.state(), &mut figures);
         figures
+    }
+
+    /// The bytes that this shard stores for each namespace with a quota of stored bytes.
+    pub fn stored_bytes(&self) -> Vec<(NamespaceId, u64)> {
+        self.journal.stored_here()
     }
 
     /// True if the open frame holds decisions, so that the state is ahead of the WAL.

@@ -178,7 +178,7 @@ impl PlacementOps<'_> {
         let shards = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
         let topic = Arc::new(cell::decide_declare(topics, next, shards, ctx, declare)?);
         self.journal
-            .check_room(ctx.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic))
+            .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
             .map_err(DeclareError::Full)?;
         let declared = Declared { topic: topic.id, partition_count: declare.partition_count };
         let reply = Reply::Declared(Ok(declared));
@@ -232,7 +232,9 @@ impl PlacementOps<'_> {
         };
         let topic = cell::decide_alter(topics, next, shards, ctx, alter)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
-        self.journal.check_room(ctx.namespace, topic.owner.as_ref(), more).map_err(AlterError::Full)?;
+        self.journal
+            .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more)
+            .map_err(AlterError::Full)?;
         let reply = Reply::Altered(Ok(Altered { topic: topic.id, partition_count: alter.partition_count }));
         let is_same = before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &topic));
         if alter.validate_only || is_same {
@@ -420,7 +422,10 @@ impl PlacementOps<'_> {
             ShardMessage::Placed { epoch, number, topic } if epoch == self.journal.epoch() => {
                 self.placed(from, number, topic)
             }
-            ShardMessage::Placed { .. } | ShardMessage::Transfer { .. } | ShardMessage::Confirm { .. } => {}
+            ShardMessage::Placed { .. }
+            | ShardMessage::Transfer { .. }
+            | ShardMessage::Confirm { .. }
+            | ShardMessage::Stored { .. } => {}
             ShardMessage::Epoch { epoch } => {
                 if self.learn_epoch(from, epoch) {
                     self.bring_up_to_date(from);

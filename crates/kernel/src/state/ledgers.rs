@@ -6,10 +6,12 @@
 //!
 //! A checkpoint stores the ledgers with their partition, and dropping the partition drops the ledgers.
 
+use crate::footprint::Tally;
 use crate::group_ledger::Delta;
 use crate::log::partition::{HostedLedger, Partition};
+use crate::payer::Payer;
 use crate::state::State;
-use model::{Lsn, PartitionId};
+use model::{Lsn, PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -25,6 +27,8 @@ pub struct LedgerIndex {
     pub partitions: BTreeSet<PartitionId>,
     /// Estimated memory of all ledgers.
     pub bytes: u64,
+    /// The same memory by payer.
+    pub tally: Tally,
     /// The highest stamp of any ledger.
     pub stamp: u64,
     /// The last frame that deleted a ledger.
@@ -34,14 +38,25 @@ pub struct LedgerIndex {
 impl LedgerIndex {
     fn recount(&mut self, group: &str, hosted: &mut HostedLedger) {
         let bytes = LEDGER_BYTES + group.len() as u64 + hosted.ledger.entries().len() as u64 * ENTRY_BYTES;
-        self.bytes = self.bytes + bytes - std::mem::replace(&mut hosted.counted_bytes, bytes);
+        self.resize(hosted, bytes);
         self.stamp = self.stamp.max(hosted.ledger.summary().stamp);
+    }
+
+    fn resize(&mut self, hosted: &mut HostedLedger, bytes: u64) {
+        let before_bytes = std::mem::replace(&mut hosted.counted_bytes, bytes);
+        self.bytes = self.bytes + bytes - before_bytes;
+        if let Some(payer) = &hosted.payer {
+            payer.resize(&mut self.tally, before_bytes, bytes);
+        }
     }
 
     /// Applies a delta, and creates the ledger if necessary.
     fn put(&mut self, lsn: Lsn, partition: &mut Partition, group: &Arc<str>, delta: &Delta) {
         self.partitions.insert(partition.id);
-        let hosted = partition.ledgers.get_or_insert_default().entry(group.clone()).or_default();
+        let namespace = (partition.hosted.topic != TopicId::NONE).then_some(partition.hosted.namespace);
+        let payer = namespace.map(|namespace| Payer { namespace, user: None });
+        let new = || Box::new(HostedLedger { payer, ..HostedLedger::default() });
+        let hosted = partition.ledgers.get_or_insert_default().entry(group.clone()).or_insert_with(new);
         hosted.ledger.apply(delta);
         hosted.last_lsn = lsn;
         self.recount(group, hosted);
@@ -52,9 +67,9 @@ impl LedgerIndex {
     }
 
     pub(super) fn forget(&mut self, partition: &mut Partition) {
-        if let Some(ledgers) = partition.ledgers.take() {
+        if let Some(mut ledgers) = partition.ledgers.take() {
             self.partitions.remove(&partition.id);
-            self.bytes -= ledgers.values().map(|hosted| hosted.counted_bytes).sum::<u64>();
+            ledgers.values_mut().for_each(|hosted| self.resize(hosted, 0));
         }
     }
 }
@@ -72,9 +87,24 @@ impl State {
         self.ledgers.deleted_lsn = lsn;
         let Some(partition) = self.partitions.get_mut(id) else { return };
         let Some(ledgers) = &mut partition.ledgers else { return };
-        self.ledgers.bytes -= ledgers.remove(group).map_or(0, |hosted| hosted.counted_bytes);
+        if let Some(mut hosted) = ledgers.remove(group) {
+            self.ledgers.resize(&mut hosted, 0);
+        }
         if ledgers.is_empty() {
             self.ledgers.forget(partition);
+        }
+    }
+
+    /// Changes a ledger's payer. The broker's own command takes no ledger away from a user.
+    pub(crate) fn charge_ledger(&mut self, id: PartitionId, group: &str, payer: Payer) {
+        let Some(hosted) = self.partitions.get_mut(id).and_then(|found| found.ledgers.as_mut()?.get_mut(group)) else {
+            return;
+        };
+        if hosted.payer.as_ref().is_none_or(|before| payer.user.is_some() && *before != payer) {
+            let bytes = hosted.counted_bytes;
+            self.ledgers.resize(hosted, 0);
+            hosted.payer = Some(payer);
+            self.ledgers.resize(hosted, bytes);
         }
     }
 

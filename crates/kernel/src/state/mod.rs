@@ -15,6 +15,7 @@ pub mod capture;
 pub mod ledgers;
 pub mod queues;
 pub mod routes;
+pub(crate) mod stored;
 
 use crate::auth::Access;
 use crate::catalog::Catalog;
@@ -25,6 +26,7 @@ use crate::format::FormatError;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::entry::{Append, Entry};
 use crate::format::v1::object::{self, Object, PartitionObject};
+use crate::holdings::{HOLDINGS, Holdings, Life, has_payers};
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::producers;
@@ -227,12 +229,15 @@ impl State {
                     }
                     self.join(gone.namespace, &gone.name);
                 }
+                let mut forgotten = Vec::new();
                 for (which, coordinator) in &mut self.coordinators {
                     for key in coordinator.machine.forget_topic(*topic) {
                         coordinator.last_lsn = lsn;
                         self.changes.note(*which, &key);
+                        forgotten.push((*which, Note { key, value: None }));
                     }
                 }
+                forgotten.iter().for_each(|(which, note)| self.count_note(*which, note));
             }
             Entry::PartitionPut { hosted, rows } => {
                 self.placement_lsn = lsn;
@@ -265,6 +270,7 @@ impl State {
                         self.topics.set_access(lsn, access);
                     }
                 }
+                self.count_note(*which, note);
             }
             Entry::QueuePut { namespace, queue } => self.put_queue(lsn, *namespace, queue),
             Entry::LedgerPut { partition, group, delta } => self.put_ledger(lsn, *partition, group, delta),
@@ -282,6 +288,27 @@ impl State {
     pub(crate) fn machine<T: Coordinator>(&self, which: u8) -> Option<&T> {
         let machine: &dyn std::any::Any = &*self.coordinators.get(&which)?.machine;
         machine.downcast_ref()
+    }
+
+    pub(crate) fn holdings(&self) -> Option<&Holdings> {
+        self.machine(HOLDINGS)
+    }
+
+    pub(crate) fn holdings_mut(&mut self) -> Option<&mut Holdings> {
+        let machine: &mut dyn std::any::Any = &mut *self.coordinators.get_mut(&HOLDINGS)?.machine;
+        machine.downcast_mut()
+    }
+
+    /// Enters a note into the holdings, or removes the note with its payer.
+    fn count_note(&mut self, which: u8, Note { key, value }: &Note) {
+        let Some(hosted) = self.coordinators.get(&which).filter(|_| has_payers(which)) else { return };
+        let bytes = value.as_ref().map(|value| hosted.machine.note_bytes(key, value));
+        let Some(holdings) = self.holdings_mut() else { return };
+        if let Some(bytes) = bytes {
+            holdings.put(which, Life::Durable, key, bytes);
+        } else if holdings.remove(which, Life::Durable, key).is_some() {
+            self.changes.note(HOLDINGS, &Holdings::key(which, key));
+        }
     }
 
     /// Applies a routing change. Volatile changes have no entry and call this directly.
@@ -466,8 +493,10 @@ impl State {
             Object::Spill { .. } | Object::Compacted(..) => {}
             Object::Note { which, key, value } => {
                 self.check_coordinator(which)?;
+                let note = Note { key: key.into(), value: Some(value.into()) };
+                self.count_note(which, &note);
                 if let Some(coordinator) = self.coordinators.get_mut(&which) {
-                    coordinator.machine.apply(&Note { key: key.into(), value: Some(value.into()) });
+                    coordinator.machine.apply(&note);
                     if let Some(access) = coordinator.machine.access() {
                         self.topics.set_access(Lsn(0), access);
                     }

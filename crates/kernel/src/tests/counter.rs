@@ -44,6 +44,7 @@ impl Coordinator for Counter {
             notes: note.into_iter().collect(),
             acts: std::mem::take(&mut self.acts),
             replies: vec![(ctx.holder, ticket, answer)],
+            ..Decision::default()
         }
     }
 

@@ -2,6 +2,7 @@
 //! The quotas and the denials that apply to the objects of a user.
 
 use super::client::{ask_as, binding, queue, route, routed_topic, send, spill, topic};
+use super::counter::COUNTER;
 use super::system::{System, ctx};
 use crate::auth::facts::{Account, Fact, FactKey};
 use crate::auth::quotas::{Amount, Measure, Party, Subject};
@@ -85,6 +86,24 @@ fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_res
         system.call_all([delete("a")]);
         declare_as(system, "ann", declare("b"));
     }
+}
+
+/// The counter knows nothing of users or of room.
+#[test]
+fn the_shard_charges_and_bounds_the_notes_of_any_coordinator_even_after_restarts() {
+    let count = |name: &'static str| Command::Coordinator { which: COUNTER, input: name.into() };
+    let system = &mut System::new(1, 1 << 22);
+    declare_as(system, "ann", count("a"));
+    for _ in 0..2 {
+        system.crash(0);
+        change(system, &[quota(Measure::DeclaredBytes, 500.0)]);
+        assert!(call_as(system, "ann", count("b")).contains("Full(Bytes { party: User"));
+        declare_as(system, "ann", count("a"));
+        spill(system);
+    }
+    declare_as(system, "bob", count("c"));
+    declare_as(system, "ann", count("-a"));
+    declare_as(system, "ann", count("b"));
 }
 
 #[test]

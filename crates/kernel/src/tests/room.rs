@@ -28,9 +28,9 @@ fn fits(system: &mut System, namespace: u64, command: Command) -> bool {
     system.pump();
     let Some(Out::Reply(.., reply)) = system.out.pop() else { panic!("the command has no reply") };
     match reply {
-        Reply::Declared(Err(error)) => assert_eq!(error, DeclareError::Full(Full::Memory)),
+        Reply::Declared(Err(error)) => assert!(matches!(error, DeclareError::Full(Full::Memory | Full::Share { .. }))),
         Reply::Queue(Err(error)) | Reply::RoutedTopic(Err(error)) | Reply::Done(Err(error)) => {
-            assert_eq!(error, QueueError::Full(Full::Memory));
+            assert!(matches!(error, QueueError::Full(Full::Memory | Full::Share { .. })));
         }
         _ => return true,
     }
@@ -110,6 +110,7 @@ fn volatile_queues_of_one_cell_count_against_the_other_cells() {
     let change = (FactKey::Namespace("second".into()), Some(Fact::Namespace(Namespace::default())));
     fits(system, 0, Command::Coordinator { which: ACCESS, input: registry::ask(&[], &[change]) });
     fill(system, |number| queue(number, Lifetime::Volatile));
-    assert!(!fits(system, 1, queue(1, Lifetime::Durable)));
-    assert!(fits(system, 0, delete_queue(1)) && fits(system, 1, queue(1, Lifetime::Durable)));
+    // The first namespace stops at its share, which leaves room for one queue.
+    assert!(fits(system, 1, queue(1, Lifetime::Durable)) && !fits(system, 1, queue(2, Lifetime::Durable)));
+    assert!(fits(system, 0, delete_queue(1)) && fits(system, 1, queue(2, Lifetime::Durable)));
 }

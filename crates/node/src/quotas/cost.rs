@@ -30,7 +30,7 @@ impl Cost {
             Command::Publish(publish) => Cost::Bytes(publish.batch.bytes().len()),
             Command::PublishIf { publish, .. } => Cost::Bytes(publish.batch.bytes().len()),
             Command::Route(route) => Cost::Bytes(route.batch.bytes().len()),
-            Command::Atomic(atomic) if atomic.brings_records(ctx) => Cost::Bytes(atomic.batch_bytes()),
+            Command::Atomic(atomic) if atomic.brings_records(&ctx.principal) => Cost::Bytes(atomic.batch_bytes()),
             Command::PublishVia { input, .. } => Cost::Bytes(input.len()),
             Command::Coordinator { input, .. } => match message_bytes(input) {
                 0 => Cost::Free,
@@ -75,6 +75,7 @@ impl Cost {
             | Command::Handshake(_)
             | Command::Cancel { .. }
             | Command::Settle(_)
+            | Command::Reserved { .. }
             | Command::Survey(_) => Cost::Free,
         }
     }

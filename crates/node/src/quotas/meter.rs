@@ -442,7 +442,8 @@ mod tests {
             meter.select(0, &usage, &access, ("another name", APP.1)).unwrap();
             assert_eq!((meter.held_bytes(), meter.is_paused(start_s * SECOND_US - 1)), (Some(100), true));
             assert!(meter.poll_deferred(start_s * SECOND_US - 1).is_none());
-            let released: Vec<_> = std::iter::from_fn(|| Some(meter.poll_deferred(start_s * SECOND_US)?.command)).collect();
+            let released: Vec<_> =
+                std::iter::from_fn(|| Some(meter.poll_deferred(start_s * SECOND_US)?.command)).collect();
             assert_eq!(released, [message(100), Command::Gone]);
         }
     }

@@ -206,10 +206,11 @@ impl Link for ShardClient {
         Box::pin(async move {
             let now_us = self.node.clock.mono_us();
             let toll = Toll::open(now_us, &self.node.usage, &self.node.catalog.load().access, &self.ctx);
-            let wait_us = toll.charge(now_us, &self.ctx, commands.iter().map(|(_, command)| command)).map_err(|debt| {
-                self.ctx.refused("request", debt.measure.name(), debt);
-                AdminError::unavailable(debt.to_string())
-            })?;
+            let wait_us =
+                toll.charge(now_us, &self.ctx, commands.iter().map(|(_, command)| command)).map_err(|debt| {
+                    self.ctx.refused("request", debt.measure.name(), debt);
+                    AdminError::unavailable(debt.to_string())
+                })?;
             if wait_us > 0 {
                 self.node.metrics.throttles.add(1);
                 self.deadline += Duration::from_micros(wait_us);

@@ -208,6 +208,7 @@ impl From<CoordinatorError> for AdminError {
         match error {
             CoordinatorError::Denied => AdminError::forbidden("the user has no permission to use the coordinator"),
             TooLarge => AdminError::invalid("the change does not fit into one frame of the log"),
+            Full(full) => AdminError::conflict(full.to_string()),
             NotFound | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
         }
     }

@@ -5,10 +5,11 @@
 //! Must not know: how the node enforces a quota.
 
 use super::listing::{Key, Row, Selector};
-use super::{Admin, AdminError, Page, Query, Result, Right};
+use super::{Admin, AdminError, Page, Query, Result, Right, Scope};
 use kernel::auth::Access;
 use kernel::auth::facts::{Fact, FactKey};
 use kernel::auth::quotas::{Amount, Measure, Party, Subject};
+use kernel::survey::{Survey, Surveyed, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
@@ -35,6 +36,8 @@ pub struct Quota {
     pub address: Option<String>,
     /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`.
     pub limits: Limits,
+    /// A namespace's present use of its `queues_max`, `declared_bytes_max` and `stored_bytes_max`, by measure.
+    pub usage: BTreeMap<String, u64>,
 }
 
 impl Row for Quota {
@@ -84,7 +87,7 @@ pub fn no_limits() -> NewLimits {
 
 impl Admin {
     /// Lists all quotas. The name filters test the subject's first name.
-    pub fn quotas(&self, query: &Query) -> Result<Page<Quota>> {
+    pub async fn quotas(&self, query: &Query) -> Result<Page<Quota>> {
         self.require(Right::Administer)?;
         let catalog = self.host.catalog();
         let mut selector = Selector::new(query)?;
@@ -92,7 +95,24 @@ impl Admin {
             let name = subject.parts().first().and_then(|(_, name)| name.as_deref()).unwrap_or(DEFAULT_NAME);
             selector.offer(Key { detail: &format!("{:?}", subject.parts()), ..Key::named(name) }, subject);
         }
-        Ok(selector.finish().map(|subject| row(&catalog.access, subject)))
+        let mut page = selector.finish().map(|subject| row(&catalog.access, subject));
+        for quota in &mut page.rows {
+            let Some(name) = quota.namespace.as_deref() else { continue };
+            // The limits must stay visible while a namespace is missing, or its shard is out of reach.
+            let Ok(scope) = Scope::system(&self.host, name) else { continue };
+            let Ok(Surveyed { usage: Some(usage), .. }) = scope.survey(Survey::Usage).await else { continue };
+            let Usage { queue_count, declared_bytes, stored_bytes } = *usage;
+            for (measure, used) in [
+                (Measure::Queues, Some(queue_count)),
+                (Measure::DeclaredBytes, Some(declared_bytes)),
+                (Measure::StoredBytes, stored_bytes),
+            ] {
+                if let Some(used) = used.filter(|_| quota.limits.contains_key(measure.name())) {
+                    quota.usage.insert(measure.name().to_owned(), used);
+                }
+            }
+        }
+        Ok(page)
     }
 
     /// Applies all limits of the change, or none.
@@ -174,5 +194,6 @@ fn row(access: &Access, subject: &Subject) -> Quota {
         namespace: name(Party::Namespace),
         address: name(Party::Address),
         limits: limits_of(access, subject),
+        usage: BTreeMap::new(),
     }
 }

@@ -218,6 +218,8 @@ pub struct Levels {
     /// The shards on this node, by number.
     pub shards: BTreeMap<u32, ShardFigures>,
     pub mailbox_bytes: u64,
+    /// The bytes on this node's shards and the quota, for each namespace with a quota of stored bytes.
+    pub stored: BTreeMap<String, (u64, u64)>,
     /// `None` outside a cluster.
     pub forward: Option<ForwardLevels>,
     pub session_bytes: u64,

@@ -183,6 +183,10 @@ impl Scrape {
         page.counts("memory_refusals", Measure::Count, help, one(levels.session_refusals))?;
         let help = "Times that a quota or the fair share delayed a connection";
         page.counts("throttles", Measure::Count, help, one(metrics.throttles.get()))?;
+        let stored = labelled("vhost", levels.stored.iter().map(|(name, (bytes, _))| (name, *bytes)));
+        page.levels("vhost_stored", Measure::Bytes, "Records on this node's shards, for a vhost with a quota", stored)?;
+        let quotas = labelled("vhost", levels.stored.iter().map(|(name, (_, max))| (name, *max)));
+        page.levels("vhost_stored_limit", Measure::Bytes, "The quota stored_bytes_max", quotas)?;
         let help = "Users that the node slows for the sake of other users";
         page.levels("slowed_users", Measure::Count, help, one(metrics.slowed_users.get()))?;
         let waits = [("requests", metrics.request_memory_waits.get()), ("fetch", metrics.fetch_memory_waits.get())];

@@ -64,6 +64,7 @@ fn translate(error: Error) -> AdminError {
         | Error::IllegalFilter(_)
         | Error::Invalid(_)
         | Error::TooLarge { .. } => AdminError::invalid(text),
+        Error::Full(_) => AdminError::conflict(text),
         Error::Busy | Error::StorageFull | Error::Failed(_) => AdminError::unavailable(text),
     }
 }

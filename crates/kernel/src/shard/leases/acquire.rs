@@ -17,7 +17,6 @@ use crate::group_ledger::{Entry, Limits, Pass, Slot};
 use crate::lease::{Acquire, Acquired, LeaseError, Leased, Receipt, STAMPS_PER_MS, Source};
 use crate::queue::VOLATILE_FROM;
 use crate::reply::Reply;
-use crate::state::ledgers::ENTRY_BYTES;
 use model::partitioner::stable_hash;
 use model::{PartitionId, Ticket};
 use std::collections::BTreeSet;
@@ -102,8 +101,9 @@ impl LeaseOps<'_> {
         }
         for id in &ids {
             if self.ledger(*id, &acquire.group).is_none() {
-                self.create_ledger(*id, &acquire.group, acquire.start)?;
+                self.create_ledger(ctx, *id, &acquire.group, acquire.start)?;
             }
+            self.journal.charge_ledger(ctx, *id, &acquire.group);
             self.queues.with(self.journal).keep_until(*id, self.now.mono_us_after_ms(acquire.wait_ms));
         }
         if ids.is_empty() { Err(LeaseError::NotFound) } else { Ok(ids) }
@@ -216,8 +216,7 @@ impl LeaseOps<'_> {
     /// Leases one source's records, and dead-letters the exhausted records on the way.
     fn drain(&mut self, reply: &mut Filling<'_>, target: Target<'_>) -> Result<(), Stall> {
         let acquire = reply.acquire;
-        let known = self.ledger(target.id, &acquire.group).map_or(0, |hosted| hosted.ledger.entries().len());
-        let entries_max = (known + (self.ledger_room_bytes() / ENTRY_BYTES) as usize).clamp(1, LIMITS.entries_max);
+        let entries_max = self.ledger_entries_max(target.id, &acquire.group).min(LIMITS.entries_max);
         let mut pass = Pass {
             stamp: reply.stamp,
             until_ms: self.now.wall_ms.saturating_add(acquire.lease_ms.max(1)),

@@ -10,6 +10,7 @@ use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger, Summary};
 use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start};
 use crate::log::partition::Partition;
+use crate::payer::Payer;
 use crate::reply::Reply;
 use crate::state::ledgers::LEDGER_BYTES;
 use model::{Lsn, Offset, PartitionId, Ticket};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 impl LeaseOps<'_> {
     pub(in crate::shard) fn manage(&mut self, ctx: &Ctx, ticket: Ticket, manage: &Manage) {
         let changed = self.select(ctx, manage).and_then(|ids| {
-            ids.iter().try_for_each(|id| self.change_ledger(*id, manage))?;
+            ids.iter().try_for_each(|id| self.change_ledger(ctx, *id, manage))?;
             Ok(ids)
         });
         let state = self.journal.state();
@@ -60,12 +61,12 @@ impl LeaseOps<'_> {
         checked.filter(|checked| checked.is_ok() || on_group != Action::Describe).collect()
     }
 
-    fn change_ledger(&mut self, id: PartitionId, manage: &Manage) -> Result<(), LeaseError> {
+    fn change_ledger(&mut self, ctx: &Ctx, id: PartitionId, manage: &Manage) -> Result<(), LeaseError> {
         let Some(group) = &manage.group else { return Ok(()) };
         let exists = self.ledger(id, group).is_some();
         match manage.action {
-            LedgerAction::Open(start) if !exists => self.create_ledger(id, group, start)?,
-            LedgerAction::Reset(start) => self.create_ledger(id, group, start)?,
+            LedgerAction::Open(start) if !exists => self.create_ledger(ctx, id, group, start)?,
+            LedgerAction::Reset(start) => self.create_ledger(ctx, id, group, start)?,
             LedgerAction::Delete if exists => {
                 self.journal.log(Entry::LedgerDelete { partition: id, group: group.clone() });
             }
@@ -76,14 +77,24 @@ impl LeaseOps<'_> {
     }
 
     /// Creates a ledger, or replaces the existing ledger.
-    pub(super) fn create_ledger(&mut self, id: PartitionId, group: &Arc<str>, start: Start) -> Result<(), LeaseError> {
+    pub(super) fn create_ledger(
+        &mut self,
+        ctx: &Ctx,
+        id: PartitionId,
+        group: &Arc<str>,
+        start: Start,
+    ) -> Result<(), LeaseError> {
         let partition = self.partition(id).ok_or(LeaseError::NotFound)?;
         let exists = self.ledger(id, group).is_some();
         if !exists && is_unfit_queue(partition) {
             return Err(LeaseError::Unsupported);
         }
-        if !self.journal.has_room_for_notes() || (!exists && self.ledger_room_bytes() < LEDGER_BYTES) {
+        if !self.journal.has_room_for_notes() {
             return Err(LeaseError::Overloaded);
+        }
+        if !exists {
+            let room = self.journal.ledger_room(ctx.principal.clone(), Some(&Payer::of(ctx)));
+            room.check(format_args!("group {group}"), LEDGER_BYTES).map_err(LeaseError::Full)?;
         }
         // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
         let (frontier, stamp) = (first_offset(partition, start).0, self.journal.state().ledgers.stamp);
@@ -91,6 +102,7 @@ impl LeaseOps<'_> {
         let delete = exists.then(|| Entry::LedgerDelete { partition: id, group: group.clone() });
         let put = Entry::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
         self.journal.log_group(delete.into_iter().chain([put]).collect());
+        self.journal.charge_ledger(ctx, id, group);
         Ok(())
     }
 

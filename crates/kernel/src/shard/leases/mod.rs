@@ -20,7 +20,7 @@ mod reader;
 mod resolve;
 mod waiting;
 
-use crate::auth::{Action, Resource};
+use crate::auth::{Action, Principal, Resource};
 use crate::command::Ctx;
 use crate::format::v1::entry::entry_bytes;
 use crate::format::v1::ledger::delta_bytes;
@@ -29,8 +29,10 @@ use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
 use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError};
 use crate::log::partition::{HostedLedger, Partition};
 use crate::log::read::{BlockRange, VerifiedBlocks};
+use crate::refusal::Requester;
 use crate::reply::Reply;
 use crate::shard::queues::Queues;
+use crate::state::ledgers::ENTRY_BYTES;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use reader::{BatchCache, Reader, Stall};
@@ -261,9 +263,17 @@ impl LeaseOps<'_> {
         self.journal.end_group();
     }
 
-    /// Without room no ledger is created, and a ledger examines a new record only while the ledger has no entry.
-    fn ledger_room_bytes(&self) -> u64 {
-        self.journal.room_bytes(self.journal.state().ledgers.bytes)
+    /// The entries that a ledger may hold now. Without room, a ledger examines a new record only while it has no entry.
+    fn ledger_entries_max(&self, id: PartitionId, group: &str) -> usize {
+        let Some(hosted) = self.ledger(id, group) else { return 1 };
+        let known = hosted.ledger.entries().len();
+        let user = hosted.payer.as_ref().and_then(|payer| payer.user.as_deref());
+        let room = self.journal.ledger_room(Principal::System, hosted.payer.as_ref());
+        if known > 0 && room.bytes() < ENTRY_BYTES {
+            let outcome = "the group gets no further messages until its members settle some";
+            Requester { user, ..Requester::default() }.refused(format_args!("group {group}"), room.setting(), outcome);
+        }
+        known.saturating_add((room.bytes() / ENTRY_BYTES) as usize).max(1)
     }
 
     /// Makes the checks that all lease commands share.

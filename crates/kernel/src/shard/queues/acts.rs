@@ -6,9 +6,11 @@
 //! An act takes the same path and passes the same permission checks as a client's command. An act never waits, because
 //! its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
 
+use crate::auth::quotas::Measure;
 use crate::backpressure::{DELAY_MS_MAX, Refusal};
 use crate::command::{Command, Ctx};
 use crate::coordinator::DECISION_BYTES_MAX;
+use crate::error::Full;
 use crate::queue::{QueueError, Route, Routed, Settle};
 use crate::reply::Reply;
 use crate::shard::queues::intake::OUTCOME_BYTES;
@@ -23,14 +25,21 @@ const RANGE_BYTES: usize = 20;
 
 impl QueueOps<'_> {
     /// Returns the act's reply and the frame that the reply depends on. The caller has begun a group.
-    pub(in crate::shard) fn act(&mut self, now: Now, ctx: &Ctx, command: Command) -> (Reply, Lsn) {
+    /// `quota` tells whether the act may store records.
+    pub(in crate::shard) fn act(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        command: Command,
+        quota: Result<(), Full>,
+    ) -> (Reply, Lsn) {
         let now = self.queues.clock.at(now);
         if self.journal.frame_room_bytes() < SPARE_BYTES {
             return (Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }.reply(&command), Lsn(0));
         }
         let done = match command {
             Command::Route(route) => {
-                let routed = self.route_in_frame(now, ctx, &route);
+                let routed = self.route_in_frame(now, ctx, &route, quota);
                 return self.reply_to(routed, Reply::Routed);
             }
             Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
@@ -54,11 +63,15 @@ impl QueueOps<'_> {
         Ok(())
     }
 
-    fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route) -> Outcome<Routed> {
+    fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
         let plan = self.plan(now, ctx, route)?;
         let bytes = self.frame_bytes_of(&plan.queues, plan.batch());
         // Volatile queues need no room in the log.
         if bytes > 0 {
+            if let Err(full) = quota {
+                ctx.refused(format_args!("topic {}", route.topic), Measure::StoredBytes.name(), full);
+                return Err(QueueError::Full(full));
+            }
             if self.journal.takes_no_publishes() {
                 return Err(QueueError::StorageFull);
             }

@@ -40,6 +40,7 @@ use crate::command::Ctx;
 use crate::coordinator::Note;
 use crate::format::v1::entry::Entry;
 use crate::live_queue::LiveQueue;
+use crate::payer::Payer;
 use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed};
 use crate::queue_ledger::Settings;
 use crate::recalls::{RECALLS, Recalled, Recalls};
@@ -220,13 +221,16 @@ impl QueueOps<'_> {
         }
         self.has_room_for_queues()?;
         self.sweep_recalls(now);
-        let recalls = self.recalls().filter(|recalls| !recalls.is_full());
-        let recalls = recalls.ok_or(QueueError::Overloaded { retry_after_ms: None })?;
+        let recalls = self.recalls().ok_or(QueueError::Overloaded { retry_after_ms: None })?;
         let key = Recalls::key(ctx.namespace, &recall.topic, &recall.id);
+        let room = self.journal.coordinator_room(ctx, RECALLS);
+        recalls.check_room(&room, &recall.topic, &key).map_err(QueueError::Full)?;
         let until_ms = recall.due_ms.saturating_add(RECALL_MARGIN_MS);
         let until_ms = recalls.get(&key).map_or(until_ms, |earlier| earlier.until_ms.max(until_ms));
-        let note = Note { key, value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
-        Ok((0, self.journal.log(Entry::Note { which: RECALLS, note })))
+        let note = Note { key: key.clone(), value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
+        let lsn = self.journal.log(Entry::Note { which: RECALLS, note });
+        self.journal.charge_note(RECALLS, &key, &Payer::of(ctx));
+        Ok((0, lsn))
     }
 
     fn recalls(&self) -> Option<&Recalls> {

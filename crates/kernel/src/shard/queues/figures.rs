@@ -8,6 +8,7 @@ use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Command, Ctx};
 use crate::drops::DropReason;
 use crate::figures::{Churn, ShardFigures};
+use crate::footprint::Footprint;
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{BindTo, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::queue_ledger::Ledger;
@@ -15,7 +16,9 @@ use crate::reply::Reply;
 use crate::routing::{Binding, BindingPosition, Destination};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
-use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed, TopicFlow};
+use crate::survey::{
+    BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed, TopicFlow, Usage,
+};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
@@ -158,6 +161,12 @@ impl QueueOps<'_> {
             }),
             Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
+            Survey::Usage => {
+                let Footprint { bytes: declared_bytes, queue_count } = self.journal.footprint(ctx.namespace, None);
+                let usage =
+                    Usage { queue_count, declared_bytes, stored_bytes: self.journal.stored_bytes(ctx.namespace) };
+                Ok(Surveyed { usage: may_see(ctx, Resource::Namespace).then(|| usage.into()), ..Surveyed::default() })
+            }
         };
         // Like every reply, a survey shows only durable queues and routes.
         let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);

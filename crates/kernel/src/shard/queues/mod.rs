@@ -71,6 +71,7 @@ use purse::Reservations;
 use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// Maximum queues in a cell. At the limit, declares fail until queues are deleted.
@@ -349,8 +350,8 @@ impl QueueOps<'_> {
         }
     }
 
-    fn has_memory_for(&self, ctx: &Ctx, more: Footprint) -> Result<(), QueueError> {
-        self.journal.check_room(ctx.namespace, ctx.user(), more).map_err(QueueError::Full)
+    fn has_memory_for(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), QueueError> {
+        self.journal.check_room(ctx, object, ctx.user(), more).map_err(QueueError::Full)
     }
 
     // Creating and deleting queues.
@@ -373,7 +374,11 @@ impl QueueOps<'_> {
                     may_use_queue(ctx, &declare.name, Action::Read)?;
                     self.may_dead_letter(ctx, target)?;
                 }
-                self.has_memory_for(ctx, Footprint::of_queue(&declare.name, &settings))?;
+                self.has_memory_for(
+                    ctx,
+                    format_args!("queue {}", declare.name),
+                    Footprint::of_queue(&declare.name, &settings),
+                )?;
                 let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings, ctx.user().cloned())?;
                 let lsn = if planted(Bug::DeclaredBeforeDurable) { Lsn(0) } else { lsn };
                 Ok((Declared { object, existed: false, ready: 0, consumers: 0 }, lsn))
@@ -443,7 +448,9 @@ impl QueueOps<'_> {
         }
         let (namespace, name, owner) = (live.namespace, live.queue.name.clone(), live.queue.owner.clone());
         let (before, after) = (Footprint::of_queue(&name, &seen), Footprint::of_queue(&name, &settings));
-        self.journal.check_room(namespace, owner.as_ref(), after.beyond(before)).map_err(QueueError::Full)?;
+        self.journal
+            .check_room(ctx, format_args!("queue {name}"), owner.as_ref(), after.beyond(before))
+            .map_err(QueueError::Full)?;
         let queue =
             Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings), owner: owner.clone() });
         let lsn = if id.0 < VOLATILE_FROM {

@@ -98,7 +98,11 @@ impl QueueOps<'_> {
         let routed_topic =
             Arc::new(RoutedTopic { id, name, settings, owner: ctx.user().filter(|_| !is_given).cloned() });
         if !is_given {
-            self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic))?;
+            self.has_memory_for(
+                ctx,
+                format_args!("exchange {}", routed_topic.name),
+                Footprint::of_routed_topic(&routed_topic),
+            )?;
         }
         let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
         Ok((declared(routed_topic, false), lsn))
@@ -122,7 +126,9 @@ impl QueueOps<'_> {
         let before = Footprint::of_routed_topic(&routed_topic);
         let routed_topic = Arc::new(RoutedTopic { settings, ..RoutedTopic::clone(&routed_topic) });
         let more = Footprint::of_routed_topic(&routed_topic).beyond(before);
-        self.journal.check_room(ctx.namespace, routed_topic.owner.as_ref(), more).map_err(QueueError::Full)?;
+        self.journal
+            .check_room(ctx, format_args!("exchange {}", routed_topic.name), routed_topic.owner.as_ref(), more)
+            .map_err(QueueError::Full)?;
         Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
     }
 
@@ -159,7 +165,7 @@ impl QueueOps<'_> {
             if self.routed_topic_named(ctx, name).is_err() {
                 self.has_room_for_queues()?;
                 let routed_topic = self.routed_topic_or_log(ctx, name)?;
-                self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic))?;
+                self.has_memory_for(ctx, format_args!("exchange {name}"), Footprint::of_routed_topic(&routed_topic))?;
                 self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
             }
         }
@@ -173,7 +179,7 @@ impl QueueOps<'_> {
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
         router.check_cost(&binding).map_err(QueueError::Bind)?;
-        self.has_memory_for(ctx, Footprint::of_binding(&binding))?;
+        self.has_memory_for(ctx, format_args!("binding of {}", source.name), Footprint::of_binding(&binding))?;
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 

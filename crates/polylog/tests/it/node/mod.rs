@@ -4,6 +4,7 @@
 mod bad_peers;
 mod bucket;
 pub mod cells;
+mod charges;
 mod cluster_forwarding;
 pub mod cluster_members;
 mod fetch_memory;

@@ -71,7 +71,7 @@ fn a_node_that_is_full_of_objects_starts_within_a_smaller_budget_and_deletes_the
     let dir = TestDir::new();
     let mut node = Node::start_with(&dir.data(), SMALL);
     assert_eq!(create_topic(&node, "wide", 100_000), 44);
-    assert_eq!((0..7).find_map(|number| Some((number, declare_large(&node, "/", number)?))), Some((6, 506)));
+    assert_eq!((0..7).find_map(|number| Some((number, declare_large(&node, "/", number)?))), Some((5, 506)));
     node.kill();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_DECLARED_BYTES_MAX", "1MiB")]);
     assert_eq!((declare_large(&node, "/", 0), create_topic(&node, "t", 1)), (None, 44));

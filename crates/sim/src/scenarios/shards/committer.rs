@@ -48,7 +48,7 @@ impl Coordinator for Committer {
         self.acting.insert(ticket, id);
         let command = Command::Route(Box::new(route(&String::from_utf8_lossy(topic), id)));
         let acts = vec![Act { ctx: ctx.clone(), ticket, command }];
-        Decision { notes: vec![note(id, true)], acts, replies: Vec::new() }
+        Decision { notes: vec![note(id, true)], acts, ..Decision::default() }
     }
 
     /// Answers 1 for a published record. A refused record loses its note and gets 0.

@@ -22,7 +22,7 @@ use storage::local::wal::slot::SlotPage;
 use storage::tiered::formats::decode_backup;
 
 /// Kinds that came after the newest release. The next release adds them to `write.txt`, and empties this list.
-const UNRELEASED: [&str; 0] = [];
+const UNRELEASED: &[&str] = &["logged note Holdings 0", "checkpointed note Holdings 0"];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 3] = [
     // Only a full disk logs `SegmentsGone`, and the next checkpoint follows at once.
@@ -32,9 +32,9 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 7] = {
-    use CoordinatorNumber::{Access, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq};
-    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox]
+pub const COORDINATORS: [CoordinatorNumber; 8] = {
+    use CoordinatorNumber::{Access, Holdings, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq};
+    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Holdings]
 };
 
 /// The first bytes of a coordinator's keys, or `None` if all its notes have one kind.
@@ -46,7 +46,7 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
-        CoordinatorNumber::KafkaConfigs | CoordinatorNumber::Recalls => None,
+        CoordinatorNumber::KafkaConfigs | CoordinatorNumber::Recalls | CoordinatorNumber::Holdings => None,
     }
 }
 

@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Every kind of state that the broker keeps for a client, against a quota and against the default shares.
+
+use super::{Outcome, SECRET, mqtt, populate, remoting, set_quota, signed};
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::{MqttClient, socket};
+use crate::support::process::{Node, TestDir};
+use crate::support::rocketmq_client::RocketMqClient;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::{GroupId, JoinGroupRequest, OffsetCommitRequest, TopicName};
+use serde_json::json;
+
+/// One user's connections, which keep that user's volatile state alive.
+struct Tenant<'a> {
+    node: &'a Node,
+    user: &'a str,
+    mqtt: Vec<MqttClient>,
+    remoting: RocketMqClient,
+    /// Makes each name unique.
+    count: u32,
+}
+
+/// The name of a kind, and the function that adds one piece of at most 20 KB.
+type Kind = (&'static str, fn(&mut Tenant<'_>, &str) -> Outcome);
+
+const MESSAGES: [Kind; 2] = [
+    ("retained message", |tenant, name| mqtt(&mut tenant.mqtt[0], &format!("publish {name} x^8000 qos=1 id=1 retain"))),
+    ("half message", |tenant, name| {
+        tenant.call(10, &format!("properties=UNIQ_KEY:{name},TRAN_MSG:true,PGROUP:nobody"), &"x".repeat(8000))
+    }),
+];
+
+const DURABLE: [Kind; 4] = [
+    ("MQTT session", |tenant, name| tenant.connect(&format!("id={name}{} durable", "x".repeat(100)))),
+    ("MQTT subscription", |tenant, name| {
+        mqtt(&mut tenant.mqtt[0], &format!("subscribe 1 {name}/{}:01", "x".repeat(200)))
+    }),
+    ("leasing group", |tenant, name| {
+        tenant.call(200_050, &format!("consumerGroup={name} queueId=-1 maxMsgNums=1 invisibleTime=60000"), "")
+    }),
+    ("Kafka offset", |tenant, name| {
+        let partition = OffsetCommitRequestPartition::default().with_committed_metadata(Some("m".repeat(4000).into()));
+        let topic = OffsetCommitRequestTopic::default().with_name(TopicName("t".into()));
+        let request = OffsetCommitRequest::default().with_group_id(GroupId(name.to_owned().into()));
+        let request = request.with_topics(vec![topic.with_partitions(vec![partition])]);
+        kafka(Client::connect(tenant.node.kafka).call(8, &request).topics[0].partitions[0].error_code)
+    }),
+];
+
+const VOLATILE: [Kind; 4] = [
+    ("will", |tenant, name| tenant.connect(&format!("id={name} will=w:x^8000"))),
+    ("RocketMQ client", |tenant, name| {
+        let groups: Vec<_> = (0..4).map(|number| json!({ "groupName": format!("{number:0200}") })).collect();
+        tenant.call(34, "", &json!({ "clientID": name, "producerDataSet": groups }).to_string())
+    }),
+    ("queue lock", |tenant, name| {
+        let queues = json!([{ "topic": "t", "brokerName": "broker-a", "queueId": 0 }]);
+        let body = json!({ "consumerGroup": name, "clientId": "c".repeat(1000), "mqSet": queues }).to_string();
+        let answer = tenant.remoting.call(&signed(tenant.user, 41, "", &body));
+        let text = String::from_utf8_lossy(&answer.body).into_owned();
+        if text.contains("queueId") { Ok(()) } else { Err(text) }
+    }),
+    ("Kafka member", |tenant, name| {
+        let protocol = JoinGroupRequestProtocol::default().with_name("p".into()).with_metadata(vec![7; 4000].into());
+        let request = JoinGroupRequest::default().with_group_id(GroupId(format!("{name:_<2000}").into()));
+        let request = request.with_session_timeout_ms(600_000).with_rebalance_timeout_ms(600_000);
+        let request = request.with_protocol_type("any".into()).with_protocols(vec![protocol]);
+        // MEMBER_ID_REQUIRED: the group keeps a place for the member.
+        kafka(Client::connect(tenant.node.kafka).call(5, &request).error_code).or_else(|code| match code.as_str() {
+            "79" => Ok(()),
+            _ => Err(code),
+        })
+    }),
+];
+
+fn kafka(code: i16) -> Outcome {
+    if code == 0 { Ok(()) } else { Err(code.to_string()) }
+}
+
+impl<'a> Tenant<'a> {
+    fn new(node: &'a Node, user: &'a str, count: u32) -> Tenant<'a> {
+        let mut tenant = Tenant { node, user, mqtt: Vec::new(), remoting: RocketMqClient::connect(node), count };
+        tenant.connect(&format!("id={user} durable")).unwrap();
+        tenant
+    }
+
+    fn connect(&mut self, options: &str) -> Outcome {
+        let mut client = MqttClient::over(socket(self.node), 5);
+        mqtt(&mut client, &format!("connect {options} name={} password={SECRET}", self.user))?;
+        self.mqtt.push(client);
+        Ok(())
+    }
+
+    fn call(&mut self, code: i32, fields: &str, body: &str) -> Outcome {
+        remoting(&mut self.remoting, &signed(self.user, code, fields, body))
+    }
+
+    fn add(&mut self, (_, add): Kind) -> Outcome {
+        self.count += 1;
+        let name = format!("{}{}", self.user, self.count);
+        add(self, &name)
+    }
+
+    /// Adds pieces until the broker refuses, which must happen after the first piece and before `count_max` pieces.
+    fn fill(&mut self, kind: Kind, count_max: usize) {
+        assert_eq!(self.add(kind), Ok(()), "{}", kind.0);
+        assert!((1..count_max).any(|_| self.add(kind).is_err()), "{} has no limit", kind.0);
+    }
+}
+
+/// The test's Kafka client is always `guest`.
+fn is_for_ann((name, _): &Kind) -> bool {
+    !name.starts_with("Kafka")
+}
+
+#[test]
+fn every_kind_of_state_counts_against_its_user_even_after_a_restart() {
+    let dir = TestDir::new();
+    let mut node = Node::start(&dir.data());
+    populate(&node);
+    let mut quotas = (1..).map(|step| step * 25_000);
+    let mut fill_each = |node: &Node, count, kinds: &[Kind]| {
+        let (mut guest, mut ann) = (Tenant::new(node, "guest", count), Tenant::new(node, "ann", count));
+        for kind in kinds {
+            set_quota(node, ("user", "guest"), "declared_bytes_max", quotas.next());
+            guest.fill(*kind, 30);
+            assert!(!is_for_ann(kind) || ann.add(*kind).is_ok(), "{}", kind.0);
+        }
+    };
+    fill_each(&node, 0, &[&MESSAGES[..], &DURABLE].concat());
+    assert!(!node.get("/v1/topics").1.contains("%DLQ%"), "no group has a dead letter");
+    // The first start replays the log, and the second start loads a checkpoint.
+    for count in [1000, 2000] {
+        if count == 1000 {
+            node.kill();
+        } else {
+            node.terminate();
+        }
+        node = Node::start(&dir.data());
+        let mut guest = Tenant::new(&node, "guest", count);
+        MESSAGES.into_iter().for_each(|kind| assert!(guest.add(kind).is_err(), "{}", kind.0));
+        // The last refusal left room for less than one offset, and the start has freed the ledgers' part.
+        assert!((0..5).any(|_| guest.add(DURABLE[3]).is_err()));
+    }
+    fill_each(&node, 3000, &VOLATILE);
+
+    set_quota(&node, ("user", "guest"), "declared_bytes_max", Some(0));
+    let mut guest = Tenant::new(&node, "guest", 4000);
+    assert_eq!(mqtt(&mut guest.mqtt[0], "publish guest1 - qos=1 id=1 retain"), Ok(()), "a deletion passes");
+    assert_eq!(guest.call(207, "groupName=guest2", ""), Ok(()), "a deletion passes");
+}
+
+#[test]
+fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_DECLARED_BYTES_MAX", "1MiB")]);
+    populate(&node);
+    let (mut guest, mut ann) = (Tenant::new(&node, "guest", 0), Tenant::new(&node, "ann", 0));
+    MESSAGES.into_iter().for_each(|kind| guest.fill(kind, 60));
+    MESSAGES.into_iter().for_each(|kind| assert_eq!(ann.add(kind), Ok(()), "{}", kind.0));
+    for kind in DURABLE.into_iter().chain(VOLATILE) {
+        assert_eq!(guest.add(kind), Ok(()), "stored messages took the room of: {}", kind.0);
+    }
+    for kind in [VOLATILE[0], VOLATILE[1], DURABLE[3], DURABLE[0]] {
+        assert!((0..100).any(|_| guest.add(kind).is_err()), "{} has no limit", kind.0);
+    }
+    for kind in DURABLE.into_iter().chain(VOLATILE).filter(is_for_ann) {
+        assert_eq!(ann.add(kind), Ok(()), "{}", kind.0);
+    }
+}
