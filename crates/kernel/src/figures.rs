@@ -18,6 +18,8 @@ pub struct ShardFigures {
     /// Memory of the transfers that other shards have not confirmed yet.
     pub outbox_bytes: u64,
     pub segment_count: u64,
+    /// Segments with live records that cannot be read.
+    pub damaged_segments: u64,
     /// Includes the WAL slots lent to segments.
     pub segment_bytes: u64,
     /// WAL slots that hold segment records.

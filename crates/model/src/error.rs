@@ -35,6 +35,19 @@ pub struct Corrupt {
     pub why: String,
 }
 
+impl Corrupt {
+    const MISSING: &str = "the file is missing";
+
+    /// The damage of a file that must exist and does not.
+    pub fn missing(name: impl fmt::Display) -> Corrupt {
+        Corrupt { name: name.to_string(), at: 0, why: Corrupt::MISSING.to_owned() }
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.why == Corrupt::MISSING
+    }
+}
+
 impl fmt::Display for Corrupt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "corrupt: {} at byte {}: {}", self.name, self.at, self.why)

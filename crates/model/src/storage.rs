@@ -95,6 +95,8 @@ pub struct ShardImage {
     pub frames: Vec<Bytes>,
     /// The segments whose records lie partly in WAL slots. The image is incomplete without those slots.
     pub borrowers: Vec<BlobName>,
+    /// The segments whose file was missing or damaged at the start. No copy of such a file may replace another copy.
+    pub closed: Vec<BlobName>,
 }
 
 /// Immutable named byte strings. A [`BlobKind::Slot`] is read-only: putting, listing or deleting one MUST fail.

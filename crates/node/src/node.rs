@@ -15,6 +15,7 @@ use crate::peers::forwarding::Forwarding;
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
+use crate::shards::damage::Damage;
 use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
 use crate::shards::wal_thread::WalQueue;
@@ -31,6 +32,7 @@ pub struct Node {
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
     pub failure: Failure,
+    pub damage: Damage,
     pub holders: Holders,
     pub fetch_memory: Arc<FetchMemory>,
     /// Set in a cluster, where every command goes through the router, even to a local shard.
@@ -79,6 +81,7 @@ impl Node {
             metrics: parts.metrics,
             health: parts.health,
             failure: parts.failure,
+            damage: Damage::default(),
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),
@@ -118,6 +121,7 @@ impl Node {
         self.shards
             .iter()
             .filter_map(|mailbox| mailbox.trouble.lock().clone())
+            .chain(self.damage.describe(&self.metrics))
             .reduce(|all, next| format!("{all}; {next}"))
     }
 

@@ -5,13 +5,17 @@
 
 use super::CannotRun;
 use bytes::Bytes;
-use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, StorageError};
+use model::ShardId;
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, StorageError};
 use s3::StoreBlobs;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use storage::bucket::store::Span;
 use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 
 /// A check reads block after block, and one request serves many blocks.
 const WINDOW_BYTES: u64 = 4 << 20;
+
+type Listing = Vec<(FileName, u64)>;
 
 /// Reads only the blobs that a listing has shown.
 pub struct BucketDisk {
@@ -19,13 +23,62 @@ pub struct BucketDisk {
     lengths: BTreeMap<BlobName, u64>,
     /// The blob, the position and the bytes of the last request.
     window: Option<(BlobName, u64, Bytes)>,
+    /// The blob and the position of the last read. A repeated read doubts the window.
+    last_read: Option<(BlobName, u64)>,
+    /// Listings that no longer follow the bucket.
+    pinned: BTreeMap<DirName, Listing>,
+    /// A checkpoint that the bucket does not hold yet.
+    previewed: Option<(BlobName, Bytes)>,
+    /// The shards with a blob that was deleted after its listing.
+    vanished: BTreeSet<ShardId>,
     failure: Option<String>,
     done: VecDeque<(u64, Result<DiskDone, DiskError>)>,
 }
 
 impl BucketDisk {
     pub fn new(blobs: StoreBlobs) -> BucketDisk {
-        BucketDisk { blobs, lengths: BTreeMap::new(), window: None, failure: None, done: VecDeque::new() }
+        let (lengths, window, last_read, pinned, previewed, vanished, failure, done) = Default::default();
+        BucketDisk { blobs, lengths, window, last_read, pinned, previewed, vanished, failure, done }
+    }
+
+    /// Lists a shard's blobs now, and shows only those that `keep` accepts from then on.
+    pub fn pin(&mut self, shard: ShardId, keep: impl Fn(BlobName) -> bool) -> Result<(), CannotRun> {
+        self.vanished.remove(&shard);
+        // An owner writes a segment before the checkpoint that lists the segment.
+        for kind in [BlobKind::Checkpoint, BlobKind::Segment] {
+            let mut listing = self.list(shard, kind)?;
+            listing.retain(|(file, _)| matches!(file, FileName::Blob(name) if keep(*name)));
+            self.pinned.insert(DirName::Blobs(shard, kind), listing);
+        }
+        Ok(())
+    }
+
+    /// Whether the bucket still has exactly the pinned checkpoints, and no pinned blob has vanished.
+    pub fn is_current(&mut self, shard: ShardId) -> Result<bool, CannotRun> {
+        let listing = self.list(shard, BlobKind::Checkpoint)?;
+        Ok(self.pinned.get(&DirName::Blobs(shard, BlobKind::Checkpoint)) == Some(&listing) && !self.has_vanished(shard))
+    }
+
+    /// Whether a read has missed a listed blob. A running node has deleted that blob, so the findings mean nothing.
+    pub fn has_vanished(&self, shard: ShardId) -> bool {
+        self.vanished.contains(&shard)
+    }
+
+    /// Shows the shard as it would be with this base checkpoint.
+    pub fn preview(&mut self, name: BlobName, checkpoint: Bytes) -> Result<(), CannotRun> {
+        self.pin(name.shard, |_| true)?;
+        let file = FileName::Blob(name);
+        self.pinned.insert(file.dir(), vec![(file, checkpoint.len() as u64)]);
+        self.previewed = Some((name, checkpoint));
+        Ok(())
+    }
+
+    fn list(&mut self, shard: ShardId, kind: BlobKind) -> Result<Listing, CannotRun> {
+        match self.request(BlobOp::List { shard, kind }) {
+            Ok(DiskDone::Listed(listing)) => Ok(listing),
+            Ok(other) => unreachable!("a listing yielded {other:?}"),
+            Err(error) => Err(CannotRun(error.on(DirName::Blobs(shard, kind)).to_string())),
+        }
     }
 
     /// # Errors
@@ -35,6 +88,13 @@ impl BucketDisk {
     }
 
     fn read(&mut self, name: BlobName, at: u64, len: u32) -> Result<DiskDone, DiskError> {
+        if let Some((_, bytes)) = self.previewed.as_ref().filter(|(previewed, _)| *previewed == name) {
+            let range = Span::Range { at, len }.within(bytes.len() as u64);
+            return Ok(DiskDone::Read(bytes.slice(range.start as usize..range.end as usize)));
+        }
+        if self.last_read.replace((name, at)) == Some((name, at)) {
+            self.window = None;
+        }
         let length = *self.lengths.get(&name).ok_or(DiskError::Missing)?;
         let (at, end) = (at.min(length), at.saturating_add(len.into()).min(length));
         if let Some((cached, from, bytes)) = &self.window
@@ -45,9 +105,14 @@ impl BucketDisk {
             return Ok(DiskDone::Read(bytes.slice((at - from) as usize..(end - from) as usize)));
         }
         let wanted = WINDOW_BYTES.clamp(end - at, length - at) as u32;
-        let DiskDone::Read(bytes) = self.request(BlobOp::Get { name, at, len: wanted })? else {
-            unreachable!("a get yields bytes")
-        };
+        if wanted == 0 {
+            return Ok(DiskDone::Read(Bytes::new()));
+        }
+        let got = self.request(BlobOp::Get { name, at, len: wanted });
+        if got == Err(DiskError::Missing) {
+            self.vanished.insert(name.shard);
+        }
+        let DiskDone::Read(bytes) = got? else { unreachable!("a get yields bytes") };
         self.window = Some((name, at, bytes.clone()));
         Ok(DiskDone::Read(bytes.slice(..(end - at) as usize)))
     }
@@ -75,6 +140,7 @@ impl Disk for BucketDisk {
         let outcome = match op {
             DiskOp::ReadAt { file: FileName::Blob(name), at, len } => self.read(name, at, len),
             DiskOp::ReadAt { .. } => Err(DiskError::Missing),
+            DiskOp::List { dir } if self.pinned.contains_key(&dir) => Ok(DiskDone::Listed(self.pinned[&dir].clone())),
             DiskOp::List { dir: DirName::Blobs(shard, kind) } => self.request(BlobOp::List { shard, kind }),
             DiskOp::SyncDir { .. } => Ok(DiskDone::Done),
             _ => Err(DiskError::Io("a check only reads the blobs of a bucket".to_owned())),

@@ -12,6 +12,7 @@ use kernel::shard::{OpenError, check_known};
 use model::limits::PAGE_BYTES;
 use model::storage::{BlobKind, BlobName, Blobs};
 use model::{Lsn, ShardId};
+use secrets::keys::{self, MASTER_KEY_FILE};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage::disk::real::{DirLock, DirLockError, RealDisk};
@@ -29,7 +30,7 @@ pub struct Directory {
     pub shard_count: u32,
     /// Whether the first start finished creating the WALs.
     pub made: bool,
-    /// Problems with the identity file.
+    /// Problems with the identity file and the master key.
     pub findings: Vec<Finding>,
     _lock: DirLock,
 }
@@ -59,6 +60,10 @@ impl Directory {
             findings: Vec::new(),
             _lock: lock,
         };
+        if let Err(why) = keys::read_master_key(&path.join(MASTER_KEY_FILE)) {
+            let consequence = "the broker will not start; without the key, no access key or token can be verified";
+            directory.findings.push(Finding::damage(MASTER_KEY_FILE, None, why, consequence));
+        }
         let why = match identity::read(&mut disk) {
             Ok(Some(Identity { cluster_id, shard_count, made })) => {
                 (directory.cluster_id, directory.shard_count, directory.made) = (cluster_id, shard_count, made);

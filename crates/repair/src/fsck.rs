@@ -41,6 +41,8 @@ use storage::tiered::{self, stub::WithStubs};
 /// Most findings that a report lists.
 const FINDINGS_MAX: usize = 10_000;
 
+const CLOSED: &str = "the segment's records are closed, and the other records are served";
+
 /// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FsckReport {
@@ -322,7 +324,7 @@ pub(super) fn check_segments(
         let name = BlobName { shard, kind: BlobKind::Segment, number: *number };
         if !files.iter().any(|(file, _)| *file == name) {
             let what = "the file is missing, but the checkpoint lists it";
-            report.add(Finding::damage(name, None, what, "the broker will not start; the segment's records are lost"));
+            report.add(Finding::damage(name, None, what, CLOSED));
         }
     }
     let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects)).unwrap_or_default();
@@ -340,17 +342,13 @@ pub(super) fn check_segments(
         let index = match index {
             Ok(index) => index,
             Err(error) if is_live && evicted.contains(&name) => {
-                let advice = format!("the broker will not start; download {} to {name}", names::blob(name));
+                let advice = format!("{CLOSED}; download {} to {name}", names::blob(name));
                 report.add(Finding::damage(FileName::Stub(name), None, place_of(&error).1, advice));
                 continue;
             }
             Err(error) => {
                 let (at, why) = place_of(&error);
-                let consequence = if is_live {
-                    "the broker will not start; the segment's records are lost"
-                } else {
-                    "harmless: the file is unused"
-                };
+                let consequence = if is_live { CLOSED } else { "harmless: the file is unused" };
                 report.add(Finding { is_damage: is_live, ..Finding::damage(name, at, why, consequence) });
                 continue;
             }

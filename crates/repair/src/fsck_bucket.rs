@@ -7,30 +7,31 @@
 use super::bucket_disk::BucketDisk;
 use super::directory::{blobs_of, refuse_newer};
 use super::fsck::{FsckReport, check_segments, fold, load_checkpoints};
+use super::objects::{self, PATIENCE_US};
+use super::shared_values::{KeyPlace, SharedValues};
 use super::{CannotRun, Coordinators, Finding};
-use kernel::segments::checkpoint::LoadedCheckpoints;
 use model::storage::{BlobKind, WalOpened};
-use model::{ShardEpoch, ShardId};
-use s3::{Purpose, Store, now_us};
+use model::{Lsn, ShardEpoch, ShardId};
+use s3::{Store, now_us};
 use secrets::random;
 use storage::bucket::names;
 use storage::bucket::owner::{End, OwnerConfig, Tuning};
 use storage::bucket::rehearsal::Rehearsal;
+use storage::identity::Identity;
 
-const PATIENCE_US: u64 = 30_000_000;
-const UNOPENED: &str = "the shard will not open";
+const UNOPENED: &str = "the shard will not open until the object returns, or `polylog salvage` accepts the loss";
 
-/// Reads every checkpoint, log object and segment.
+/// Reads every shared value, checkpoint, log object and segment.
 ///
 /// # Errors
 /// The store fails, a tiered node holds the log, or a running owner makes the findings doubtful.
-pub fn run(store: &Store, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
-    let identity = store.connect(Purpose::Read).map_err(|error| CannotRun(error.to_string()))?;
-    let mut report = FsckReport { directory: store.to_string(), ..FsckReport::default() };
+pub fn run(store: &Store, key: KeyPlace, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
+    let SharedValues { identity, findings, .. } = SharedValues::read(store, key)?;
+    let mut report = FsckReport { directory: store.to_string(), findings, ..FsckReport::default() };
     for shard in (0..identity.shard_count).map(ShardId) {
         let mut disk = BucketDisk::new(store.blobs(PATIENCE_US));
         let (damage_before, checkpoints) = (report.damage_count(), blobs_of(&mut disk, shard, BlobKind::Checkpoint)?);
-        check_shard(store, identity.cluster_id, &mut disk, shard, coordinators, &mut report)?;
+        check_shard(store, identity, &mut disk, shard, coordinators, &mut report)?;
         disk.check()?;
         // An owner deletes a needed object only after a new checkpoint.
         if report.damage_count() > damage_before && blobs_of(&mut disk, shard, BlobKind::Checkpoint)? != checkpoints {
@@ -43,7 +44,7 @@ pub fn run(store: &Store, coordinators: Coordinators) -> Result<FsckReport, Cann
 
 fn check_shard(
     store: &Store,
-    cluster_id: [u8; 16],
+    identity: Identity,
     disk: &mut BucketDisk,
     shard: ShardId,
     coordinators: Coordinators,
@@ -54,7 +55,7 @@ fn check_shard(
     if let Some(passed) = &loaded.passed_over {
         report.add(Finding::damage(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, UNOPENED));
     }
-    let frames = match rehearse(store, cluster_id, shard, &loaded)? {
+    let frames = match rehearse(store, identity, shard, (loaded.epoch, loaded.lsn.next()))? {
         Ok(log) => log.frames,
         Err(why) => {
             report.add(Finding::damage(names::wals(shard), None, why, UNOPENED));
@@ -69,21 +70,20 @@ fn check_shard(
 }
 
 /// Returns the log after the checkpoint, or the damage that would stop the next owner.
-fn rehearse(
+pub(super) fn rehearse(
     store: &Store,
-    cluster_id: [u8; 16],
+    identity: Identity,
     shard: ShardId,
-    loaded: &LoadedCheckpoints,
+    resume: (ShardEpoch, Lsn),
 ) -> Result<Result<WalOpened, String>, CannotRun> {
-    let mut after = ShardEpoch(0);
+    let known_end = objects::known_end(store, shard, identity.shard_count)?;
+    let (cluster_id, mut after) = (identity.cluster_id, ShardEpoch(0));
     loop {
         let config =
             OwnerConfig { shard, cluster_id, node: 0, nonce: random::seed(), after, tuning: Tuning::default() };
-        let ended = store.run(&mut Rehearsal::new(config, (loaded.epoch, loaded.lsn.next())), |rehearsal| {
-            match rehearsal.trouble() {
-                Some((since_us, why)) if now_us() > since_us + PATIENCE_US => Some(Err(CannotRun(why.to_string()))),
-                _ => rehearsal.poll_done().map(Ok),
-            }
+        let ended = store.run(&mut Rehearsal::new(config, resume, known_end), |rehearsal| match rehearsal.trouble() {
+            Some((since_us, why)) if now_us() > since_us + PATIENCE_US => Some(Err(CannotRun(why.to_string()))),
+            _ => rehearsal.poll_done().map(Ok),
         });
         match ended? {
             Ok(log) => return Ok(Ok(log)),
@@ -95,13 +95,13 @@ fn rehearse(
     }
 }
 
-fn changed(shard: ShardId) -> CannotRun {
-    CannotRun(format!("shard {shard} changed during the check: stop the nodes, and check again"))
+pub(super) fn changed(shard: ShardId) -> CannotRun {
+    CannotRun(format!("shard {shard} changed during the check: run the command again, or stop the nodes first"))
 }
 
 /// Names the object's key in place of a file. In a cluster, damage stops one shard and not the broker.
-fn restate_for_bucket(finding: &mut Finding) {
-    if let [folder @ ("seg" | "ckpt"), shard, ref name @ ..] = finding.file.split('/').collect::<Vec<_>>()[..]
+pub(super) fn restate_for_bucket(finding: &mut Finding) {
+    if let [folder @ ("seg" | "ckpt" | "wal"), shard, ref name @ ..] = finding.file.split('/').collect::<Vec<_>>()[..]
         && let Ok(shard) = shard.parse()
     {
         finding.file = format!("{}{folder}/{}", names::shard(ShardId(shard)), name.concat());

@@ -3,7 +3,8 @@
 //!
 //! Owns: `fsck`, `inspect`, `salvage` and `restore`, each with one entry function and a report in text and JSON.
 //! Must not know: settings, sockets, file layouts (which belong to `kernel` and `storage`).
-//! Invariants: `fsck` and `inspect` change nothing. `salvage` and `restore` write only into a new directory.
+//! Invariants: `fsck` and `inspect` change nothing. `restore` and the salvage of a directory write only into a new
+//! directory. The salvage of a bucket deletes no record.
 
 mod batches;
 mod bucket_disk;
@@ -11,11 +12,15 @@ mod directory;
 pub mod fsck;
 pub mod fsck_bucket;
 pub mod inspect;
+mod objects;
 pub mod restore;
 pub mod salvage;
+mod shared_values;
 
 #[cfg(test)]
 mod tests;
+
+pub use shared_values::KeyPlace;
 
 use std::fmt;
 

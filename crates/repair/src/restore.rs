@@ -4,9 +4,11 @@
 //! Owns: the checks before and after `storage::tiered::restore`, and the report.
 //! Must not know: the objects in the bucket.
 //!
-//! Exit codes: 0 restored, 1 restored with damage, 2 could not run.
+//! Exit codes: 0 restored, 1 restored with damage or a loss, 2 could not run.
 
 use super::fsck::{self, FsckReport};
+use super::salvage::{self, SalvageReport};
+use super::shared_values::{KeyPlace, SharedValues};
 use super::{CannotRun, Coordinators, count};
 use kernel::segments::segment_index;
 use ops::text::bytes;
@@ -16,25 +18,45 @@ use secrets::{keys, random};
 use std::fmt::Display;
 use std::path::Path;
 use storage::disk::real::{DirLock, RealDisk};
-use storage::tiered::restore::{Restore, RestoreOptions, Restored};
+use storage::tiered::Refusal;
+use storage::tiered::restore::{Restore, RestoreError, RestoreOptions, Restored};
+
+const ADVICE: &str = "To restore the rest and list the losses, repeat with --accept-loss into an empty directory";
+
+#[derive(Clone, Copy)]
+pub struct RestorePlan {
+    /// Downloads all segments, and makes a directory that never uses the bucket.
+    pub is_detached: bool,
+    /// Reads every object, and goes on without the missing or damaged ones.
+    pub accepts_loss: bool,
+    pub key: KeyPlace,
+}
 
 pub struct RestoreReport {
     bucket: String,
     is_detached: bool,
     restored: Restored,
     check: FsckReport,
+    /// Set if a loss was acceptable.
+    salvaged: Option<SalvageReport>,
 }
 
 /// Restores into an empty directory, and checks the result as `fsck` does. Writes nothing to the bucket.
 pub fn run(
     store: &Store,
     target: &Path,
-    is_detached: bool,
+    RestorePlan { is_detached, accepts_loss, key }: RestorePlan,
     coordinators: Coordinators,
 ) -> Result<RestoreReport, CannotRun> {
     let cannot = |why: &dyn Display| CannotRun(format!("cannot restore into {}: {why}", target.display()));
     // The new directory gets this version's identity, which must not cover a newer version's data.
-    store.find_identity().map_err(|error| cannot(&error))?;
+    if store.find_identity() == Ok(None) {
+        return Err(cannot(&format!("{store}: {}", RestoreError::NoBackup)));
+    }
+    let values = SharedValues::read(store, key).map_err(|error| cannot(&error))?;
+    if let Some(finding) = values.findings.first().filter(|_| !accepts_loss) {
+        return Err(cannot(&format!("{store}: {}: {}. {ADVICE}", finding.file, finding.what)));
+    }
     let lock = DirLock::take(target).map_err(|error| cannot(&error))?;
     let mut entries = std::fs::read_dir(target).map_err(|error| cannot(&error))?;
     // A new volume has `lost+found`.
@@ -42,38 +64,57 @@ pub fn run(
         return Err(cannot(&"the directory is not empty. Name a new directory, or move this one away"));
     }
     // The key precedes the identity, which marks the directory as finished.
-    if let Some(key) = store.master_key(None).map_err(|error| cannot(&error))? {
+    if let Some(key) = values.master_key {
         keys::keep_master_key(target, key).map_err(CannotRun)?;
+    }
+    let (mut salvaged, mut backup) = (None, None);
+    if accepts_loss {
+        let (source, findings) = (store.to_string(), values.findings);
+        let report = SalvageReport { source, target: target.display().to_string(), findings, ..Default::default() };
+        let rest = salvage::backup::run(store, values.identity, target, coordinators, salvaged.insert(report));
+        backup = Some(rest.map_err(|error| cannot(&error))?);
     }
     let disk = RealDisk::open(target).map_err(|error| cannot(&error))?;
     let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, seed: random::seed() };
-    let restored = store.run(&mut Restore::new(Box::new(disk), options), Restore::poll_done);
-    let restored = restored.map_err(|error| cannot(&format!("{store}: {error}")))?;
+    let restored = store.run(&mut Restore::of(Box::new(disk), options, backup), Restore::poll_done);
+    let restored = restored.map_err(|error| match error {
+        RestoreError::Store(_) | RestoreError::Refused(Refusal::Clustered) => cannot(&format!("{store}: {error}")),
+        _ if accepts_loss => cannot(&format!("{store}: {error}")),
+        _ => cannot(&format!("{store}: {error}. {ADVICE}")),
+    })?;
     drop(lock);
-    Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check: fsck::run(target, coordinators)? })
+    let check = fsck::run(target, coordinators)?;
+    Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check, salvaged })
 }
 
 impl RestoreReport {
     pub fn exit_code(&self) -> u8 {
-        self.check.exit_code()
+        self.check.exit_code().max(self.salvaged.as_ref().map_or(0, SalvageReport::exit_code))
     }
 
     pub fn to_text(&self) -> String {
         let Restored { complete_ms, shard_count, segment_count, segment_bytes } = self.restored;
         let (bucket, directory) = (&self.bucket, &self.check.directory);
         let (shards, segments) = (count(shard_count.into(), "shard"), count(segment_count, "segment"));
-        let time = write_rfc3339(complete_ms as i64).unwrap_or_else(|| format!("Unix time {complete_ms} ms"));
-        let next = match (self.exit_code(), self.is_detached) {
+        let losses = self.salvaged.as_ref().map(SalvageReport::to_text).unwrap_or_default();
+        let contents = match complete_ms {
+            Some(ms) => {
+                let time = write_rfc3339(ms as i64).unwrap_or_else(|| format!("Unix time {ms} ms"));
+                let except = if self.exit_code() == 0 { "" } else { ", except for the damage" };
+                format!("The backup has everything that was acknowledged before {time}{except}.")
+            }
+            None => "The time of the backup is unknown.".to_owned(),
+        };
+        let next = match (self.check.exit_code(), self.is_detached) {
             (0, true) => format!("Start: polylog --data-dir {directory}\n"),
             (0, false) => format!(
-                "The segments stay in the bucket. The first start takes the bucket from any other node.\n\
+                "The segments stay in the bucket. The first start takes the bucket, unless another node runs there.\n\
                  Start: polylog --storage tiered --bucket {bucket} --data-dir {directory}\n"
             ),
-            _ => format!("{}Restore again, or run `polylog salvage` if the damage repeats.\n", self.check.to_text()),
+            _ => format!("{}{ADVICE}.\n", self.check.to_text()),
         };
         format!(
-            "Restored {shards} and {segments} ({}) from {bucket}.\n\
-             The backup has everything that was acknowledged before {time}.\n{next}",
+            "{losses}Restored {shards} and {segments} ({}) from {bucket}.\n{contents}\n{next}",
             bytes(segment_bytes)
         )
     }
@@ -86,6 +127,7 @@ impl RestoreReport {
             "shards": self.restored.shard_count,
             "segments": self.restored.segment_count,
             "segment_bytes": self.restored.segment_bytes,
+            "salvage": self.salvaged.as_ref().map(SalvageReport::to_json),
             "check": self.check.to_json(),
         })
     }

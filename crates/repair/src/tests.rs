@@ -577,7 +577,7 @@ fn a_lost_or_unreadable_segment_costs_its_records() {
             _ => std::fs::write(file, b"").unwrap(),
         }
         assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
-        assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
+        assert_eq!(Broker::open(&dir.data(), 1).unwrap().shards[0].shard.damage().count(), 1);
         let (report, lost) = salvaged(&dir);
         // The WAL may still supply records of the second segment.
         let most = 4 * if damage > 1 { SECOND - FIRST } else { FIRST };
@@ -594,7 +594,7 @@ fn a_flip_in_a_segment_outside_its_records_costs_nothing() {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], at, 5);
         assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1, "byte {at}");
-        assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
+        assert_eq!(Broker::open(&dir.data(), 1).unwrap().shards[0].shard.damage().count(), 1);
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {at}: {}", report.to_text());
     }

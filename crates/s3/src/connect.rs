@@ -5,12 +5,13 @@
 //! Invariant: a tiered node writes nothing under another cluster's prefix, and no cluster starts in a broken store.
 
 use crate::handle::Store;
-use model::base64;
-use secrets::random;
+use model::{ShardId, base64};
+use secrets::{keys, random};
 use std::fmt;
-use storage::bucket::identity::{Agreement, ClusterName, SetupError, Shared};
+use storage::bucket::identity::{Agreement, ClusterName, KeyPrint, SetupError, Shared};
+use storage::bucket::names;
 use storage::bucket::probe::{Probe, ProbeError};
-use storage::bucket::store::StoreError;
+use storage::bucket::store::{Answer, Request, StoreError};
 use storage::identity::Identity;
 
 /// Covers a store that starts together with the node, and one retry after a timeout.
@@ -69,9 +70,38 @@ impl Store {
         self.agree(None)
     }
 
-    /// Returns the bucket's master key, after storing the `proposal` in a bucket without a key. Blocks.
-    pub fn master_key(&self, proposal: Option<[u8; 32]>) -> Result<Option<[u8; 32]>, ConnectError> {
-        self.agree(proposal)
+    /// Returns `None` if the bucket has no master key. Blocks, and writes nothing.
+    pub fn find_master_key(&self) -> Result<Option<[u8; 32]>, ConnectError> {
+        self.agree(None)
+    }
+
+    /// Returns the bucket's master key. `own` is this node's earlier key. Only an unused prefix gets a new key.
+    pub fn master_key(&self, own: Option<[u8; 32]>) -> Result<[u8; 32], ConnectError> {
+        // A founder stores the key before these two, so they must be read before the key.
+        let print = self.agree::<KeyPrint>(None)?;
+        let claims = Request::List { prefix: names::claims(ShardId::META), after: None };
+        let claims = self.ask_all(vec![claims], PATIENCE_US).map_err(|error| self.failed(&error))?;
+        let is_unused = print.is_none() && claims == [Answer::Listed(Vec::new())];
+        let own = own.filter(|key| print.is_none_or(|print| print.hash == keys::fingerprint(key)));
+        self.agree(own.or(is_unused.then(random::bytes)))?.ok_or_else(|| {
+            self.refused(if print.is_some_and(|print| !print.is_key_in_bucket) {
+                "the bucket has no `master.key`, because the cluster keeps its key in a file. Set auth.key_file"
+            } else {
+                "the object `master.key` was deleted. Start again when a running node has put the key back, or restore \
+                 the object. `polylog salvage` can give up all access keys and tokens instead"
+            })
+        })
+    }
+
+    /// Refuses a key that differs from the key of the other nodes. `source` names the key's place. Blocks.
+    pub fn check_key(&self, print: KeyPrint, source: &str) -> Result<KeyPrint, ConnectError> {
+        self.agree(Some(print))?.filter(|found| found.hash == print.hash).ok_or_else(|| {
+            self.refused(&format!(
+                "{source} holds another key than the cluster uses, as the object `{}` shows. Copy the key of a \
+                 running node",
+                names::KEY_PRINT
+            ))
+        })
     }
 
     fn join(&self, shard_count: u32) -> Result<Identity, ConnectError> {
@@ -133,11 +163,11 @@ impl Store {
             Err(SetupError::Absent) => Ok(None),
             Err(SetupError::Deleted) => Err(self.refused(&format!(
                 "the prefix holds data, but the object `{key}` was deleted. Remove any lifecycle rule and restore the \
-                 deleted objects, or choose an unused prefix"
+                 deleted objects, run `polylog salvage`, or choose an unused prefix"
             ))),
             Err(SetupError::Invalid(why)) => Err(self.refused(&format!(
-                "the object `{key}` is damaged, or from another program or version ({why}). Restore the object, or \
-                 choose an unused prefix"
+                "the object `{key}` is damaged, or from another program or version ({why}). Restore the object, \
+                 run `polylog salvage`, or choose an unused prefix"
             ))),
             Err(SetupError::Store(error)) => Err(self.failed(&error)),
         }

@@ -17,6 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::bucket::blobs::BucketBlobs;
+use storage::bucket::retry::Calls;
 use storage::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
 use tokio::task::{Id, JoinError, JoinSet};
 
@@ -119,6 +120,22 @@ impl Store {
     /// Drives the machine until `result` yields. Blocks.
     pub fn run<M: StoreClient, T>(&self, machine: &mut M, result: impl FnMut(&mut M) -> Option<T>) -> T {
         Driver::new(self).run(machine, result)
+    }
+
+    /// Sends one request until the store gives a definite answer, for at most `patience_us`.
+    pub async fn ask(&self, request: Request, patience_us: u64) -> Outcome {
+        let (mut calls, mut driver) = (Calls::new(random::seed(), patience_us, vec![request]), Driver::new(self));
+        loop {
+            driver.turn(&mut calls).await;
+            if let Some(outcome) = calls.poll_done() {
+                return outcome.map(|mut answers| answers.remove(0));
+            }
+        }
+    }
+
+    /// Like [`Store::ask`] for many requests at once, whose answers keep their order. Blocks.
+    pub fn ask_all(&self, requests: Vec<Request>, patience_us: u64) -> Result<Vec<Answer>, StoreError> {
+        self.run(&mut Calls::new(random::seed(), patience_us, requests), Calls::poll_done)
     }
 
     /// The bucket's blobs for a blocking thread. `patience_us` limits the retries of each request.

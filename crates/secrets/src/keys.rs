@@ -65,6 +65,11 @@ impl Keyring {
         }
     }
 
+    /// Whether this process has made a new master key, although the account has credentials under an older key.
+    pub fn has_lost_the_key_of(&self, account: &Account) -> bool {
+        self.unsaved.lock().is_some() && stored(ACCESS_KEY, account).chain(stored(TOKEN, account)).next().is_some()
+    }
+
     /// Returns the stored form of an access key. The first call blocks on the disk.
     ///
     /// # Errors
@@ -145,6 +150,12 @@ impl Keyring {
         *unsaved = None;
         Ok(())
     }
+}
+
+/// A hash that recognizes a master key, and reveals nothing about the key or the keys that derive from it.
+pub fn fingerprint(master: &[u8; 32]) -> [u8; 16] {
+    let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, master), b"fingerprint");
+    *hash.as_ref().first_chunk().expect("SHA-256 yields 32 bytes")
 }
 
 /// Returns the user that one of the node's own tokens claims to belong to.

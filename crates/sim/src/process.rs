@@ -142,7 +142,9 @@ impl DrivenShard {
         let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
         let recovered = Lsn(next.0 - 1);
         let lent_slots = shard.figures().lent_slots;
-        let recovery = Recovery { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from };
+        let has_damage = shard.damage().next().is_some();
+        let recovery =
+            Recovery { copied_forward, lent_slots, has_damage, torn, recovered, state_hash: shard.state_hash(), from };
         let unit = DrivenShard {
             id,
             shard,
@@ -189,6 +191,8 @@ impl DrivenShard {
 pub struct Recovery {
     pub copied_forward: u64,
     pub lent_slots: u64,
+    /// A missing or damaged segment has closed records.
+    pub has_damage: bool,
     pub torn: bool,
     /// The last frame recovered, before anything new was written.
     pub recovered: Lsn,
@@ -328,7 +332,7 @@ impl Process {
                 Event::ImagesWanted => tier.handle_images(now.wall_ms, self.images(), self.durable()),
                 Event::CheckpointWanted => self.request_checkpoint(),
                 Event::Refused(refusal) => panic!("the only data directory is refused: {refusal}"),
-                Event::Claimed | Event::Finished | Event::Warning(_) => {
+                Event::Claimed | Event::Finished | Event::Mended(_) | Event::Warning(_) => {
                     self.clock.note(22, [0; 3], format_args!("tier: {event:?}"))
                 }
             }

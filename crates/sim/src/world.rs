@@ -262,6 +262,12 @@ impl World {
                             [shard as u64, found.recovered.0, found.state_hash],
                             format_args!("life {}: shard {shard} {found:?}", self.lives),
                         );
+                        self.sightings.saw_if(found.has_damage, "start with closed records");
+                        if found.has_damage && !self.damage_done {
+                            return Err(Refused::Violation(format!(
+                                "shard {shard} closes records though nothing was damaged"
+                            )));
+                        }
                         if self.clients_alone {
                             continue;
                         }

@@ -72,7 +72,7 @@ const STEPS: &[Step] = &[
     step(1, "torture kill-mqtt --rounds 50"),
     step(5, "torture rot --count 1000"),
     step(4, "torture disk --rounds 14"),
-    step(7, "stores"),
+    step(12, "stores"),
     more(9, "torture bucket --unrecorded", "--percent", 40),
     step(10, "torture flood"),
     step(20, "conformance kafka amqp --release"),

@@ -11,7 +11,7 @@
 //! - A record is served that was never written at that offset.
 //! - A record or topic is silently missing.
 //! - A report does not name the damaged file.
-//! - A read loses more than the damaged blocks.
+//! - A read loses more than the damaged blocks, unless the damage is in the index of their segment.
 //! - Salvage loses more than it reports.
 
 mod damage;
@@ -161,6 +161,8 @@ fn judge(
         }
         other => verdict.wrong.push(format!("fsck ended with {other:?}: {}", told.trim())),
     }
+    // Without its index, a segment closes all of its records.
+    let is_large = damage.is_large() || told.contains("the segment's records are closed");
     if with_salvage {
         salvage(plan, path, written, damage, &mut verdict)?;
     }
@@ -183,7 +185,7 @@ fn judge(
                 Ok(read) => {
                     verdict.read = read.refused_records > 0;
                     verdict.wrong.extend(read.wrong);
-                    if read.refused_bytes > LOST_BYTES_MAX && !damage.is_large() {
+                    if read.refused_bytes > LOST_BYTES_MAX && !is_large {
                         verdict.wrong.push(format!("{} bytes of records cannot be read", read.refused_bytes));
                     }
                 }

@@ -15,7 +15,7 @@ use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::survey::Survey;
 use super::view::{self, View};
 use model::nodes::{NodeTable, ShardEntry};
-use model::{NodeId, ShardEpoch, ShardId};
+use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use storage::bucket::names::{self, Name};
@@ -118,6 +118,8 @@ struct ShardNotes {
     pin: Option<(u64, u64)>,
     /// The highest epoch under which a node served the shard.
     served: ShardEpoch,
+    /// The highest frame that became durable on this node.
+    durable: Lsn,
 }
 
 #[derive(Clone, Copy)]
@@ -140,7 +142,9 @@ impl Members {
         let (mut own, mut roster) = (NodeObject::new(profile, config.shard_count), Roster::new(config));
         for (node, object) in found {
             if node == id {
-                own.status.shards.iter_mut().zip(object.status.shards).for_each(|(new, old)| new.claim = old.claim);
+                for (new, old) in own.status.shards.iter_mut().zip(object.status.shards) {
+                    (new.claim, new.durable) = (old.claim, old.durable);
+                }
             } else {
                 roster.admit(now_us, node, object);
             }
@@ -232,6 +236,18 @@ impl Members {
             self.learn(now_us, shard, Claim { epoch, node: self.id });
             self.has_news = true;
         }
+    }
+
+    /// A frame has become durable on this node. The next heartbeat records that frame.
+    pub fn handle_durable(&mut self, shard: ShardId, through: Lsn) {
+        let notes = &mut self.shards[shard.0 as usize];
+        notes.durable = notes.durable.max(through);
+    }
+
+    /// The highest frame that any node, living or dead, has called durable. A shorter log has lost its end.
+    pub fn log_end(&self, shard: ShardId) -> Lsn {
+        let statuses = self.roster.peers.values().map(|peer| &peer.object.status).chain([&self.own.status]);
+        statuses.map(|status| Lsn(status.shard(shard).durable)).fold(self.shards[shard.0 as usize].durable, Lsn::max)
     }
 
     pub fn handle_closed(&mut self, now_us: u64, shard: ShardId, closed: Closed) {
@@ -438,6 +454,12 @@ impl Members {
             }
         }
         let puts = self.pulse.start_put(now_us);
+        if puts {
+            // The ends change with every frame, so they wait for a put and cause no beat of their own.
+            for shard in (0..self.config.shard_count).map(ShardId) {
+                self.own.status.shard_mut(shard).durable = self.log_end(shard).0;
+            }
+        }
         if puts || now_us >= self.beat_due_us || self.own.status != self.announced {
             self.beat_due_us = now_us + BEAT_US;
             self.own.status.seq += 1;

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use model::crc::crc32c;
-use model::{NodeId, ShardEpoch, ShardId};
+use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -101,6 +101,9 @@ pub(super) struct ShardStatus {
     pub epoch: ShardEpoch,
     /// An operator recently moved the shard away from this node.
     pub is_pinned: bool,
+    /// The highest frame that the node knows to be durable, from any source.
+    #[serde(default)]
+    pub durable: u64,
 }
 
 /// A claim that exists in the bucket. Epoch 0 stands for no claim.
@@ -164,6 +167,12 @@ impl Status {
     pub(super) fn shard_mut(&mut self, shard: ShardId) -> &mut ShardStatus {
         &mut self.shards[shard.0 as usize]
     }
+}
+
+/// The highest durable frame of each shard, as the object of a heartbeat records it. Empty for a damaged object.
+pub fn log_ends(heartbeat: &[u8], shard_count: u32) -> Vec<Lsn> {
+    let shards = NodeObject::decode(heartbeat, shard_count).into_iter().flat_map(|object| object.status.shards);
+    shards.map(|shard| Lsn(shard.durable)).collect()
 }
 
 impl Message {

@@ -402,7 +402,10 @@ impl Journal {
     }
 
     fn start_read(&mut self, what: BlobUse, range: BlockRange) {
-        let read = BlockRead::new(self.config.shard, range);
+        let read = match self.segments.why_closed(range.segment) {
+            Some(why) => BlockRead::refused(self.config.shard, range, why.clone()),
+            None => BlockRead::new(self.config.shard, range),
+        };
         let tag = self.cold.next_tag;
         self.cold.next_tag += 1;
         self.cold.under_way.insert(tag, what);
@@ -512,6 +515,7 @@ impl Journal {
 
     /// Passes a finished fetch to the part that asked for the fetch.
     fn hand_over(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) -> Option<QueueIo> {
+        self.note_read(&fetch.range, &checked);
         let is_corrupt = checked.pieces.is_empty() && matches!(checked.stopped, Some(StorageError::Corrupt(_)));
         self.figures.corrupt_reads += u64::from(is_corrupt && fetch.holder == NOBODY);
         match fetch.ask {

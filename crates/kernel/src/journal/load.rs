@@ -26,8 +26,8 @@ pub struct Loaded {
     pub(super) checkpoints: LoadedCheckpoints,
     /// Indexes of the live segments, ascending by number.
     pub(super) segments: Vec<SegmentIndex>,
-    /// Segments that the checkpoint lists but that do not exist. The WAL must record their release.
-    pub(super) missing: BTreeSet<u64>,
+    /// Segments that the checkpoint lists, but whose index is missing or damaged. The WAL may record their release.
+    pub(super) closed: BTreeMap<u64, Corrupt>,
     /// Unreferenced blobs.
     pub(super) leftovers: Vec<BlobName>,
     pub(super) segment_next: u64,
@@ -55,6 +55,11 @@ impl Loaded {
     /// The WAL slots lent to segments, which the WAL's `open` must not touch.
     pub fn lent_slots(&self) -> BTreeSet<u32> {
         self.segments.iter().flat_map(|index| &index.slots).map(|lent| lent.slot).collect()
+    }
+
+    /// The highest epoch of a segment without an index. Such a segment may have borrowed any WAL slot up to that epoch.
+    pub fn closed_epoch(&self) -> Option<ShardEpoch> {
+        self.closed.keys().next_back().map(|number| ShardEpoch((number >> 32) as u32))
     }
 
     /// Number of objects in the checkpoint.
@@ -144,10 +149,16 @@ impl Loader {
                 Stage::Checkpoints { files, segments: Some(listed) } if files.is_done() => {
                     self.begin_segments(files.finish()?, listed?)?
                 }
-                Stage::Segments { loaded, indexes } if indexes.is_done() => {
-                    let segments = indexes.finish()?;
-                    check_lent(self.shard, &segments)?;
-                    Stage::Done(Some(Ok(Loaded { segments, ..loaded })))
+                Stage::Segments { mut loaded, indexes } if indexes.is_done() => {
+                    for (name, index) in indexes.finish() {
+                        match index {
+                            Ok(index) => loaded.segments.push(index),
+                            Err(OpenError::Corrupt(corrupt)) => drop(loaded.closed.insert(name.number, corrupt)),
+                            Err(error) => return Err(error),
+                        }
+                    }
+                    check_lent(self.shard, &loaded.segments)?;
+                    Stage::Done(Some(Ok(loaded)))
                 }
                 waiting => return Ok(waiting),
             };
@@ -167,7 +178,9 @@ impl Loader {
         let passed_over = checkpoints.passed_over.iter().map(|passed_over| passed_over.number);
         let checkpoint = |number| BlobName { shard: self.shard, kind: BlobKind::Checkpoint, number };
         leftovers.extend(checkpoints.leftovers.iter().copied().chain(passed_over).map(checkpoint));
-        let loaded = Loaded { checkpoints, segments: Vec::new(), missing, leftovers, segment_next };
+        let segment = |number| BlobName { shard: self.shard, kind: BlobKind::Segment, number };
+        let closed = missing.into_iter().map(|number| (number, Corrupt::missing(segment(number)))).collect();
+        let loaded = Loaded { checkpoints, segments: Vec::new(), closed, leftovers, segment_next };
         Ok(Stage::Segments { loaded, indexes: SegmentIndexes::new(&live, self.is_in_bucket) })
     }
 }

@@ -18,6 +18,7 @@
 
 mod borrowed;
 mod cold;
+mod damage;
 mod deliveries;
 mod demands;
 mod drops;
@@ -233,6 +234,7 @@ impl Journal {
             declared_bytes: self.declared_bytes(),
             tail_batches: self.tail.batches(),
             segment_count: self.segments.count(),
+            damaged_segments: self.segments.damage().count() as u64,
             segment_bytes: self.segments.bytes(),
             lent_slots: self.segments.lent_slots(),
             segment_live_bytes: self.segments.live_bytes(),

@@ -9,8 +9,8 @@
 //! segment footers          = the locations of the batches up to C
 //! WAL from C + 1           = replayed over the state; the frames become the memory tail
 //! ```
-//! A missing segment is an error only after replay, because a WAL entry may have released it. The next checkpoint
-//! deletes unlisted blobs, such as unfinished spills and older checkpoints.
+//! A missing segment closes its records (`damage.rs`) only after replay, because a WAL entry may have released it. The
+//! next checkpoint deletes unlisted blobs, such as unfinished spills and older checkpoints.
 //!
 //! Startup fails if the WAL starts after C + 1, ends before C, or holds an inapplicable entry. Such a WAL does not
 //! belong to this checkpoint.
@@ -36,7 +36,6 @@ use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
 use crate::outbox::Outbox;
 use crate::recalls::Recalls;
-use crate::segments::checkpoint::LoadedCheckpoints;
 use crate::segments::table::Segments;
 use crate::state::State;
 use crate::timer::Wheel;
@@ -53,7 +52,7 @@ pub(crate) fn open(
     now: Now,
 ) -> Result<Journal, OpenError> {
     check_reach(&config, &loaded, &wal)?;
-    let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
+    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next } = loaded;
 
     let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
     let registry = Registry::new(config.shard_count).with_originals(originals);
@@ -80,8 +79,10 @@ pub(crate) fn open(
     let mut segments = attach_runs(config.shard, &mut state, indexes, &compacted)?;
     let (epoch, tail) = (wal.epoch, replay(config.shard, &mut state, wal)?);
     let gone = std::mem::take(&mut state.segments_gone);
-    if let Some(number) = missing.iter().find(|number| !gone.contains(number)) {
-        return Err(missed(&config, &checkpoints, *number));
+    closed.retain(|number, _| !gone.contains(number));
+    // The damaged newest checkpoint may have released a missing segment, so report that damage as the cause.
+    if let Some(passed_over) = checkpoints.passed_over.as_ref().filter(|_| !closed.is_empty()) {
+        return Err(OpenError::Corrupt(passed_over.corrupt.clone()));
     }
     state.touched.clear();
     for run in state.dropped.drain(..).flat_map(|partition| partition.runs) {
@@ -120,6 +121,7 @@ pub(crate) fn open(
     for hosted in journal.state.coordinators.values_mut() {
         hosted.machine.set_storage_bytes(journal.config.storage_bytes);
     }
+    journal.close_records(now, closed);
     journal.start_upkeep(now);
     Ok(journal)
 }
@@ -198,17 +200,6 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
         return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
     }
     Ok(tail)
-}
-
-/// The error for a segment that is missing but was never released.
-fn missed(config: &ShardConfig, checkpoints: &LoadedCheckpoints, number: u64) -> OpenError {
-    // The damaged newest checkpoint may have released the segment, so report that damage as the cause.
-    if let Some(passed_over) = &checkpoints.passed_over {
-        return OpenError::Corrupt(passed_over.corrupt.clone());
-    }
-    let name = BlobName { shard: config.shard, kind: BlobKind::Segment, number }.to_string();
-    let why = "a checkpoint names this segment, but the file is missing".to_string();
-    OpenError::Corrupt(Corrupt { name, at: 0, why })
 }
 
 /// Makes all recovered records visible, because they are durable.

@@ -96,6 +96,7 @@ pub struct BlockRead {
     /// A coalesced read failed, so blocks are now read singly.
     one_by_one: bool,
     retry_count: u8,
+    refusal: Option<Box<Corrupt>>,
     checked: VerifiedBlocks,
 }
 
@@ -167,8 +168,14 @@ impl BlockRead {
             count: 0,
             one_by_one: false,
             retry_count: 0,
+            refusal: None,
             checked: VerifiedBlocks::default(),
         }
+    }
+
+    /// A read of closed records, whose first operation ends the read with `why`, whatever storage answers.
+    pub fn refused(shard: ShardId, range: BlockRange, why: Corrupt) -> BlockRead {
+        BlockRead { refusal: Some(Box::new(why)), retry_count: RETRIES_MAX + 1, ..BlockRead::new(shard, range) }
     }
 
     /// The blocks that the next operation reads.
@@ -187,6 +194,10 @@ impl BlockRead {
 
     /// Verifies the result of the last operation.
     pub fn take(&mut self, done: BlobDone) {
+        if let Some(why) = self.refusal.take() {
+            self.checked.stopped = Some(StorageError::Corrupt(*why));
+            return;
+        }
         let count = self.next_blocks().len();
         let blocks = &self.range.blocks[self.count..self.count + count];
         let Some(first) = blocks.first() else { return };
@@ -199,7 +210,9 @@ impl BlockRead {
                 return;
             }
             BlobDone::Got(Ok(bytes)) => corrupt(format!("read {} bytes, expected {wanted}", bytes.len())),
-            BlobDone::Got(Err(StorageError::Missing { .. })) => corrupt("the file is missing".to_owned()),
+            BlobDone::Got(Err(StorageError::Missing { .. })) => {
+                StorageError::Corrupt(Corrupt { at: first.pos(), ..Corrupt::missing(name) })
+            }
             BlobDone::Got(Err(error)) => error,
             other => {
                 debug_assert!(false, "a read was answered with {other:?}");

@@ -25,7 +25,7 @@ const BUCKET_READS_MAX: usize = 256;
 pub fn load(blobs: &mut dyn Blobs, name: BlobName, length: u64) -> Result<SegmentIndex, OpenError> {
     let mut indexes = SegmentIndexes::new(&[(name, length)], false);
     indexes.run(blobs);
-    Ok(indexes.finish()?.remove(0))
+    indexes.finish().next().expect("each segment gets an outcome").1
 }
 
 /// Loads the indexes of many segments concurrently. Only a footer that exceeds its tail needs a second round trip.
@@ -83,9 +83,9 @@ impl SegmentIndexes {
         self.reader.is_done()
     }
 
-    /// The indexes, ascending by number. Fails as [`load`] does, for the first segment that fails.
-    pub(crate) fn finish(self) -> Result<Vec<SegmentIndex>, OpenError> {
-        self.indexes.into_values().collect()
+    /// The outcome of [`load`] for each segment, ascending by number.
+    pub(crate) fn finish(self) -> impl Iterator<Item = (BlobName, Result<SegmentIndex, OpenError>)> {
+        self.indexes.into_iter()
     }
 }
 

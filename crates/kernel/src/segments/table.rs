@@ -8,6 +8,7 @@ use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::partition::RunRef;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use model::Corrupt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Segment indexes by number, with reference counts.
@@ -16,6 +17,10 @@ pub struct Segments {
     live: BTreeMap<u64, Live>,
     /// The live segments that only a bucket holds.
     evicted: BTreeSet<u64>,
+    /// The segments whose index is lost. The first carries the closed runs of them all (`journal/damage.rs`).
+    closed: BTreeSet<u64>,
+    /// The first damage found in each live segment.
+    damage: BTreeMap<u64, Corrupt>,
     bytes: u64,
     lent_slots: u64,
     /// Total size of the referenced runs. A shared run counts once.
@@ -83,6 +88,52 @@ impl Segments {
         self.live.insert(index.number, Live { index, runs: 0, run_bytes: 0, shared: HashMap::default() });
     }
 
+    /// Adds a segment whose index is lost, with the index that stands in.
+    pub fn insert_closed(&mut self, stand_in: SegmentIndex, why: Corrupt) {
+        self.closed.insert(stand_in.number);
+        self.damage.insert(stand_in.number, why);
+        self.insert(stand_in);
+    }
+
+    /// Numbers of the segments whose index is lost, ascending.
+    pub fn closed(&self) -> impl Iterator<Item = u64> {
+        self.closed.iter().copied()
+    }
+
+    pub fn is_closed(&self, number: u64) -> bool {
+        self.closed.contains(&number)
+    }
+
+    /// The reason why no read of a segment can succeed.
+    pub fn why_closed(&self, number: u64) -> Option<&Corrupt> {
+        self.damage.get(&number).filter(|_| self.is_closed(number))
+    }
+
+    pub fn note_damage(&mut self, number: u64, corrupt: Corrupt) {
+        if self.live.contains_key(&number) {
+            self.damage.entry(number).or_insert(corrupt);
+        }
+    }
+
+    /// Forgets a segment's damage if `is_repaired` says so.
+    pub fn clear_damage(&mut self, number: u64, is_repaired: impl Fn(&Corrupt) -> bool) {
+        if self.damage.get(&number).is_some_and(is_repaired) {
+            self.damage.remove(&number);
+        }
+    }
+
+    /// The damage in the segments that still hold records.
+    pub fn damage(&self) -> impl Iterator<Item = &Corrupt> {
+        let is_referred = |number| self.live.get(&number).is_some_and(|live| self.is_referred(live));
+        self.damage.iter().filter(move |(number, _)| is_referred(**number)).map(|(_, corrupt)| corrupt)
+    }
+
+    /// Any closed segment may hold any closed record.
+    fn is_referred(&self, live: &Live) -> bool {
+        let has_closed_runs = || self.closed.first().is_some_and(|carrier| self.live_runs(*carrier) > 0);
+        live.runs > 0 || (self.is_closed(live.index.number) && has_closed_runs())
+    }
+
     /// Adds a reference to a run and returns its size.
     pub fn retain(&mut self, run: &RunRef) -> u64 {
         let Some(live) = self.live.get_mut(&run.segment) else { return 0 };
@@ -123,14 +174,14 @@ impl Segments {
 
     /// Numbers of the segments that some partition refers to, ascending.
     pub fn referred(&self) -> Vec<u64> {
-        self.live.iter().filter(|(_, live)| live.runs > 0).map(|(number, _)| *number).collect()
+        self.live.iter().filter(|(_, live)| self.is_referred(live)).map(|(number, _)| *number).collect()
     }
 
     /// Numbers of the segments without references or readers, ascending.
     pub fn dead(&self, is_read: impl Fn(u64) -> bool) -> Vec<u64> {
         self.live
             .iter()
-            .filter(|(number, live)| live.runs == 0 && !is_read(**number))
+            .filter(|(number, live)| !self.is_referred(live) && !is_read(**number))
             .map(|(number, _)| *number)
             .collect()
     }
@@ -146,6 +197,8 @@ impl Segments {
     pub fn remove(&mut self, number: u64) -> Vec<u32> {
         let Some(live) = self.live.remove(&number) else { return Vec::new() };
         self.evicted.remove(&number);
+        self.closed.remove(&number);
+        self.damage.remove(&number);
         self.bytes -= stored_bytes(&live.index);
         self.lent_slots -= live.index.slots.len() as u64;
         live.index.slots.iter().map(|lent| lent.slot).collect()

@@ -48,11 +48,12 @@ use coordinators::CoordinatorOps;
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use model::planted::{Bug, planted};
-use model::storage::{BlobDone, BlobTag, ShardImage, WalDone, WalOpened};
-use model::{HolderId, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
+use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
+use model::{Corrupt, HolderId, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
 use queues::{QueueOps, Queues, Taker};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
@@ -401,6 +402,27 @@ impl Shard {
     /// Requests an immediate spill and checkpoint, for a clean shutdown. `idle()` reports completion.
     pub fn request_checkpoint(&mut self, _now: Now) {
         self.journal.request_checkpoint();
+    }
+
+    /// Like [`Shard::request_checkpoint`], but the new checkpoint depends on no stored checkpoint.
+    pub fn request_base(&mut self) {
+        self.journal.request_base();
+    }
+
+    /// The segments and checkpoints that the next start needs.
+    pub fn inventory(&self) -> Vec<BlobName> {
+        self.journal.inventory()
+    }
+
+    /// Takes the blobs of an earlier [`Shard::inventory`] that storage lacks. A missing segment counts as damage, and
+    /// a new base replaces a missing checkpoint.
+    pub fn handle_missing(&mut self, missing: &BTreeSet<BlobName>) {
+        self.journal.handle_missing(missing);
+    }
+
+    /// The first damage in each segment that still holds records.
+    pub fn damage(&self) -> impl Iterator<Item = &Corrupt> {
+        self.journal.segments().damage()
     }
 
     /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.

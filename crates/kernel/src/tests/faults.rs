@@ -8,7 +8,6 @@ use crate::error::OpenError;
 use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::storage::BlobKind;
 use model::{Lsn, Offset, PartitionId, ShardId, TopicId};
 
 pub fn declared() -> System {
@@ -91,14 +90,6 @@ fn an_entry_of_a_newer_version_is_refused_by_name() {
     system.members[0].wal.durable[1].1 = Bytes::from(body);
     let refused = system.crash_without_hello(0);
     assert_eq!(refused, Err(OpenError::Newer { name: "wal/00, frame 2".into(), feature: "entry kind 99".into() }),);
-}
-
-#[test]
-fn a_missing_segment_is_refused() {
-    let mut system = declared();
-    checkpoint(&mut system);
-    system.members[0].blobs.files.retain(|name, _| name.kind == BlobKind::Checkpoint);
-    assert!(corrupt(&mut system).contains("a checkpoint names this segment, but the file is missing"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod cells;
 mod client;
 mod compaction;
 mod counter;
+mod damage;
 mod demands;
 mod drops;
 mod fanout_check;

@@ -11,12 +11,14 @@ use crate::node::Node;
 use cluster::members::Closed;
 use contract::settings::Values;
 use kernel::shard::ShardConfig;
-use model::{NodeId, ShardEpoch, ShardId};
+use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use parking_lot::Mutex;
 use s3::Store;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use storage::disk::real::RealDisk;
 use tokio::sync::{mpsc, watch};
 
@@ -26,6 +28,8 @@ pub struct Claimant {
     pub node_id: NodeId,
     /// The claim fails if the bucket holds a later claim than this epoch's.
     pub after: ShardEpoch,
+    /// The shard stays closed if its log ends before this frame.
+    pub log_end: Lsn,
 }
 
 /// A step in the life of a shard on this node.
@@ -57,12 +61,16 @@ pub struct Resources {
     pub configs: Vec<ShardConfig>,
     /// Configures the heads' coordinators.
     pub values: Values,
+    /// The pause between two checks of a shard's inventory.
+    pub inventory_pause: Duration,
 }
 
 /// The shards of this node.
 pub struct Host {
     pub(super) node: Arc<Node>,
     pub(super) resources: Resources,
+    /// The highest frame of each shard that became durable on this node.
+    log_ends: Vec<AtomicU64>,
     orders: Mutex<BTreeMap<ShardId, watch::Sender<Order>>>,
     events: mpsc::UnboundedSender<(ShardId, ShardEvent)>,
 }
@@ -71,7 +79,8 @@ impl Host {
     /// Returns a host without shards, and its events: at most two for each call of [`Host::take`].
     pub fn new(node: Arc<Node>, resources: Resources) -> (Arc<Host>, mpsc::UnboundedReceiver<(ShardId, ShardEvent)>) {
         let (events, receiver) = mpsc::unbounded_channel();
-        (Arc::new(Host { node, resources, orders: Mutex::default(), events }), receiver)
+        let log_ends = resources.configs.iter().map(|_| AtomicU64::new(0)).collect();
+        (Arc::new(Host { node, resources, log_ends, orders: Mutex::default(), events }), receiver)
     }
 
     /// Starts to claim and open the shard, unless this node has a task for the shard already.
@@ -108,6 +117,15 @@ impl Host {
     /// The shards that this node is opening, serving or releasing.
     pub fn shards(&self) -> Vec<ShardId> {
         self.orders.lock().keys().copied().collect()
+    }
+
+    /// The highest frame of each shard that became durable on this node, for the heartbeats.
+    pub fn log_ends(&self) -> impl Iterator<Item = (ShardId, Lsn)> {
+        (0..).map(ShardId).zip(self.log_ends.iter().map(|end| Lsn(end.load(Ordering::Relaxed))))
+    }
+
+    pub(super) fn note_durable(&self, shard: ShardId, through: Lsn) {
+        self.log_ends[shard.0 as usize].fetch_max(through.0, Ordering::Relaxed);
     }
 
     pub(super) fn report(&self, shard: ShardId, event: ShardEvent) {

@@ -2,7 +2,9 @@
 //! Drives the machines of `storage::bucket` against a real object store.
 
 pub mod affiliation;
+pub mod constants;
 pub mod host;
+mod inventory;
 pub mod reads;
 mod shard_io;
 mod shard_task;

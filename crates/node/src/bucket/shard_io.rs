@@ -84,6 +84,7 @@ impl ShardIo<'_> {
 
     pub fn finish_wal(&mut self, done: WalDone) -> Mail {
         if let WalDone::Durable { through } = done {
+            self.host.note_durable(self.shard, through);
             let (node, count) = (&self.host.node, self.appended.partition_point(|(lsn, _)| *lsn <= through));
             for (_, submitted_us) in self.appended.drain(..count) {
                 node.metrics.wal_append.add_us(node.clock.mono_us() - submitted_us);

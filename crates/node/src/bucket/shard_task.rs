@@ -11,15 +11,17 @@
 //! Invariant: every completion passes through this task, so no completion outlives its epoch.
 
 use super::host::{Claimant, Host, Order, ShardEvent};
+use super::inventory::{Inventory, Listing};
 use super::shard_io::ShardIo;
 use crate::node::Node;
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use crate::shards::storage::OpenErrorText;
+use crate::shards::{damage, inventory};
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
 use kernel::shard::{Loaded, Loader, OpenError, ShardConfig, check_known};
 use kernel::{Effect, Shard};
-use model::storage::WalOpened;
+use model::storage::{BlobKind, WalOpened};
 use model::{NodeId, ShardId};
 use s3::{Driver, now_us};
 use secrets::random;
@@ -47,7 +49,8 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         nonce: random::seed(),
         after: claimant.after,
         tuning: Tuning { put_rate_max: resources.store.put_rate_max().unwrap_or(0), ..Tuning::default() },
-    });
+    })
+    .with_known_end(claimant.log_end);
     let (effect_sender, effects) = mpsc::unbounded_channel();
     let mut task = ShardTask {
         host: &host,
@@ -58,6 +61,8 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         owner,
         driver: Driver::for_log(&resources.store, node.metrics.clone()),
         io: ShardIo::new(&host, shard),
+        inventory: Inventory::new(shard, resources.inventory_pause),
+        is_mending: false,
         effect_sender,
         effects,
         stage: Stage::Empty,
@@ -91,6 +96,9 @@ struct ShardTask<'a> {
     owner: Owner,
     driver: Driver,
     io: ShardIo<'a>,
+    inventory: Inventory,
+    /// The last check missed an object that only a new checkpoint replaces.
+    is_mending: bool,
     effect_sender: mpsc::UnboundedSender<Effect>,
     /// The kernel bounds this queue, by its memory tail and its limits on reads and jobs.
     effects: mpsc::UnboundedReceiver<Effect>,
@@ -101,6 +109,9 @@ struct ShardTask<'a> {
 impl ShardTask<'_> {
     async fn live(&mut self) -> Result<Infallible, End> {
         while *self.order.borrow() == Order::Serve {
+            if matches!(self.stage, Stage::Open { .. }) && self.inventory.is_due() {
+                self.begin_check();
+            }
             self.turn(None).await?;
         }
         if matches!(self.stage, Stage::Open { has_expired: false, .. }) {
@@ -116,14 +127,42 @@ impl ShardTask<'_> {
         }
     }
 
-    /// Writes a checkpoint and deletes the log behind it, while the shard still serves.
+    /// Writes a base checkpoint and deletes the log behind it, while the shard still serves. The successor then needs
+    /// no older object but the segments.
     async fn shorten_log(&mut self) -> Result<(), End> {
         let deadline_us = now_us() + SHORTEN_US_MAX;
-        let before = self.mailbox.with(self.node, |shard| shard.figures().checkpoints);
-        let is_written = |shard: &Shard| shard.idle() || Some(shard.figures().checkpoints) > before;
-        self.mailbox.send(self.node, Mail::Checkpoint);
-        self.serve_until(deadline_us, |task| task.has_reached(is_written)).await?;
+        let figures = self.mailbox.with(self.node, Shard::figures).unwrap_or_default();
+        // A running spill may write a delta, so the base is the checkpoint after that one.
+        let count = figures.checkpoints + 1 + u64::from(figures.spill_running);
+        let is_written = |shard: &Shard| shard.idle() || shard.figures().checkpoints >= count;
+        self.begin_check();
+        self.owner.mend_claim();
+        self.mailbox.send(self.node, Mail::Base);
+        self.serve_until(deadline_us, |task| !task.inventory.is_running() && task.has_reached(is_written)).await?;
+        if self.is_mending {
+            // Nobody could open the shard without the new checkpoint, so the owner keeps the shard until then.
+            self.serve_until(u64::MAX, |task| task.has_reached(is_written)).await?;
+        }
+        inventory::collect(self.node, self.config.shard);
         self.serve_until(deadline_us, |task| task.effects.is_empty() && !task.owner.is_trimming()).await
+    }
+
+    fn begin_check(&mut self) {
+        let blobs = self.mailbox.with(self.node, Shard::inventory).unwrap_or_default();
+        self.inventory.begin(&self.host.resources.store, blobs, &self.owner);
+    }
+
+    /// Reports the objects that the bucket lacks, and starts to replace them.
+    fn finish_check(&mut self, listing: Listing) {
+        let Some(Listing { blobs, log, .. }) = self.inventory.finish(&self.owner, listing) else { return };
+        self.is_mending = !log.is_empty() || blobs.iter().any(|name| name.kind == BlobKind::Checkpoint);
+        if !log.is_empty() {
+            log.iter().for_each(|key| damage::mended(&self.node.metrics, key));
+            self.owner.mend_claim();
+            self.owner.mend_log(now_us());
+            self.mailbox.send(self.node, Mail::Base);
+        }
+        inventory::report(self.node, self.config.shard, blobs);
     }
 
     async fn quiesce(&mut self) -> Result<(), End> {
@@ -156,6 +195,7 @@ impl ShardTask<'_> {
             () = self.driver.turn(&mut self.owner) => {}
             Some(effect) = self.effects.recv() => self.io.start(&mut self.owner, effect),
             Some(mail) = self.io.next_done() => self.mailbox.send(self.node, mail),
+            Some(listing) = self.inventory.next_listing() => self.finish_check(listing),
             Ok(()) = self.order.changed() => {}
             () = tokio::time::sleep(wait), if wake_us.is_some() => {}
         }
@@ -219,6 +259,7 @@ impl ShardTask<'_> {
         *self.mailbox.trouble.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
         self.node.router().opened(self.node, id, epoch);
+        inventory::collect(self.node, id);
         self.host.report(id, ShardEvent::Serving { epoch });
         let open_ms = (now_us() - self.started_us) / 1000;
         let wait_ms = self.owner.answer_window().start.saturating_sub(now_us()) / 1000;
@@ -281,7 +322,8 @@ impl ShardTask<'_> {
                 Closed::Lost
             }
             End::Damaged(why) | End::Refused(why) => {
-                tracing::error!(%shard, why, "cannot open the shard");
+                let advice = "restore the named object, or accept the loss with `polylog salvage BUCKET`";
+                tracing::error!(%shard, why, advice, "cannot open the shard");
                 *self.mailbox.trouble.lock() = Some(format!("cannot open shard {shard}: {why}"));
                 Closed::Failed
             }
@@ -291,7 +333,6 @@ impl ShardTask<'_> {
 
 fn describe(error: &OpenError) -> String {
     match error {
-        // The offline tools read only directories, so the usual advice does not apply.
         OpenError::Corrupt(corrupt) => {
             format!("{corrupt}. Restore the object in the bucket, and remove any lifecycle rule from the prefix")
         }

@@ -191,6 +191,7 @@ fn bounds(settings: &Settings) -> Bounds {
 impl Task {
     async fn run(mut self, mut heard: mpsc::Receiver<Heard>, mut events: ShardEvents, mut calls: mpsc::Receiver<Call>) {
         loop {
+            self.host.log_ends().for_each(|(shard, through)| self.members.handle_durable(shard, through));
             self.driver.pump(&mut self.members);
             // Clients must see a shard's new state before the shard refuses their commands.
             self.publish();
@@ -237,7 +238,9 @@ impl Task {
         let node_id = self.members.id();
         match action {
             Action::Send { to, message } => self.mesh.send(to, &message),
-            Action::Take { shard, after } => self.host.take(shard, Claimant { node_id, after }),
+            Action::Take { shard, after } => {
+                self.host.take(shard, Claimant { node_id, after, log_end: self.members.log_end(shard) });
+            }
             Action::Release(shard) => self.host.release(shard),
             Action::Abandon(shard) => self.host.abandon(shard),
             Action::Superseded => self.node.failure.report(format!(

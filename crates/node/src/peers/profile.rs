@@ -3,13 +3,12 @@
 //!
 //! Must not know: how the description reaches the peers.
 
+use crate::process::machine;
 use crate::settings::Settings;
 use cluster::members::{Listener, Profile};
 use contract::settings::read_host;
 use model::nodes::Advertised;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 
 /// Fills in everything except the incarnation and the fingerprint. `inner` is the bound cluster port.
 pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listeners: &[Advertised]) -> Profile {
@@ -29,7 +28,7 @@ pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listen
     Profile {
         zone: settings.node_zone.clone(),
         home: format!("{}:{}", host_name(), directory.display()),
-        lock: lock_name(&directory).unwrap_or_default(),
+        lock: machine::lock_name(&directory).unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         address: address(&inner_host, port.unwrap_or(inner.port())),
         http: address(&reachable(&http.ip().to_string()), http.port()),
@@ -59,11 +58,4 @@ fn outward_host() -> String {
     };
     let routes = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
     routes.into_iter().find_map(source).unwrap_or_else(host_name)
-}
-
-/// Identifies the lock file of the data directory within this boot of the machine. A copy has another name.
-fn lock_name(directory: &Path) -> Option<String> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let file = std::fs::metadata(directory.join("lock")).ok()?;
-    Some(format!("{}/{}/{}", boot.trim(), file.dev(), file.ino()))
 }

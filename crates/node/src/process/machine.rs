@@ -6,6 +6,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Raises the soft limit on open files to the hard limit. Returns the effective limit.
@@ -80,6 +81,13 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
 
 fn smallest_limit(machine: u64, limits: impl Iterator<Item = String>) -> u64 {
     limits.filter_map(|text| text.trim().parse().ok()).filter(|limit| *limit > 0).fold(machine, u64::min)
+}
+
+/// Identifies the lock file of the data directory within this boot of the machine. A copy has another name.
+pub fn lock_name(directory: &Path) -> Option<String> {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let file = fs::metadata(directory.join("lock")).ok()?;
+    Some(format!("{}/{}/{}", boot.trim(), file.dev(), file.ino()))
 }
 
 #[cfg(test)]

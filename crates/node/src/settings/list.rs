@@ -142,6 +142,8 @@ contract::declare_settings! {
         "Size of one file of the write-ahead log. auto = a quarter of a shard's tail, at least 1MiB.";
     retention_check_ms: u64 = "retention.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "5s", None,
         "Interval between retention checks.";
+    inventory_check_ms: u64 = "inventory.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
+        "Interval between checks that no needed file or object is missing. In a bucket, for each 1000 objects.";
     producer_expiry_ms: u64 = "producer.expiry_ms", Kind::Time { min_ms: SECOND, max_ms: 365 * DAY }, "1d", None,
         "The node forgets an idempotent producer that is idle for this long.";
     producers_max: Option<u64> = "producer.producers_max", Kind::CountOrAuto { min: 1, max: 2_000_000 }, "auto", None,
@@ -154,6 +156,10 @@ contract::declare_settings! {
          speed. Only an outage of the bucket lifts the limit. auto = 80% of the volume.";
     tier_copy_age_ms_max: u64 = "tier.copy_age_max", Kind::Time { min_ms: 200, max_ms: DAY }, "5m", None,
         "How far the backup of tiered storage may lag. A backup starts twice within this time.";
+    tier_take_over: bool = "tier.take_over", Kind::Switch, "false", Some(("take-over", "")),
+        "Take the bucket from a running tiered node, which then exits. For one start only.";
+    tier_take_back: bool = "tier.take_back", Kind::Switch, "false", Some(("take-back", "")),
+        "Take the bucket with an outdated directory, and delete the newer data there. For one start only.";
     tier_cache_bytes_max: Option<u64> = "tier.cache_bytes_max", Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
         "Memory that caches reads from the bucket. auto = 1/16 of the memory limit, at most 1GiB.";
 

@@ -31,10 +31,10 @@ use kernel::log::read::VerifiedBlocks;
 use kernel::segments::{Work, WorkDone};
 use kernel::shard::ShardMessage;
 use kernel::{Command, Ctx, Effect, Shard};
-use model::storage::{BlobDone, BlobOp, BlobTag, ShardImage, WalDone};
+use model::storage::{BlobDone, BlobName, BlobOp, BlobTag, ShardImage, WalDone};
 use model::{ShardId, Ticket};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use storage::tiered::Tier;
@@ -72,8 +72,12 @@ pub enum Mail {
     Work(WorkDone),
     /// The shard's timer fired.
     Timeout,
-    /// Spill and checkpoint now, for a clean shutdown.
+    /// Spill and checkpoint now.
     Checkpoint,
+    /// The same with a base, so that the next start or owner needs no older checkpoint, intact or not.
+    Base,
+    /// The blobs of the shard's inventory that storage lacks.
+    Missing(BTreeSet<BlobName>),
     /// Only the bucket holds this segment from now on.
     Evicted(u64),
     /// Finish the commands that have started, for a hand-over.
@@ -350,6 +354,8 @@ impl ShardMailbox {
                     Mail::Work(done) => shard.handle_work(now, done),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
+                    Mail::Base => shard.request_base(),
+                    Mail::Missing(blobs) => shard.handle_missing(&blobs),
                     Mail::Evicted(segment) => shard.mark_evicted(segment),
                     Mail::Quiesce => shard.quiesce(),
                 }

@@ -4,8 +4,10 @@
 //! Must not know: sockets, protocols.
 
 pub mod asker;
+pub mod damage;
 pub mod directory_watch;
 pub mod disk_usage;
+pub mod inventory;
 pub mod jobs;
 pub mod mailbox;
 mod read_pool;

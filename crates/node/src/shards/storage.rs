@@ -26,7 +26,7 @@ use kernel::shard::{
 };
 use model::base64;
 use model::limits::BLOCK_BYTES;
-use model::storage::{Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
+use model::storage::{BlobKind, Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
 use ops::Health;
 use s3::{Purpose, Store};
@@ -34,6 +34,7 @@ use secrets::random;
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage::disk::real::{DirLock, RealDisk};
+use storage::disk::{DirName, list};
 use storage::identity::{self, Identity};
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::survey::Survey;
@@ -225,6 +226,12 @@ impl Storage {
         Some((store, *cluster_id, disk))
     }
 
+    /// The store and the bucket's identity, if the log is in a bucket.
+    pub fn cluster(&self) -> Option<(&Store, Identity)> {
+        let (store, cluster_id, _) = self.bucket()?;
+        Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true }))
+    }
+
     /// The directory's identity and a disk handle, if segments move to a bucket.
     pub fn tiered(&self) -> Option<(Identity, RealDisk)> {
         let BackEnd::Local { identity, disk, .. } = &self.back_end else { return None };
@@ -315,7 +322,7 @@ impl Storage {
         health.starting(format!("shard {shard}: reading its log"));
         let mut log = None;
         if let BackEnd::Local { identity, disk, .. } = &self.back_end {
-            let options = WalOptions {
+            let mut options = WalOptions {
                 epoch_min: loaded.epoch(),
                 lent: loaded.lent_slots(),
                 nonce: random::seed(),
@@ -324,6 +331,8 @@ impl Storage {
             };
             let found = LocalWal::read(&mut disk.another(), &options, loaded.wal_from())
                 .map_err(|error| wal_failure(shard, &loaded, &error))?;
+            // A closed segment may return or be salvaged, so its unknown slots must not be reused.
+            options.lent.extend(loaded.closed_epoch().into_iter().flat_map(|epoch| found.may_be_lent(epoch)));
             let frames = found.frames.iter().map(|frame| (frame.lsn, &frame.body));
             let machines = self.settings.heads.coordinators(&self.settings.values);
             check_known(shard, loaded.checkpoints(), frames, &machines).map_err(failed)?;
@@ -464,11 +473,17 @@ fn wal_failure(shard: ShardId, loaded: &Loaded, error: &dyn std::fmt::Display) -
     }
 }
 
-/// Refuses a tiered directory that would run without its bucket, or that a restore did not finish.
+/// Refuses data without its identity, a tiered directory without its bucket, and an unfinished restore.
 fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), String> {
     // The identity comes first, because a newer version may have changed the other files.
     let identity = identity::read(disk).map_err(|error| error.to_string())?;
     if !tiered::is_tiered(disk).map_err(|error| error.to_string())? {
+        // A new identity would make the WAL look foreign, even to a salvage.
+        for dir in [DirName::Wal(ShardId::META), DirName::Blobs(ShardId::META, BlobKind::Checkpoint)] {
+            if identity.is_none() && !list(disk, dir).map_err(|error| error.on(dir).to_string())?.is_empty() {
+                return Err("the file `identity` is missing. Restore the file, or run `polylog salvage`".into());
+            }
+        }
         Ok(())
     } else if identity.is_none() {
         Err("the file `identity` is missing. After an interrupted restore, restore again into an empty directory"

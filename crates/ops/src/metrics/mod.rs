@@ -178,6 +178,8 @@ pub struct Metrics {
     pub blob_read: Histogram,
     pub blob_read_bytes: Counter,
     pub blob_read_failures: Counter,
+    /// Missing or damaged files and objects that the node has replaced without a loss.
+    pub mended_objects: Counter,
     made: [BackgroundMetrics; BACKGROUND_KINDS.len()],
     /// Time for which one mailbox drain held a shard.
     pub shard_drain: Histogram,

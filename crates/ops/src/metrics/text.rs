@@ -239,6 +239,8 @@ impl Scrape {
         page.counts("blob_read", Measure::Bytes, "Bytes of cold reads", one(metrics.blob_read_bytes.get()))?;
         let failures = one(metrics.blob_read_failures.get());
         page.counts("blob_read_failures", Measure::Count, "Cold reads that failed", failures)?;
+        let mended = one(metrics.mended_objects.get());
+        page.counts("mended_objects", Measure::Count, "Missing or damaged objects that the node replaced", mended)?;
         fn of<'a, T>(metrics: &'a Metrics, figure: impl Fn(&'a BackgroundMetrics) -> T) -> Samples<T> {
             labelled("kind", BACKGROUND_KINDS.map(|(what, word)| (word, figure(metrics.made(what)))))
         }
@@ -313,6 +315,7 @@ impl Scrape {
             ("tail_batches", Measure::Count, "Batches in the memory tail", |f| f.tail_batches),
             ("outbox", Measure::Bytes, "Records that other shards have not confirmed", |f| f.outbox_bytes),
             ("segments", Measure::Count, "Live segments", |f| f.segment_count),
+            ("damaged_segments", Measure::Count, "Segments with records that cannot be read", |f| f.damaged_segments),
             ("segment", Measure::Bytes, "Size of live segments", |f| f.segment_bytes),
             (
                 "segment_live",

@@ -9,9 +9,11 @@ use crate::heads::HEADS;
 use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
 use node::settings::{self, Settings};
-use repair::{CannotRun, fsck, fsck_bucket, inspect, restore, salvage};
+use repair::restore::RestorePlan;
+use repair::{CannotRun, KeyPlace, fsck, fsck_bucket, inspect, restore, salvage};
 use s3::Store;
-use std::path::PathBuf;
+use secrets::keys::read_master_key;
+use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -32,15 +34,21 @@ pub enum Command {
         #[command(flatten)]
         format: Format,
     },
-    /// Copy the intact data of a damaged directory to a new directory and list the losses
+    /// List the losses of a damaged directory or bucket, and save the intact data
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint"]))]
     Salvage {
-        /// The damaged data directory, which stays unchanged
+        /// The damaged data directory, which stays unchanged, or a cluster's s3://NAME/PREFIX
         dir: PathBuf,
-        /// The new data directory
+        /// The new data directory for the data of a directory
         #[arg(long, value_name = "NEW")]
-        out: PathBuf,
+        out: Option<PathBuf>,
+        /// Repair the damaged shards of a bucket in place, and give up the listed data for good
+        #[arg(long, conflicts_with = "out")]
+        accept_loss: bool,
         #[command(flatten)]
         format: Format,
+        #[command(flatten)]
+        flags: SettingFlags,
     },
     /// Make a data directory from the backup that tiered storage keeps in a bucket
     #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["data_dir", "bucket.endpoint"]))]
@@ -51,6 +59,9 @@ pub enum Command {
         /// Download all segments, and make a directory for local storage that never uses the bucket
         #[arg(long)]
         detach: bool,
+        /// Read every object, go on without missing or damaged objects, and list the losses
+        #[arg(long)]
+        accept_loss: bool,
         #[command(flatten)]
         format: Format,
         #[command(flatten)]
@@ -70,8 +81,11 @@ impl Command {
         let coordinators = || HEADS.coordinators(&settings::defaults(HEADS));
         match self {
             Command::Fsck { dir, format, flags } => {
-                let report = match dir.to_str().filter(|place| place.starts_with("s3://")) {
-                    Some(url) => fsck_bucket::run(&open_bucket(url, flags)?.0, coordinators),
+                let report = match url_of(dir) {
+                    Some(url) => {
+                        let (store, settings) = open_bucket(url, flags)?;
+                        fsck_bucket::run(&store, key_place(&settings)?, coordinators)
+                    }
                     None => fsck::run(dir, coordinators),
                 };
                 let report = report.map_err(cannot_run)?;
@@ -81,13 +95,23 @@ impl Command {
                 let report = inspect::run(file).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
-            Command::Salvage { dir, out, format } => {
-                let report = salvage::run(dir, out, coordinators).map_err(cannot_run)?;
+            Command::Salvage { dir, out, accept_loss, format, flags } => {
+                let report = match (url_of(dir), out) {
+                    (None, Some(out)) => salvage::run(dir, out, coordinators),
+                    (Some(url), None) => {
+                        let (store, settings) = open_bucket(url, flags)?;
+                        salvage::cluster::run(&store, key_place(&settings)?, *accept_loss, coordinators)
+                    }
+                    (None, None) => return Err(CommandError::usage("name the new data directory with --out")),
+                    (Some(_), Some(_)) => return Err(CommandError::usage("a bucket is repaired in place: omit --out")),
+                };
+                let report = report.map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
-            Command::Restore { url, detach, format, flags } => {
+            Command::Restore { url, detach, accept_loss, format, flags } => {
                 let (store, settings) = open_bucket(url, flags)?;
-                let report = restore::run(&store, &settings.data_dir, *detach, coordinators).map_err(cannot_run)?;
+                let plan = RestorePlan { is_detached: *detach, accepts_loss: *accept_loss, key: key_place(&settings)? };
+                let report = restore::run(&store, &settings.data_dir, plan, coordinators).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
         }
@@ -106,6 +130,17 @@ impl Format {
         // A closed pipe counts as success, and must not hide the damage.
         exit_with(exit_code).and(printed)
     }
+}
+
+fn url_of(place: &Path) -> Option<&str> {
+    place.to_str().filter(|place| place.starts_with("s3://"))
+}
+
+fn key_place(settings: &Settings) -> Result<KeyPlace, CommandError> {
+    Ok(match settings.auth_key_file.as_str() {
+        "" => KeyPlace::Bucket,
+        path => KeyPlace::File(read_master_key(path.as_ref()).map_err(CommandError::usage)?),
+    })
 }
 
 fn open_bucket(url: &str, flags: &SettingFlags) -> Result<(Store, Settings), CommandError> {

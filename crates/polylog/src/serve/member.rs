@@ -12,14 +12,12 @@ use super::stop::until;
 use cluster::members::Members;
 use node::Node;
 use node::access::first_users;
+use node::bucket::constants::Constants;
 use node::bucket::host::{Host, Resources};
 use node::bucket::reads::{self, BucketReads};
 use node::peers::Peers;
 use node::settings::{Loaded, Settings};
 use node::shards::storage::Storage;
-use s3::Store;
-use secrets::keys::{Keyring, MASTER_KEY_FILE, read_master_key};
-use secrets::random;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,11 +27,14 @@ use tokio::time::{sleep, timeout};
 const START_POLL: Duration = Duration::from_millis(200);
 /// A stopping node waits this long for its releases. Without a release, the next owner waits for the lease to end.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
+/// A stopping node spends at most this long on its last check of the shared values.
+const MEND_MAX: Duration = Duration::from_secs(2);
 
 /// A node's membership. Dropping the value blocks until the node has released its shards and left the cluster.
 pub struct Member {
     node: Arc<Node>,
     host: Arc<Host>,
+    constants: Arc<Constants>,
     pub peers: Arc<Peers>,
 }
 
@@ -45,11 +46,14 @@ impl Member {
     pub async fn join(
         node: &Arc<Node>,
         storage: &Storage,
+        constants: Option<Constants>,
         loaded: &Loaded,
         protocols: &[Listening],
         http: SocketAddr,
     ) -> Result<Option<Member>, String> {
-        let Some((store, cluster_id, disk)) = storage.bucket() else { return Ok(None) };
+        let Some(((store, cluster_id, disk), constants)) = storage.bucket().zip(constants) else { return Ok(None) };
+        let constants = Arc::new(constants);
+        node.runtime.spawn(constants.clone().keep(node.clone()));
         node.health.starting("joining the cluster");
         store.report_to(&node.metrics);
         let resources = Resources {
@@ -64,13 +68,14 @@ impl Member {
             cluster_id,
             configs: storage.shard_configs(),
             values: loaded.values.clone(),
+            inventory_pause: Duration::from_millis(loaded.settings.inventory_check_ms),
         };
         let endpoints = protocols.iter().flat_map(|listening| &listening.endpoints);
         let listeners = endpoints.map(|endpoint| endpoint.announcement()).collect();
         let (host, events) = Host::new(node.clone(), resources);
         let peers =
             Peers::start(node, host.clone(), events, store, loaded, &storage.cluster_id, listeners, http).await?;
-        Ok(Some(Member { node: node.clone(), host, peers }))
+        Ok(Some(Member { node: node.clone(), host, constants, peers }))
     }
 
     /// Waits until the node knows the topics and the users, whichever nodes own the shards.
@@ -104,7 +109,8 @@ impl Member {
         if !until(Instant::now() + RELEASE_MAX, is_released).await {
             tracing::warn!("stopped before all shards were released: their next owners wait for the leases to end");
         }
-        self.peers.leave().await;
+        // This node may be the last one that knows the shared values.
+        tokio::join!(self.peers.leave(), async { _ = timeout(MEND_MAX, self.constants.mend(&self.node)).await });
     }
 }
 
@@ -115,26 +121,4 @@ impl Drop for Member {
             self.node.runtime.block_on(self.leave());
         }
     }
-}
-
-/// Returns the keys that all nodes share: from `auth.key_file`, or else from the bucket. Blocks.
-///
-/// # Errors
-/// The master key is missing or unreadable.
-pub fn keyring(settings: &Settings, store: &Store) -> Result<Keyring, String> {
-    let master = match settings.auth_key_file.as_str() {
-        "" => {
-            // A directory that was tiered before brings the key of its credentials along.
-            let proposal = read_master_key(&settings.data_dir.join(MASTER_KEY_FILE))?.unwrap_or_else(random::bytes);
-            let agreed = store.master_key(Some(proposal)).map_err(|error| error.to_string())?;
-            agreed.ok_or_else(|| format!("{store} did not keep the master key"))?
-        }
-        path => read_master_key(path.as_ref())?.ok_or_else(|| {
-            format!(
-                "{path} is missing, and all nodes need the same key: copy the file from another node. For a new \
-                 cluster, create the file with `openssl rand -base64 32`"
-            )
-        })?,
-    };
-    Ok(Keyring::from_master(master))
 }

@@ -20,6 +20,7 @@ use listeners::Listening;
 use member::Member;
 use node::access::logins::Logins;
 use node::access::{first_users, jwks};
+use node::bucket::constants::Constants;
 use node::bucket::tiering::{self, Tiering};
 use node::budget;
 use node::net::listener::local_address;
@@ -32,7 +33,7 @@ use node::process::{logging, machine, spare_memory};
 use node::quotas::fairness;
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
-use node::shards::{directory_watch, timers, volume};
+use node::shards::{directory_watch, inventory, timers, volume};
 use node::{Node, Parts};
 use ops::health::Phase;
 use ops::metrics::Limits;
@@ -41,7 +42,7 @@ use report::Report;
 use s3::Store;
 use secrets::operator_token;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use stop::Signals;
 use threads::Threads;
 use tokio::runtime::Runtime;
@@ -78,10 +79,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let http = server.listen(settings.http_bind, &loaded.values)?;
 
     let tiering = tiering::Plan::of(settings, &storage)?;
-    let logins = match storage.bucket() {
-        Some((store, ..)) => Logins::with_keyring(settings, member::keyring(settings, store)?)?,
-        None => Logins::open(settings)?,
-    };
+    let (logins, constants) = open_logins(settings, &storage)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
     let node = Node::new(parts, logins, recovered.shards);
     if let Some(plan) = tiering {
@@ -94,7 +92,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     }
 
     let (protocols, sockets) = listeners::bind_all(loaded)?;
-    let member = runtime.block_on(Member::join(&node, &storage, loaded, &protocols, http))?;
+    let member = runtime.block_on(Member::join(&node, &storage, constants, loaded, &protocols, http))?;
     if let Some(member) = &member {
         info.node_id = member.peers.node_id().0 as i32;
         match runtime.block_on(signals.unless_stopped(&node, member.catch_up(settings))) {
@@ -103,6 +101,11 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         }
     } else {
         runtime.block_on(first_users::create(&node, settings))?;
+        if node.catalog.load().access.users().any(|(_, account)| node.logins.keyring.has_lost_the_key_of(account)) {
+            tracing::error!(
+                "the master key is missing, so no access key or token works. Restore master.key, and restart"
+            );
+        }
     }
     let node_id = info.node_id;
     server.attach(&node, &loaded.values, &info)?;
@@ -189,6 +192,13 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
     Ok((storage, limits))
 }
 
+/// In a cluster, the logins need the master key that all nodes share.
+fn open_logins(settings: &Settings, storage: &Storage) -> Result<(Logins, Option<Constants>), String> {
+    let Some((store, identity)) = storage.cluster() else { return Ok((Logins::open(settings)?, None)) };
+    let (constants, keyring) = Constants::agree(settings, store, identity)?;
+    Ok((Logins::with_keyring(settings, keyring)?, Some(constants)))
+}
+
 fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeInfo {
     let mut info = NodeInfo {
         cluster_id: storage.cluster_id.as_str().into(),
@@ -211,6 +221,10 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
     if storage.has_local_log() {
         directory_watch::start(node, &settings.data_dir);
     }
+    if let Some(disk) = storage.disk().filter(|_| storage.has_local_log()) {
+        inventory::watch_directory(node, disk, Duration::from_millis(settings.inventory_check_ms));
+    }
+    inventory::watch_shards(node);
     timers::start(node);
     spare_memory::start(node);
     if let Some(issuer) = &node.logins.issuer {

@@ -143,7 +143,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
         node.holders.each(|mailbox| mailbox.ask_close());
     }
     for mailbox in &node.shards {
-        mailbox.send(node, Mail::Checkpoint);
+        mailbox.send(node, Mail::Base);
     }
     let idle =
         || node.failure.happened() || node.shards.iter().all(|mailbox| mailbox.with(node, Shard::idle) != Some(false));

@@ -186,6 +186,9 @@ impl Cell {
         around.clock.note(70, [id.0.into(), epoch.0.into(), recovered.0], text);
         let mut shard = Shard::open(self.config.clone(), *loaded, log, around.settings.all_coordinators(), now)
             .map_err(|error| End::Damaged(format!("{error:?}")))?;
+        if let Some(corrupt) = shard.damage().next() {
+            return Err(End::Damaged(corrupt.to_string()));
+        }
         around.audit(id, |audit| audit.opened(epoch, recovered, shard.state_hash()));
         shard.hello(now, first_epochs(self.config.shard_count, id, epoch));
         (self.stage, self.has_opened) = (Stage::Open(Box::new(shard)), true);

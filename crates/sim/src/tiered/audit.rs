@@ -119,9 +119,12 @@ fn try_restore(world: &mut World, tiering: &Tiering, is_detached: bool) -> Resul
         Settings { tiering: (!is_detached).then(|| Tiering { bucket, ..tiering.clone() }), ..world.settings().clone() };
     let started = Process::start(&settings, &disk, &clock, Rng::new(0));
     let (_, found) = started.map_err(|error| format!("a restored directory does not start: {error:?}"))?;
+    if found.iter().any(|found| found.has_damage) {
+        return Err("a restored directory closes records".into());
+    }
     world.sightings.saw_if(restored.segment_count > 0, "backup restored");
     let frames: Vec<Lsn> = found.iter().map(|found| found.recovered).collect();
-    if !tiering.seen.borrow().backups.contains(&(restored.complete_ms, frames.clone())) {
+    if !restored.complete_ms.is_some_and(|ms| tiering.seen.borrow().backups.contains(&(ms, frames.clone()))) {
         return Err(format!("the restored frames {frames:?} are not the durable frames of the printed time"));
     }
     for (shard, found) in (0..).map(ShardId).zip(&found) {

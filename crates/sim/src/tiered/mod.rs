@@ -93,6 +93,11 @@ impl Options {
             transfers_max: 2,
             spare_bytes: 16 << 10,
             master_key: None,
+            key_print: None,
+            // The audit's copies stand for directories whose original has stopped.
+            lock: "simulated".to_owned(),
+            takes_over: false,
+            takes_back: false,
             find_index: segment_index::start_of_index,
             seed,
         }

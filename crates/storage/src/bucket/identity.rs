@@ -2,9 +2,10 @@
 //! The values that all nodes of a bucket share for ever: the identity, the master key and the cluster's name.
 //!
 //! ```text
-//! identity     64 bytes, like the data directory's file
-//! master.key   0 key 32 B | 32 crc u32 of bytes 0..32
-//! name         the name in UTF-8 | crc u32 of the name
+//! identity            64 bytes, like the data directory's file
+//! master.key          0 key 32 B | 32 crc u32 of bytes 0..32
+//! master.fingerprint  0 hash of the key 16 B | 16 the bucket holds the key u8 | 17 crc u32 of bytes 0..17
+//! name                the name in UTF-8 | crc u32 of the name
 //! ```
 //! Must not know: whether the bucket's value suits this node.
 //! Invariants:
@@ -84,6 +85,67 @@ impl Shared for [u8; 32] {
     }
 }
 
+/// Recognizes the master key, so that no node starts with another key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyPrint {
+    pub hash: [u8; 16],
+    /// False if the nodes read the key from files of their own.
+    pub is_key_in_bucket: bool,
+}
+
+impl Shared for KeyPrint {
+    const KEY: &str = names::KEY_PRINT;
+    const PRECEDES_CLAIMS: bool = false;
+
+    fn encode(self) -> Bytes {
+        seal(&[&self.hash[..], &[u8::from(self.is_key_in_bucket)]].concat())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<KeyPrint, String> {
+        match unseal(bytes)?.split_first_chunk() {
+            Some((hash, [place])) => Ok(KeyPrint { hash: *hash, is_key_in_bucket: *place != 0 }),
+            _ => Err("the length is wrong".to_owned()),
+        }
+    }
+}
+
+/// A shared value as a running node knows it, and puts it back.
+#[derive(Clone)]
+pub struct Constant {
+    pub key: &'static str,
+    pub bytes: Bytes,
+}
+
+impl Constant {
+    pub fn of<T: Shared>(value: T) -> Constant {
+        Constant { key: T::KEY, bytes: value.encode() }
+    }
+
+    pub fn read(&self) -> Request {
+        read_request(self.key)
+    }
+
+    /// The put that mends the object, given the answer to [`Constant::read`]. An intact object is never replaced.
+    pub fn mend(&self, found: &Answer) -> Option<Request> {
+        let (key, parts) = (self.key.to_owned(), vec![self.bytes.clone()]);
+        match found {
+            Answer::Missing => Some(Request::Create { key, parts }),
+            Answer::Object { bytes, .. } if !is_intact(bytes) => Some(Request::Overwrite { key, parts }),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a shared value has its checksum. Every version ends every shared value with that checksum.
+pub fn is_intact(bytes: &[u8]) -> bool {
+    unseal(bytes).is_ok()
+}
+
+/// The read of a shared value. A stranger's object may have any size.
+pub fn read_request(key: &str) -> Request {
+    Request::Get { key: key.to_owned(), span: Span::Range { at: 0, len: 4096 } }
+}
+
 /// The operator's name for a cluster, which may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterName(pub String);
@@ -132,8 +194,7 @@ impl<T: Shared> Agreement<T> {
 
     fn read(&mut self) {
         self.reads += 1;
-        // A stranger's object may have any size.
-        self.requests.send((), Request::Get { key: T::KEY.to_owned(), span: Span::Range { at: 0, len: 4096 } });
+        self.requests.send((), read_request(T::KEY));
     }
 
     /// Proposes the value once every prefix with evidence has proved empty.

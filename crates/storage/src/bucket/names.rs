@@ -4,6 +4,7 @@
 //! ```text
 //! identity                      the cluster's id and shard count
 //! master.key                    the key that protects access keys
+//! master.fingerprint            a hash of that key, wherever the key is kept
 //! name                          the operator's name for the cluster
 //! probe/<nonce>-<round>         short-lived objects of the start's probe
 //! node/<id>                     a member's heartbeat
@@ -22,6 +23,7 @@ use model::{ShardEpoch, ShardId};
 
 pub const IDENTITY: &str = "identity";
 pub const MASTER_KEY: &str = "master.key";
+pub const KEY_PRINT: &str = "master.fingerprint";
 pub const CLUSTER_NAME: &str = "name";
 /// The prefix of all heartbeats.
 pub const NODES: &str = "node/";

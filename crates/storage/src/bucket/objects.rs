@@ -73,6 +73,11 @@ pub struct Head {
 }
 
 impl Claim {
+    /// Whether a tiered node made the claim.
+    pub fn is_tiered(&self) -> bool {
+        self.tiered_epoch == self.epoch
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = begin(CLAIM_MAGIC);
         out.put_u16_le(0);
@@ -103,6 +108,11 @@ impl Head {
     /// An object without frames. A tiered node that does not know its next frame passes 0.
     pub fn marker(kind: Kind, cluster_id: [u8; 16], shard: ShardId, epoch: ShardEpoch, seq: u64, next: Lsn) -> Head {
         Head { kind, cluster_id, shard, epoch, seq, in_flight: 0, first: next, frame_count: 0, frames_crc: 0 }
+    }
+
+    /// Whether this marker stops every take-over that lacks the checkpoint of a salvage (`repair`).
+    pub fn is_seal(&self) -> bool {
+        self.kind == Kind::Open && self.first == Lsn(0)
     }
 
     /// The number of the frame after this object.

@@ -18,8 +18,9 @@ pub struct Rehearsal {
 
 impl Rehearsal {
     /// `resume` holds the newest checkpoint's epoch and the first frame that the checkpoint lacks.
-    pub fn new(config: OwnerConfig, resume: (ShardEpoch, Lsn)) -> Rehearsal {
-        Rehearsal { owner: Owner::claim(config), resume, done: None }
+    /// `known_end` is as in [`Owner::with_known_end`].
+    pub fn new(config: OwnerConfig, resume: (ShardEpoch, Lsn), known_end: Lsn) -> Rehearsal {
+        Rehearsal { owner: Owner::claim(config).with_known_end(known_end), resume, done: None }
     }
 
     /// Yields the log, or the reason why a take-over would fail.

@@ -5,7 +5,7 @@
 //! Must not know: the purpose of a request.
 //! Invariant: every attempt of a request has the same key and the same bytes.
 
-use super::store::{Answer, Outcome, Request, RequestId, StoreError};
+use super::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
 use model::random::Random;
 use std::collections::BTreeMap;
 
@@ -132,6 +132,40 @@ impl<T> Retrier<T> {
     fn queue(&mut self, due_us: u64, open: Open<T>) {
         self.id_next += 1;
         self.waiting.insert((due_us, RequestId(self.id_next)), open);
+    }
+}
+
+/// Independent requests, for a caller that needs no machine of its own.
+pub struct Calls {
+    requests: Retrier<usize>,
+    outcomes: BTreeMap<usize, Outcome>,
+}
+
+impl Calls {
+    pub fn new(seed: u64, patience_us: u64, all: Vec<Request>) -> Calls {
+        let mut requests = Retrier::new(seed, patience_us);
+        all.into_iter().enumerate().for_each(|(index, request)| requests.send(index, request));
+        Calls { requests, outcomes: BTreeMap::new() }
+    }
+
+    /// Yields the answers in the order of the requests, or the first error.
+    pub fn poll_done(&mut self) -> Option<Result<Vec<Answer>, StoreError>> {
+        self.requests.is_empty().then(|| std::mem::take(&mut self.outcomes).into_values().collect())
+    }
+}
+
+impl StoreClient for Calls {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        self.requests.poll_request(now_us)
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        let settled = self.requests.handle_outcome(now_us, id, outcome);
+        self.outcomes.extend(settled.map(|settled| (settled.tag, settled.outcome)));
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        self.requests.poll_timeout()
     }
 }
 

@@ -13,8 +13,9 @@
 
 use super::formats::{self, BackupRef, Claim};
 use super::io::Fetched;
-use super::{Event, Refusal, Shared};
-use crate::bucket::names;
+use super::{Event, Refusal, Shared, handover};
+use crate::bucket::identity::is_intact;
+use crate::bucket::names::{self, Name};
 use crate::disk::FileName;
 use crate::identity::{self, Identity};
 use bytes::Bytes;
@@ -26,7 +27,42 @@ impl Shared {
     /// Checks that the bucket belongs to this directory, and completes the previous process's last claim.
     pub(super) async fn resume_claims(&self) -> Result<(), Refusal> {
         let has_identity = self.check_identity().await?;
+        if !self.config.takes_over {
+            self.await_silence().await?;
+        }
         let newest = formats::newest_claim(&self.io.list(formats::PREFIX).await);
+        match self.continue_claims(has_identity, newest).await {
+            Err(Refusal::Outdated | Refusal::OtherBucket | Refusal::Damaged(_)) if self.config.takes_back => {
+                self.take_back(newest).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Deletes everything that another directory may have written under this directory's names, and goes on after the
+    /// claim `newest`. The deletes come first, so that a crash leaves the directory outdated.
+    async fn take_back(&self, newest: u64) -> Result<(), Refusal> {
+        for shard in self.config.shards() {
+            handover::tiered_epochs(&self.io, shard).await?;
+        }
+        for (shard, own) in self.config.shards().zip(&self.config.epochs) {
+            let is_suspect = |key: &String| match names::parse(key) {
+                Some(Name::Blob(name)) => !self.inventory().evicted.contains_key(&name),
+                Some(Name::Claim { epoch, .. } | Name::Wal { epoch, .. }) => epoch >= *own,
+                Some(Name::Node(_)) | None => false,
+            };
+            let listed = self.io.list(&names::shard(shard)).await;
+            self.delete_objects(listed.into_iter().map(|(key, _)| key).filter(is_suspect).collect()).await;
+        }
+        self.io.create(names::IDENTITY, self.identity()).await;
+        let number = self.state().claim.as_ref().map_or(newest, |own| own.number.max(newest));
+        let (cluster_id, epochs) = (self.config.cluster_id, self.config.epochs.clone());
+        self.state().claim = Some(Claim { cluster_id, number, nonce: 0, backup: None, epochs });
+        self.warn("took the bucket back, and deleted the data of any other directory there".to_owned());
+        Ok(())
+    }
+
+    async fn continue_claims(&self, has_identity: bool, newest: u64) -> Result<(), Refusal> {
         if planted(Bug::EpochOfCloneAccepted)
             && let Fetched::Found(claim) = self.io.fetch(&formats::claim_key(newest), Claim::decode).await
             && self.state().claim.as_ref().is_none_or(|own| own.number <= newest)
@@ -61,7 +97,12 @@ impl Shared {
             Fetched::Found(found) if found.cluster_id == self.config.cluster_id => Ok(true),
             Fetched::Found(_) => Err(Refusal::OtherCluster),
             Fetched::Missing => Ok(false),
-            Fetched::Damaged => Err(Refusal::Damaged(names::IDENTITY.to_owned())),
+            Fetched::Damaged => {
+                // The claims can vouch for a directory, but nothing can for a newer version's identity.
+                let stored = self.io.fetch(names::IDENTITY, |bytes| is_intact(&bytes).then_some(())).await;
+                let may_mend = self.state().claim.is_some() && !matches!(stored, Fetched::Found(()));
+                if may_mend { Ok(false) } else { Err(Refusal::Damaged(names::IDENTITY.to_owned())) }
+            }
         }
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The two objects that tiered storage adds to a bucket.
+//! The claims and backups that tiered storage adds to a bucket.
 //!
 //! ```text
 //! tier/claim/<number>   magic "PLTC" | cluster id 16 B | number u64 | nonce u64 | backup id u64 (0 = none)
@@ -18,8 +18,9 @@ use model::{Lsn, ShardEpoch, ShardId};
 
 /// Backups sort before claims, so a listing that shows a successor's backup also shows the successor's claim.
 pub const PREFIX: &str = "tier/";
-const CLAIMS: &str = "tier/claim/";
-const BACKUPS: &str = "tier/backup/";
+pub const PULSE: &str = "tier/pulse";
+pub const CLAIMS: &str = "tier/claim/";
+pub const BACKUPS: &str = "tier/backup/";
 const CLAIM_MAGIC: &[u8; 4] = b"PLTC";
 const BACKUP_MAGIC: &[u8; 4] = b"PLTB";
 
@@ -118,7 +119,7 @@ pub fn decode_backup(bytes: Bytes) -> Option<Vec<ShardImage>> {
     let mut body = |bytes: u32| (bytes as usize <= fields.len()).then(|| fields.split_to(bytes as usize));
     let images = shards.into_iter().map(|(from, blobs, lengths)| {
         let frames = lengths.into_iter().map(&mut body).collect::<Option<_>>()?;
-        Some(ShardImage { blobs, from, frames, borrowers: Vec::new() })
+        Some(ShardImage { blobs, from, frames, ..ShardImage::default() })
     });
     images.collect()
 }
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn a_backup_decodes_only_whole_and_undamaged() {
         let blobs = vec![BlobName { shard: ShardId(0), ..segment(7) }];
-        let first = ShardImage { blobs, from: Lsn(9), frames: vec!["a".into(), "bc".into()], borrowers: Vec::new() };
+        let first = ShardImage { blobs, from: Lsn(9), frames: vec!["a".into(), "bc".into()], ..ShardImage::default() };
         let images = vec![first, ShardImage::default()];
         let stored = encode_backup(&images).concat();
         for at in 0..stored.len() {

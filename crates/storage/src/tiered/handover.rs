@@ -6,9 +6,11 @@
 //! Must not know: the rest of the cluster's protocol.
 
 use super::io::{Fetched, Io};
-use super::{Refusal, Shared};
+use super::{Event, Refusal, Shared};
 use crate::bucket::names::{self, Name};
 use crate::bucket::objects::{Claim, Head, Kind};
+use crate::bucket::store::Request;
+use bytes::Bytes;
 use model::{Lsn, ShardEpoch, ShardId};
 use std::collections::BTreeSet;
 
@@ -28,7 +30,7 @@ pub(super) async fn tiered_epochs(io: &Io, shard: ShardId) -> Result<BTreeSet<Sh
 
 async fn check_tiered(io: &Io, key: String) -> Result<(), Refusal> {
     match io.fetch(&key, |bytes| Claim::decode(&bytes)).await {
-        Fetched::Found(claim) if claim.tiered_epoch == claim.epoch => Ok(()),
+        Fetched::Found(claim) if claim.is_tiered() => Ok(()),
         Fetched::Found(_) => Err(Refusal::Clustered),
         Fetched::Missing | Fetched::Damaged => Err(Refusal::Damaged(key)),
     }
@@ -39,13 +41,26 @@ impl Shared {
     pub(super) async fn claim_shard(&self, shard: ShardId) -> Result<(), Refusal> {
         let (claimed, own) = (tiered_epochs(&self.io, shard).await?, self.config.epochs[shard.0 as usize]);
         for epoch in (1..=own.0).map(ShardEpoch).filter(|epoch| !claimed.contains(epoch)) {
-            let (cluster_id, key) = (self.config.cluster_id, names::claim(shard, epoch));
-            let claim = Claim { cluster_id, shard, epoch, node: 0, nonce: 0, tiered_epoch: epoch };
-            if !self.io.create(&key, claim.encode()).await {
+            let key = names::claim(shard, epoch);
+            if !self.io.create(&key, self.shard_claim(shard, epoch)).await {
                 check_tiered(&self.io, key).await?;
             }
         }
         Ok(())
+    }
+
+    /// Puts back the claim that this process has made, if that claim is missing or damaged.
+    pub(super) async fn mend_shard_claim(&self, shard: ShardId) {
+        let epoch = self.config.epochs[shard.0 as usize];
+        let key = names::claim(shard, epoch);
+        if !matches!(self.io.fetch(&key, |bytes| Claim::decode(&bytes)).await, Fetched::Found(_)) {
+            self.io.store(Request::Overwrite { key: key.clone(), parts: vec![self.shard_claim(shard, epoch)] }).await;
+            self.emit(Event::Mended(key));
+        }
+    }
+
+    fn shard_claim(&self, shard: ShardId, epoch: ShardEpoch) -> Bytes {
+        Claim { cluster_id: self.config.cluster_id, shard, epoch, node: 0, nonce: 0, tiered_epoch: epoch }.encode()
     }
 
     /// Declares that the bucket's newest checkpoint holds every frame before `next`, and that no further frame counts.

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! kernel -> gate.rs -> disk -> copier.rs -> bucket -> eviction.rs -> stub.rs
-//! images -> backup.rs -> claims.rs, handover.rs          bucket -> restore.rs -> a new directory
+//! images -> backup.rs -> pulse.rs, claims.rs, handover.rs    bucket -> restore.rs -> a new directory
 //! ```
 //! Reads bypass this machine. A reader tries the disk, and turns to `bucket::cache` after [`is_evicted`].
 
@@ -21,11 +21,15 @@ mod gate;
 mod handover;
 mod inventory;
 mod io;
+mod pulse;
 pub mod restore;
 pub mod stub;
 #[cfg(test)]
 mod tests;
 
+pub use pulse::WATCH_US;
+
+use crate::bucket::identity::KeyPrint;
 use crate::bucket::store::{Outcome, Request, RequestId, StoreClient, StoreError};
 use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
 use budget::Budget;
@@ -56,6 +60,14 @@ pub struct TierConfig {
     pub spare_bytes: u64,
     /// The key that a restored node needs, unless the operator keeps the key elsewhere.
     pub master_key: Option<[u8; 32]>,
+    /// The fingerprint of that key, by which a restore notices the loss of the key.
+    pub key_print: Option<KeyPrint>,
+    /// Names the lock on the directory within one boot of one machine. Empty if unknown.
+    pub lock: String,
+    /// Take the bucket although another node runs there.
+    pub takes_over: bool,
+    /// Take the bucket although another directory has used it since, and delete the data of that directory.
+    pub takes_back: bool,
     pub find_index: stub::FindIndex,
     /// Fresh random bits for each process, which tell copies of a directory apart.
     pub seed: u64,
@@ -80,6 +92,8 @@ pub enum Event {
     Refused(Refusal),
     /// The bucket is complete after [`Tier::finish`], so a cluster can continue there.
     Finished,
+    /// The object with this key was missing or damaged, and the disk supplies a new copy.
+    Mended(String),
     /// A message for the operator.
     Warning(String),
 }
@@ -87,6 +101,10 @@ pub enum Event {
 /// The reason why a directory must not use a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
+    /// Another node's pulse has changed within this time.
+    InUse {
+        age_s: u64,
+    },
     Outdated,
     OtherBucket,
     OtherCluster,
@@ -148,6 +166,7 @@ struct State {
     /// An eviction has failed since the last backup.
     has_setback: bool,
     is_finishing: bool,
+    has_watched: bool,
     lost_count: u64,
     waited_us: u64,
 }
@@ -192,6 +211,7 @@ impl Tier {
         let mut tier = Tier { tasks, shared };
         tier.spawn(Shared::keep_backups);
         tier.spawn(Shared::watch_bucket);
+        tier.spawn(Shared::keep_pulse);
         for _ in 0..tier.shared.config.transfers_max {
             tier.spawn(Shared::copy_blobs);
             tier.spawn(Shared::evict_segments);
@@ -236,6 +256,11 @@ impl Tier {
 
     pub fn poll_event(&mut self) -> Option<Event> {
         self.shared.state().events.pop_front()
+    }
+
+    /// True if the start has met another directory's pulse, which delays the claim by up to [`WATCH_US`].
+    pub fn has_watched(&self) -> bool {
+        self.shared.state().has_watched
     }
 
     /// The start and the last error of the longest current series of failed requests.
@@ -308,14 +333,18 @@ impl Shared {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Refusal::InUse { age_s } => {
+                return write!(f, "a node wrote to this bucket {age_s} s ago; stop it, or pass `--take-over`");
+            }
             Refusal::Outdated => {
-                "another copy of this data directory has used the bucket, so this copy is outdated. Use the other \
-                 copy, or make a new directory with `polylog restore`"
+                "another copy of this data directory has used the bucket, so this copy is outdated. To give up this \
+                 copy's records, use the other copy or `polylog restore`. To give up the other copy's records, pass \
+                 `--take-back`"
             }
             Refusal::OtherBucket => {
                 "the bucket lacks this data directory's claims. Set bucket.url to the bucket and prefix that the \
-                 directory used before, and remove any lifecycle rule that deletes objects. If the objects are gone \
-                 for good, delete the directory's file `tier` to go on without the evicted records"
+                 directory used before, and remove any lifecycle rule that deletes objects. If the claims are gone for \
+                 good, pass `--take-back`"
             }
             Refusal::OtherCluster => {
                 "the bucket belongs to another cluster. Choose another prefix, or recover that cluster with \
@@ -325,7 +354,10 @@ impl fmt::Display for Refusal {
                 "nodes with storage = \"bucket\" own the bucket. Start with storage = \"bucket\" and an empty data \
                  directory"
             }
-            Refusal::Damaged(key) => return write!(f, "the object {key} is damaged, or a newer version wrote it"),
+            Refusal::Damaged(key) => {
+                let advice = if key.contains("claim/") { ". If the version is right, delete that claim" } else { "" };
+                return write!(f, "the object {key} is damaged, or a newer version wrote it{advice}");
+            }
         })
     }
 }

@@ -38,10 +38,17 @@ pub struct RestoreOptions {
     pub seed: u64,
 }
 
+/// The things that a restore brings into the directory.
+pub struct Backup {
+    pub claim: Claim,
+    pub complete_ms: Option<u64>,
+    pub images: Vec<ShardImage>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The directory has everything that was acknowledged before this wall-clock time.
-    pub complete_ms: u64,
+    /// The directory has everything that was acknowledged before this wall-clock time, if that time is known.
+    pub complete_ms: Option<u64>,
     pub shard_count: u32,
     pub segment_count: u64,
     pub segment_bytes: u64,
@@ -66,9 +73,14 @@ pub struct Restore {
 
 impl Restore {
     pub fn new(disk: Box<dyn Disk>, options: RestoreOptions) -> Restore {
+        Restore::of(disk, options, None)
+    }
+
+    /// Restores `backup` in place of the bucket's newest backup, if given.
+    pub fn of(disk: Box<dyn Disk>, options: RestoreOptions, backup: Option<Backup>) -> Restore {
         let mut machine = Restore { tasks: Tasks::new(disk, options.seed), result: Rc::default() };
         let (io, result) = (machine.tasks.io.clone(), machine.result.clone());
-        machine.tasks.spawn(async move { result.set(Some(restore(&io, options).await)) });
+        machine.tasks.spawn(async move { result.set(Some(restore(&io, options, backup).await)) });
         machine
     }
 
@@ -78,8 +90,11 @@ impl Restore {
     }
 }
 
-async fn restore(io: &Io, options: RestoreOptions) -> Result<Restored, RestoreError> {
-    let (claim, complete_ms, images) = newest_backup(io).await?;
+async fn restore(io: &Io, options: RestoreOptions, backup: Option<Backup>) -> Result<Restored, RestoreError> {
+    let Backup { claim, complete_ms, images } = match backup {
+        Some(backup) => backup,
+        None => newest_backup(io).await?,
+    };
     let mut blobs = Vec::new();
     for (shard, image) in (0..).map(ShardId).zip(&images) {
         let listed: BTreeMap<String, u64> = io.list(&names::shard(shard)).await.into_iter().collect();
@@ -108,7 +123,7 @@ async fn restore(io: &Io, options: RestoreOptions) -> Result<Restored, RestoreEr
     Ok(Restored { complete_ms, shard_count, segment_count: blobs.len() as u64, segment_bytes })
 }
 
-async fn newest_backup(io: &Io) -> Result<(Claim, u64, Vec<ShardImage>), RestoreError> {
+async fn newest_backup(io: &Io) -> Result<Backup, RestoreError> {
     handover::tiered_epochs(io, ShardId::META).await.map_err(RestoreError::Refused)?;
     // A running node can replace its backup between two of these requests.
     for _ in 1..DOWNLOADS_MAX {
@@ -120,13 +135,14 @@ async fn newest_backup(io: &Io) -> Result<(Claim, u64, Vec<ShardImage>), Restore
     fetch_backup(io).await
 }
 
-async fn fetch_backup(io: &Io) -> Result<(Claim, u64, Vec<ShardImage>), RestoreError> {
+async fn fetch_backup(io: &Io) -> Result<Backup, RestoreError> {
     let claim = match formats::newest_claim(&io.list(formats::PREFIX).await) {
         0 => return Err(RestoreError::NoBackup),
         number => fetch(io, formats::claim_key(number), Claim::decode).await?,
     };
     let backup = claim.backup.ok_or(RestoreError::NoBackup)?;
-    Ok((claim, backup.taken_ms, fetch(io, formats::backup_key(backup.id), formats::decode_backup).await?))
+    let images = fetch(io, formats::backup_key(backup.id), formats::decode_backup).await?;
+    Ok(Backup { claim, complete_ms: Some(backup.taken_ms), images })
 }
 
 async fn fetch<T>(io: &Io, key: String, decode: fn(Bytes) -> Option<T>) -> Result<T, RestoreError> {

@@ -9,7 +9,6 @@
 //! Must not know: the layout of a segment.
 
 use super::formats::{seal, unseal};
-use crate::bucket::names;
 use crate::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName, list, read_all, run};
 use bytes::{Buf, Bytes};
 use model::Corrupt;
@@ -39,13 +38,11 @@ pub(super) async fn build(
     Ok(parts)
 }
 
-/// Reads the segment's length and the position of its index from a stub.
+/// Reads the segment's length and the position of its index from a stub. A damaged stub stands for an empty file.
 pub(super) fn header(disk: &mut dyn Disk, name: BlobName) -> Result<(u64, u64), DiskError> {
-    let file = FileName::Stub(name);
-    let fields = unseal(read_all(disk, file, 0, HEADER_BYTES)?.into(), MAGIC);
+    let fields = unseal(read_all(disk, FileName::Stub(name), 0, HEADER_BYTES)?.into(), MAGIC);
     let header = fields.and_then(|mut fields| fields.try_get_u64_le().ok().zip(fields.try_get_u64_le().ok()));
-    let advice = || format!("{file} is damaged. Download the bucket's object {} to {name}", names::blob(name));
-    header.ok_or_else(|| DiskError::Io(advice()))
+    Ok(header.unwrap_or((0, 0)))
 }
 
 /// Returns the segment's length and head, given the first bytes of its stub.

@@ -60,7 +60,11 @@ impl Rig {
     }
 
     fn open(disk: TestDisk, bucket: Bucket, epoch: u32, image: ShardImage) -> Rig {
-        let config = TierConfig {
+        Rig::open_with(disk, bucket, epoch, image, |_| {})
+    }
+
+    fn open_with(disk: TestDisk, bucket: Bucket, epoch: u32, image: ShardImage, change: fn(&mut TierConfig)) -> Rig {
+        let mut config = TierConfig {
             cluster_id: CLUSTER_ID,
             epochs: vec![ShardEpoch(epoch)],
             local_bytes_max: BUDGET_BYTES,
@@ -69,9 +73,14 @@ impl Rig {
             transfers_max: 2,
             spare_bytes: 1_000,
             master_key: Some([9; 32]),
+            key_print: None,
+            lock: "original".to_owned(),
+            takes_over: false,
+            takes_back: false,
             find_index: FIND_INDEX,
             seed: epoch.into(),
         };
+        change(&mut config);
         let tier = Tier::open(Box::new(disk.clone()), config).unwrap();
         let (network, in_flight) = (Network::Healthy, VecDeque::new());
         Rig { tier, disk, bucket, network, now_us: 0, in_flight, image, answer: None, reports: Vec::new() }
@@ -82,6 +91,16 @@ impl Rig {
         let mut rig = Rig::open(disk.clone(), self.bucket.clone(), epoch, self.image.clone());
         rig.wait(10 * SECOND);
         rig
+    }
+
+    /// Like `start` on another machine, while this rig goes on running.
+    fn start_beside(&mut self, disk: &TestDisk, change: fn(&mut TierConfig)) -> Rig {
+        let mut other = Rig::open_with(disk.clone(), self.bucket.clone(), 5, self.image.clone(), change);
+        for _ in 0..150 {
+            self.wait(SECOND / 10);
+            other.wait(SECOND / 10);
+        }
+        other
     }
 
     fn step(&mut self, limit_us: u64) {
@@ -226,12 +245,12 @@ fn a_damaged_copy_prevents_the_eviction_and_a_deleted_copy_is_made_again() {
 }
 
 #[test]
-fn the_hourly_listing_reports_an_evicted_segment_that_somebody_deleted() {
+fn the_listing_after_a_backup_reports_an_evicted_segment_that_somebody_deleted() {
     let mut rig = Rig::new();
     rig.spill(1..10);
     let key = names::blob(segment(1));
     rig.bucket.borrow_mut().objects.remove(&key);
-    rig.wait(3_600 * SECOND + AGE_US);
+    rig.wait(AGE_US);
     assert!(rig.has_warned(&key) && rig.tier.figures().lost_count == 1);
     assert_eq!(rig.restore(false).err(), Some(RestoreError::Missing(key)));
 }
@@ -244,7 +263,7 @@ fn a_running_node_replaces_every_expired_object_that_the_disk_holds() {
     rig.wait(AGE_US);
     let expired = [names::IDENTITY, names::MASTER_KEY, &names::claim(SHARD, ShardEpoch(1)), &names::blob(segment(1))]
         .map(|key| rig.bucket.borrow_mut().objects.remove_entry(key).unwrap());
-    rig.wait(3_600 * SECOND);
+    rig.wait(AGE_US);
     for (key, object) in expired {
         assert_eq!(rig.bucket.borrow().objects.get(&key), Some(&object), "{key}");
     }
@@ -269,7 +288,7 @@ fn an_object_stays_until_a_backup_no_longer_needs_the_object() {
     rig.wait(10 * SECOND);
     assert_eq!((rig.disk_bytes(), rig.restore(true).unwrap().1.segment_count), (0, 9));
     rig.wait(AGE_US / 2);
-    assert_eq!(rig.bucket.borrow().objects.len(), 5, "the identity, the key, two claims and one backup");
+    assert_eq!(rig.bucket.borrow().objects.len(), 6, "the identity, the key, the pulse, two claims and a backup");
 }
 
 #[test]
@@ -289,7 +308,7 @@ fn a_quiet_node_backs_up_its_unspilled_frames_in_time() {
     (rig.image.from, rig.image.frames) = (Lsn(8), vec!["a".into(), vec![1; 3 << 20].into()]);
     rig.wait(AGE_US);
     let (disk, restored) = rig.restore(false).unwrap();
-    assert!(restored.complete_ms * 1_000 + AGE_US > rig.now_us);
+    assert!(restored.complete_ms.unwrap() * 1_000 + AGE_US > rig.now_us);
     let options = WalOptions { may_create: false, ..WalOptions::new(SHARD, CLUSTER_ID, 0) };
     let (_, opened) = LocalWal::open(disk, options, Lsn(8)).unwrap();
     assert!(opened.epoch > ShardEpoch(1) && opened.frames.into_iter().eq((8..).map(Lsn).zip(rig.image.frames)));
@@ -328,6 +347,70 @@ fn a_restored_directory_stops_the_original_before_the_original_deletes_or_evicts
     rig.spill(2..10);
     rig.wait(AGE_US);
     assert!(rig.is_refused(Refusal::Outdated) && rig.object(1).is_some() && (2..10).all(|number| rig.is_local(number)));
+}
+
+#[test]
+fn neither_a_snapshot_nor_a_restored_directory_stops_an_idle_node_without_the_order_to_take_over() {
+    for is_snapshot in [true, false] {
+        let mut rig = Rig::new();
+        let copy = if is_snapshot { rig.disk.copy() } else { rig.restore(false).unwrap().0 };
+        let second = rig.start_beside(&copy, |config| config.lock = "copy".to_owned());
+        assert_eq!(second.reports, [Event::Refused(Refusal::InUse { age_s: 1 })]);
+        assert_eq!(rig.reports, [Event::Claimed]);
+
+        let second = rig.start_beside(&copy, |config| (config.lock, config.takes_over) = ("copy".to_owned(), true));
+        assert!(second.reports == [Event::Claimed] && rig.is_refused(Refusal::Outdated), "{:?}", rig.reports);
+    }
+}
+
+#[test]
+fn a_directory_on_another_machine_gets_the_bucket_of_a_dead_node_after_a_watch() {
+    let dead = Rig::new();
+    let moved = |config: &mut TierConfig| config.lock = "moved".to_owned();
+    let mut rig = Rig::open_with(dead.disk.copy(), dead.bucket.clone(), 2, dead.image.clone(), moved);
+    rig.wait(WATCH_US);
+    assert!(rig.reports.is_empty() && rig.tier.has_watched());
+    rig.wait(3 * SECOND);
+    assert_eq!(rig.reports, [Event::Claimed]);
+}
+
+#[test]
+fn an_outdated_directory_takes_the_bucket_back_and_replaces_the_objects_of_the_other_directory() {
+    let mut rig = Rig::new();
+    rig.spill(1..10);
+    rig.wait(AGE_US / 2);
+    let mut other = rig.start(&rig.disk.copy(), 7);
+    other.call(BlobOp::Put { name: segment(10), parts: vec![contents(11)] });
+    other.wait(10 * SECOND);
+    ask(&mut LocalBlobs::new(rig.disk.clone()), BlobOp::Put { name: segment(10), parts: vec![contents(10)] });
+    rig.image.blobs.push(segment(10));
+    assert!(rig.start(&rig.disk, 2).is_refused(Refusal::Outdated));
+
+    let mut back = Rig::open_with(rig.disk.clone(), rig.bucket.clone(), 3, rig.image.clone(), |config| {
+        config.takes_back = true;
+    });
+    back.wait(20 * SECOND);
+    assert!((1..=10).all(|number| back.object(number) == Some(contents(number))));
+    assert_eq!(back.restore(true).unwrap().1.segment_count, 10);
+    assert!(!back.bucket.borrow().objects.contains_key(&names::claim(SHARD, ShardEpoch(4))));
+    assert!(back.start(&other.disk, 8).is_refused(Refusal::Outdated));
+}
+
+#[test]
+fn a_closed_segment_neither_stops_the_backups_nor_replaces_its_intact_copy() {
+    let mut rig = Rig::new();
+    rig.spill(1..3);
+    rig.wait(AGE_US / 2);
+    for number in [1, 2] {
+        run(&mut rig.disk, DiskOp::Remove { file: FileName::Blob(segment(number)) }).unwrap();
+    }
+    ask(&mut LocalBlobs::new(rig.disk.clone()), BlobOp::Put { name: segment(1), parts: vec!["cut".into()] });
+    rig.bucket.borrow_mut().objects.remove(&names::blob(segment(2)));
+    rig.image.closed = vec![segment(1), segment(2)];
+    let mut rig = rig.start(&rig.disk, 2);
+    rig.tier.finish();
+    rig.wait(5 * SECOND);
+    assert!(rig.reports.contains(&Event::Finished) && rig.object(1) == Some(contents(1)));
 }
 
 #[test]

@@ -20,7 +20,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("admin-http", &["model", "kernel", "cluster", "contract", "head", "ops", "secrets", "node"]),
     ("kafka-client", &["model", "contract", "head", "secrets"]),
     ("cli", &["model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),
-    ("repair", &["model", "storage", "kernel", "head", "ops", "secrets", "s3"]),
+    ("repair", &["model", "storage", "kernel", "cluster", "head", "ops", "secrets", "s3"]),
     (
         "polylog",
         &[

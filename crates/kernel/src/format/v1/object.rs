@@ -181,7 +181,7 @@ pub(crate) fn key_spill() -> ObjectKey {
     ObjectKey { kind: SPILL, key: Vec::new() }
 }
 
-pub(crate) fn key_compacted(id: PartitionId) -> ObjectKey {
+pub fn key_compacted(id: PartitionId) -> ObjectKey {
     ObjectKey { kind: COMPACTED, key: id.0.to_be_bytes().to_vec() }
 }
 
@@ -205,7 +205,7 @@ pub(crate) fn encode_binding(binding: &Binding) -> Vec<u8> {
     out
 }
 
-pub(crate) fn encode_compacted(compacted: &Compacted) -> Vec<u8> {
+pub fn encode_compacted(compacted: &Compacted) -> Vec<u8> {
     let mut out = Vec::with_capacity(40);
     out.extend_from_slice(&compacted.segment.to_le_bytes());
     out.extend_from_slice(&compacted.replaced.0.to_le_bytes());

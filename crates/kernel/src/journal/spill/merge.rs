@@ -50,7 +50,7 @@ use crate::segments::work::{
 use bytes::Bytes;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, BlobOp, StorageError};
-use model::{Now, Offset, PartitionId, ShardId};
+use model::{Corrupt, Now, Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Segments of one size class that trigger a merge. One merge takes at most `SOURCES_MAX`.
@@ -241,6 +241,10 @@ impl Merge {
     /// True if no job is running or waiting for a checkpoint.
     pub(crate) fn is_idle(&self) -> bool {
         self.job.is_none() && self.ready.is_none()
+    }
+
+    pub(crate) fn exclude(&mut self, number: u64) {
+        self.excluded.insert(number);
     }
 
     /// True if the segment is excluded after a read error.
@@ -703,7 +707,11 @@ impl Journal {
             self.compaction.exclude(compacting.partition);
         }
         // A segment that was deleted as dead is not damaged.
-        self.merge.excluded.extend(rotten.filter(|number| self.segments.index(*number).is_some()));
+        if let Some(number) = rotten.filter(|number| self.segments.index(*number).is_some()) {
+            self.merge.exclude(number);
+            let (name, why) = (self.merge_name(number).to_string(), "a merge cannot read the records".to_owned());
+            self.segments.note_damage(number, Corrupt { name, at: 0, why });
+        }
         let name = self.merge_name(job.number);
         self.delete_blob(name);
     }

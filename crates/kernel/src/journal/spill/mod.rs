@@ -83,6 +83,8 @@ pub(crate) struct Spill {
     /// The newest checkpoint's frame.
     done_lsn: Lsn,
     requested: bool,
+    /// The next checkpoint must be a base, even if no frame has followed the last checkpoint.
+    wants_base: bool,
     no_space: bool,
     /// Unreferenced blobs found at startup. They are deleted after the next checkpoint has recorded their numbers as
     /// used, or immediately if space is short.
@@ -157,6 +159,7 @@ impl Spill {
             delta_bytes: loaded.delta_bytes,
             done_lsn: loaded.lsn,
             requested: false,
+            wants_base: false,
             no_space: false,
             leftovers,
             gone: None,
@@ -178,6 +181,17 @@ impl Spill {
 
     pub(crate) fn request(&mut self) {
         self.requested = true;
+    }
+
+    /// Asks for a checkpoint that depends on no stored checkpoint.
+    pub(crate) fn request_base(&mut self) {
+        self.requested = true;
+        self.wants_base = !self.chain.is_empty();
+    }
+
+    /// The newest checkpoint's chain: base, then deltas.
+    pub(crate) fn chain(&self) -> &[u64] {
+        &self.chain
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -242,11 +256,13 @@ impl Journal {
         let is_merged = self.merge.is_ready();
         let is_due = self.spill_is_due(is_wanted);
         let requested = std::mem::take(&mut self.spill.requested);
-        if !is_due || (cut <= self.spill.done_lsn && !is_merged) {
+        let wants_base = std::mem::take(&mut self.spill.wants_base);
+        if !is_due || (cut <= self.spill.done_lsn && !is_merged && !wants_base) {
             return false;
         }
         let spill = &mut self.spill;
-        let is_base = spill.chain.is_empty()
+        let is_base = wants_base
+            || spill.chain.is_empty()
             || spill.chain.len() >= CHAIN_MAX
             || spill.delta_bytes > spill.base_bytes.max(DELTA_BYTES_MIN);
         let checkpoint = spill.take_checkpoint_number();

@@ -19,6 +19,7 @@ impl Journal {
             from,
             frames: (from.0..=self.durable_lsn().0).map(frame).collect(),
             borrowers: self.segments.borrowers().map(|number| name(BlobKind::Segment, number)).collect(),
+            closed: self.segments.closed().map(|number| name(BlobKind::Segment, number)).collect(),
         }
     }
 

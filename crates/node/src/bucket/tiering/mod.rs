@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage::bucket::store::StoreError;
+use storage::tiered::WATCH_US;
 use thread::{Input, Status};
 use tokio::sync::{mpsc, watch};
 
@@ -70,7 +71,14 @@ impl Tiering {
             is_finishing: AtomicBool::new(false),
         });
         thread::spawn(node, plan, inbox, reporter)?;
-        match tiering.wait(START_WAIT, START_OUTAGE_US, |status| status.is_claimed).await {
+        let mut claimed = tiering.wait(START_WAIT, START_OUTAGE_US, |status| status.is_claimed).await;
+        if claimed.is_err() && tiering.status.borrow().has_watched {
+            // A copy of a running node's directory must not serve clients before its refusal.
+            node.health.starting("watching the bucket for another node");
+            let patience = Duration::from_micros(WATCH_US) + START_WAIT;
+            claimed = tiering.wait(patience, START_OUTAGE_US, |status| status.is_claimed).await;
+        }
+        match claimed {
             _ if node.failure.happened() => return Err(node.failure.wait().await),
             Ok(()) => {
                 // The probe and the lifecycle rules lead only to warnings, so the start does not wait for them.

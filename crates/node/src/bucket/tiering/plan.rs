@@ -5,6 +5,7 @@
 
 use super::Completion;
 use crate::bucket::reads;
+use crate::process::machine;
 use crate::settings::Settings;
 use crate::shards::storage::Storage;
 use contract::settings::MIB;
@@ -13,6 +14,8 @@ use model::ShardId;
 use ops::text::bytes;
 use s3::Store;
 use secrets::{keys, random};
+use std::path::Path;
+use storage::bucket::identity::KeyPrint;
 use storage::disk::real::RealDisk;
 use storage::identity::Identity;
 use storage::tiered::{self, TierConfig};
@@ -40,7 +43,10 @@ impl Plan {
         let Some((identity, mut disk)) = storage.tiered() else { return Ok(None) };
         let cache_bytes_max = reads::cache_bytes_max(settings);
         let spare_bytes = storage.shard_tail_bytes_max() / 16;
+        let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
+        let store = Store::open(&settings.store_options())?;
         let owns_key = settings.auth_key_file.is_empty();
+        let master_key = owns_key.then(|| keep_master_key(&settings.data_dir, &store, is_new)).transpose()?;
         let config = TierConfig {
             cluster_id: identity.cluster_id,
             epochs: Vec::new(),
@@ -50,22 +56,30 @@ impl Plan {
             // Copies and read-backs together take at most as much memory as the cache, but at least two parts.
             transfers_max: (cache_bytes_max / PART_BYTES / 2).clamp(1, 6) as usize,
             spare_bytes,
-            master_key: owns_key.then(|| keys::keep_master_key(&settings.data_dir, random::bytes())).transpose()?,
+            master_key,
+            key_print: master_key.map(|key| KeyPrint { hash: keys::fingerprint(&key), is_key_in_bucket: true }),
+            lock: machine::lock_name(&settings.data_dir).unwrap_or_default(),
+            takes_over: settings.tier_take_over,
+            takes_back: settings.tier_take_back,
             find_index: segment_index::start_of_index,
             seed: random::seed(),
         };
-        let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
         let completion = Completion::of(&settings.data_dir);
-        Ok(Some(Plan {
-            store: Store::open(&settings.store_options())?,
-            disk,
-            identity,
-            is_new,
-            completion,
-            cache_bytes_max,
-            config,
-        }))
+        Ok(Some(Plan { store, disk, identity, is_new, completion, cache_bytes_max, config }))
     }
+}
+
+/// Returns the directory's master key. A directory that has lost its key gets the bucket's copy, if there is one.
+fn keep_master_key(dir: &Path, store: &Store, is_new: bool) -> Result<[u8; 32], String> {
+    let path = dir.join(keys::MASTER_KEY_FILE);
+    let mut proposal = random::bytes();
+    if !is_new && !path.exists() {
+        match store.find_master_key().map_err(|error| format!("{} is missing, and {error}", path.display()))? {
+            Some(copy) => proposal = copy,
+            None => tracing::error!("no copy of master.key is left, so older access keys and tokens no longer work"),
+        }
+    }
+    keys::keep_master_key(dir, proposal)
 }
 
 /// The budget that remains beside the largest possible WALs, the disk reserves and the spare file.

@@ -5,6 +5,7 @@
 
 use super::plan::Plan;
 use crate::node::Node;
+use crate::shards::damage;
 use crate::shards::jobs::{Job, answer};
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use model::ShardId;
@@ -30,6 +31,8 @@ pub enum Input {
 pub struct Status {
     pub is_claimed: bool,
     pub is_finished: bool,
+    /// The claim waits, or has waited, for the end of another directory's pulse.
+    pub has_watched: bool,
     pub outage: Option<(u64, StoreError)>,
 }
 
@@ -88,7 +91,8 @@ async fn run(
         if let Err(refusal) = running.route_events() {
             return format!("cannot use {}: {refusal}", plan.store);
         }
-        status.send_modify(|status| status.outage = running.tier.outage());
+        let (outage, has_watched) = (running.tier.outage(), running.tier.has_watched());
+        status.send_modify(|status| (status.outage, status.has_watched) = (outage, has_watched));
     }
 }
 
@@ -105,6 +109,7 @@ impl Running<'_> {
                 Event::CheckpointWanted => node.shards.iter().for_each(|mailbox| mailbox.send(node, Mail::Checkpoint)),
                 Event::Claimed => self.status.send_modify(|status| status.is_claimed = true),
                 Event::Finished => self.status.send_modify(|status| status.is_finished = true),
+                Event::Mended(key) => damage::mended(&node.metrics, key),
                 Event::Warning(text) => tracing::warn!("{text}"),
                 Event::Refused(refusal) => return Err(refusal),
             }

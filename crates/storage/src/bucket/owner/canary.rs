@@ -38,6 +38,11 @@ impl Canary {
         (self.trusted_until_us, self.read_due_us, self.trouble) = (seen_us + TRUST_US, seen_us + READ_US, None);
     }
 
+    /// Makes the next step put the mark.
+    pub fn mark_again(&mut self) {
+        self.marked = None;
+    }
+
     /// Sends the requests that are due. The canary needs no timer, because every look causes a step.
     pub fn step(&mut self, now_us: u64, newest: Option<Head>, requests: &mut Requests) {
         if now_us >= self.read_due_us {

@@ -27,6 +27,8 @@ mod writer;
 pub use terms::{End, Event, OwnerConfig, Tuning};
 
 use super::blobs::BucketBlobs;
+use super::names;
+use super::objects::Claim;
 use super::retry::FOREVER;
 use super::store::{Outcome, Request, RequestId, StoreClient, StoreError};
 use canary::Canary;
@@ -54,6 +56,10 @@ pub struct Owner {
     blobs: BucketBlobs,
     lease: Lease<Guarded>,
     canary: Canary,
+    /// The own claim, once it has landed.
+    claim: Option<Claim>,
+    /// The log is known to hold every frame up to this frame.
+    known_end: Lsn,
     resume: Option<Result<Resume, String>>,
     claim_took_us: u64,
     /// Every earlier owner's lease has expired by this time.
@@ -90,11 +96,41 @@ impl Owner {
             blobs: BucketBlobs::new(!config.nonce, FOREVER).with_part_bytes(config.tuning.part_bytes),
             lease: Lease::new(&config),
             canary: Canary::default(),
+            claim: None,
+            known_end: Lsn(0),
             resume: None,
             claim_took_us: 0,
             answers_from_us: 0,
             is_releasing: false,
             events: planted(Bug::CheckpointListedBeforeClaim).then_some(Event::Claimed).into_iter().collect(),
+        }
+    }
+
+    /// Tells the take-over that a heartbeat has recorded this frame as durable. A shorter log is then damage.
+    pub fn with_known_end(self, known_end: Lsn) -> Owner {
+        Owner { known_end, ..self }
+    }
+
+    /// The keys that a successor would need now, besides the blobs. Empty unless the log is open.
+    pub fn inventory(&self) -> Vec<String> {
+        let (Phase::Writing(writer), epoch) = (&self.phase, self.epoch()) else { return Vec::new() };
+        let log = writer.stored().chain(writer.is_open().then_some((epoch, 1))).map(|place| self.requests.key(place));
+        log.chain([names::claim(self.config.shard, epoch)]).collect()
+    }
+
+    /// Puts the own claim and the mark again, whatever has become of those objects.
+    pub fn mend_claim(&mut self) {
+        let Some(claim) = self.claim else { return };
+        let key = names::claim(claim.shard, claim.epoch);
+        self.requests.forget(Job::MendClaim);
+        self.requests.send(Job::MendClaim, Request::Overwrite { key, parts: vec![claim.encode()] });
+        self.canary.mark_again();
+    }
+
+    /// After this call and a new checkpoint, a successor needs no log object that is stored now.
+    pub fn mend_log(&mut self, now_us: u64) {
+        if let (Phase::Writing(writer), false) = (&mut self.phase, self.is_releasing) {
+            writer.put_anchor(now_us, &mut self.requests);
         }
     }
 
@@ -127,9 +163,9 @@ impl Owner {
         }
     }
 
-    /// Whether trimmed log objects may still exist. A successor would read those objects, so a hand-over should wait.
+    /// Whether a trim or a mend is unfinished. A successor would read those objects, so a hand-over should wait.
     pub fn is_trimming(&self) -> bool {
-        self.lease.has_waiting_actions() || self.requests.is_deleting()
+        self.lease.has_waiting_actions() || self.requests.is_tidying()
     }
 
     /// Closes the answer window, completes the appends, and tells the successor not to wait. Legal in every phase.
@@ -233,8 +269,10 @@ impl Owner {
                 if let Some(claim) = claiming.handle(reply, &mut self.requests)? {
                     self.canary.trust(sent_us);
                     self.answers_from_us = now_us + self.config.tuning.successor_wait_us;
-                    self.phase =
-                        Phase::TakingOver(TakeOver::begin(self.config, claim.tiered_epoch, &mut self.requests));
+                    self.claim = Some(claim);
+                    let take_over =
+                        TakeOver::begin(self.config, claim.tiered_epoch, self.known_end, &mut self.requests);
+                    self.phase = Phase::TakingOver(take_over);
                     self.events.extend((!planted(Bug::CheckpointListedBeforeClaim)).then_some(Event::Claimed));
                 }
             }

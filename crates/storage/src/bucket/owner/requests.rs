@@ -29,6 +29,8 @@ pub(super) enum Job {
     ListClaims,
     ReadClaim(ShardEpoch),
     PutClaim,
+    /// Puts the own claim again, over whatever has become of that object.
+    MendClaim,
     /// Asks for the next epoch's claim. A failed look is not repeated, because the lease sends new looks.
     Look(u64),
     /// Asks for the first claim. Like a look, a failed attempt is not repeated.
@@ -130,8 +132,8 @@ impl Requests {
         }
     }
 
-    pub fn is_deleting(&self) -> bool {
-        self.attempts.tags().any(|attempt| matches!(attempt.job, Job::Delete(_)))
+    pub fn is_tidying(&self) -> bool {
+        self.attempts.tags().any(|attempt| matches!(attempt.job, Job::Delete(_) | Job::MendClaim | Job::PutMark))
     }
 
     /// Ends all attempts of a job. An attempt in flight may still take effect.

@@ -57,15 +57,17 @@ pub(super) struct TakeOver {
     reread: Option<Place>,
     /// The mark proves that the log was unbroken up to this place.
     mark: Option<Place>,
+    /// A heartbeat proves that the log was unbroken up to this frame.
+    known_end: Lsn,
     log: Inherited,
 }
 
 impl TakeOver {
-    pub fn begin(config: OwnerConfig, tiered_epoch: ShardEpoch, requests: &mut Requests) -> TakeOver {
+    pub fn begin(config: OwnerConfig, tiered_epoch: ShardEpoch, known_end: Lsn, requests: &mut Requests) -> TakeOver {
         requests.send(Job::ListLog, Request::List { prefix: names::wals(config.shard), after: None });
         requests.send(Job::ReadMark, Request::Get { key: names::mark(config.shard), span: Span::Whole });
         let (wanted, old_markers, read, at, reread, mark, log) = Default::default();
-        TakeOver { config, tiered_epoch, requests_open: 2, wanted, old_markers, read, at, reread, mark, log }
+        TakeOver { config, tiered_epoch, requests_open: 2, wanted, old_markers, read, at, reread, mark, known_end, log }
     }
 
     pub fn handle(&mut self, reply: Reply) -> Result<(), String> {
@@ -159,6 +161,9 @@ impl TakeOver {
         // Only the walk's first object may start at any frame that the checkpoint holds.
         let expected = if self.log.next == Lsn(0) { head.first.min(from) } else { self.log.next };
         let expected = if is_last { expected.max(from) } else { expected };
+        if head.is_seal() {
+            return Err("`polylog salvage` is repairing the shard. Run that command again if it has ended".to_owned());
+        }
         if head.first != expected {
             let (key, first) = (names::wal(head.shard, head.epoch, head.seq), head.first);
             return Err(format!(
@@ -177,11 +182,11 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Puts a fence at an empty place, unless the checkpoint, the mark or a later object proves that an object existed.
+    /// Puts a fence at an empty place, unless a checkpoint, heartbeat, mark or later object proves the place used.
     fn close_gap(&mut self, place: Place, from: Lsn, requests: &mut Requests) -> Result<(), String> {
         let (epoch, seq) = place;
         let has_witness = self.heads(epoch).any(|head| head.seq.saturating_sub(head.in_flight.into()) > seq);
-        if self.log.next < from || has_witness || Some(place) <= self.mark {
+        if self.log.next < from.max(self.known_end.next()) || has_witness || Some(place) <= self.mark {
             if self.reread.replace(place) == Some(place) {
                 return Err(format!(
                     "{} (the log needs frame {})",

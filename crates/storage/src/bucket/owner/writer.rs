@@ -131,6 +131,18 @@ impl Writer {
         }
     }
 
+    /// The durable objects with frames that no trim has made obsolete.
+    pub fn stored(&self) -> impl Iterator<Item = Place> {
+        self.stored.iter().map(|(place, _)| *place)
+    }
+
+    /// Makes sure that an object follows all stored objects. A take-over after the next checkpoint starts there.
+    pub fn put_anchor(&mut self, now_us: u64, requests: &mut Requests) {
+        if self.staged.is_empty() && self.puts.len() < u8::MAX.into() {
+            self.put(now_us, Kind::Open, requests);
+        }
+    }
+
     pub fn is_flushed(&self) -> bool {
         self.staged.is_empty() && self.puts.is_empty()
     }

@@ -61,6 +61,20 @@ pub struct Survey {
     pub torn_at: Option<(FileName, u64)>,
 }
 
+impl Survey {
+    /// The slots that a segment of this epoch may have borrowed: those without a needed frame, and not reused since.
+    pub fn may_be_lent(&self, epoch: ShardEpoch) -> impl Iterator<Item = u32> {
+        let life = |found: &SlotFound| match found.page {
+            Some(SlotPage::Header(header, _)) => header.life,
+            _ => Life::NONE,
+        };
+        // The youngest slot proves where the WAL ends.
+        let youngest = self.slots.iter().map(life).max();
+        let is_old = move |life: Life| life != Life::NONE && life.epoch <= epoch && Some(life) != youngest;
+        self.slots.iter().filter(move |found| found.holds.is_none() && is_old(life(found))).map(|found| found.slot)
+    }
+}
+
 /// The parameters of a survey.
 #[derive(Clone, Copy, Debug)]
 pub struct SurveyRequest<'a> {

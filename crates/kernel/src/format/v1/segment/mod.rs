@@ -226,6 +226,29 @@ impl BlockLocation {
 }
 
 impl SegmentIndex {
+    /// Adds a run for the offsets `first..end` to an index that stands in for a lost index. Runs must come in order.
+    pub(crate) fn push_unreadable(
+        &mut self,
+        partition: PartitionId,
+        (first, end): (Offset, Offset),
+        timestamp_ms: i64,
+    ) {
+        self.runs.push(Run {
+            partition,
+            first_offset: first,
+            last_offset: Offset(end.0 - 1),
+            stored_offset: first,
+            // Retention by size would remove a block without bytes at once.
+            bytes: 1,
+            max_timestamp_ms: timestamp_ms,
+            block_first: self.blocks.len() as u32,
+            block_count: 1,
+            repeated: 0,
+        });
+        let place = BlockLocation(DATA_START);
+        self.blocks.push(Block { first_offset: first, place, bytes: 1, crc: 0, max_timestamp_ms: timestamp_ms });
+    }
+
     /// Total WAL slot bytes that the segment pins.
     pub fn slot_bytes(&self) -> u64 {
         self.slots.iter().map(|lent| lent.bytes).sum()

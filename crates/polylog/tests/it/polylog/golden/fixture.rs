@@ -141,7 +141,7 @@ pub fn succeed(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-fn read_files(root: &Path) -> Files {
+pub fn read_files(root: &Path) -> Files {
     let (mut files, mut paths) = (Files::new(), vec![root.to_owned()]);
     while let Some(path) = paths.pop() {
         if path.is_dir() {

@@ -9,7 +9,7 @@
 //! ```
 
 mod clients;
-mod fixture;
+pub(super) mod fixture;
 mod format_2;
 mod kinds;
 mod newer;

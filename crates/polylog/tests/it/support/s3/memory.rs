@@ -31,6 +31,11 @@ impl MemoryBucket {
         env(URL.to_owned(), format!("http://{}", self.address))
     }
 
+    /// Changes the objects behind the back of the nodes.
+    pub fn change<T>(&self, change: impl FnOnce(&mut Objects) -> T) -> T {
+        change(&mut self.objects.lock().unwrap())
+    }
+
     pub fn objects(&self) -> Objects {
         self.objects.lock().unwrap().clone()
     }

@@ -1,10 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog salvage DIR --out NEW` copies all intact data into a new directory and lists exactly what is lost.
+//! Saves all intact data of damaged shards, and lists exactly what is lost. Every way to accept a loss comes here.
 //!
 //! Owns: the choice and order of sources.
-//! Must not know: file layouts.
+//! Must not know: file layouts, or where the shards are stored.
 //!
-//! The old directory stays unchanged, and normal recovery opens the new directory. Exit codes: 0 nothing lost, 1 data
+//! ```text
+//! a directory          (directory.rs) -> a new directory, with every segment rewritten
+//! a cluster's bucket   (cluster.rs)   -> the same bucket, beside the intact segments
+//! a tiered backup      (backup.rs)    -> a new directory, beside the intact segments
+//! ```
+//! The result is one base checkpoint for each shard, which normal recovery opens. Exit codes: 0 nothing lost, 1 data
 //! lost, 2 could not run.
 //!
 //! Rules:
@@ -16,13 +21,16 @@
 //! 4. Records whose topic name is lost go to a topic named `salvaged-...` with unlimited retention.
 //! 5. The loss is a partition's offset range minus the saved offsets. If the range is unknown, the report names the
 //!    damaged file.
-//!
-//! The new directory holds the rewritten segments, one more segment for WAL records, and a base checkpoint before
-//! frame 1. Its identity tells the next start to create the WALs. The identity is written last, so no broker opens an
-//! incomplete directory.
+
+pub(crate) mod backup;
+mod bucket_log;
+pub mod cluster;
+mod directory;
+
+pub use directory::run;
 
 use super::batches::{self, IntactBatch};
-use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
+use super::directory::{blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
 use super::fsck::partition_name;
 use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
@@ -34,8 +42,8 @@ use kernel::coordinator::{Coordinator, Decision, Note};
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Entry};
-use kernel::format::v1::object::{Compacted, Object, hosted_of};
-use kernel::format::v1::segment::{SHARED, salvage_index};
+use kernel::format::v1::object::{Compacted, Object, encode_compacted, hosted_of, key_compacted};
+use kernel::format::v1::segment::{Run, SHARED, SegmentIndex, salvage_index};
 use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::segments::checkpoint::{LoadedCheckpoints, load};
 use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
@@ -43,30 +51,28 @@ use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
-use model::limits::{BATCH_BYTES_MAX, PAGE_BYTES};
-use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened};
+use model::limits::BATCH_BYTES_MAX;
+use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened, blob_number};
 use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId, crc};
 use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use storage::bucket::names;
-use storage::disk::real::{DirLock, RealDisk};
-use storage::disk::{DirName, Disk, FileName, list, read_all};
-use storage::identity;
+use storage::disk::{DirName, Disk, FileName, read_all};
 use storage::local::blobs::LocalBlobs;
-use storage::local::wal::offline::read_for_salvage;
-use storage::local::wal::slot::{self, SlotPage};
-use storage::local::wal::survey::{SurveyRequest, survey};
+use storage::local::wal::offline::Salvaged;
 use storage::tiered::stub::WithStubs;
 
 /// Skip this many ids, because some assigned ids may have left no trace.
 const IDS_LEFT_OUT: u64 = 1_000_000;
 
+const REBUILT: &str = "topics, partitions and producers stored only there are rebuilt where possible";
+
 /// The saved and lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SalvageReport {
     pub source: String,
+    /// Empty if nothing was written.
     pub target: String,
     pub topics: u64,
     pub partitions: u64,
@@ -90,44 +96,75 @@ pub struct LostRange {
     pub to: Offset,
 }
 
-/// Copies the intact data of `source` into `target`, which must be missing or empty.
-pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<SalvageReport, CannotRun> {
-    let directory = Directory::open(source)?;
-    let is_free = match std::fs::read_dir(target) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
-    if !is_free {
-        return Err(CannotRun(format!("{} exists and is not an empty directory", target.display())));
-    }
-    let mut report = SalvageReport {
-        source: source.display().to_string(),
-        target: target.display().to_string(),
-        findings: directory.findings.clone(),
-        ..SalvageReport::default()
-    };
-    let mut shards = Vec::new();
-    for shard in directory.shards() {
-        shards.push(ShardSalvage::read(&directory, shard, coordinators, &mut report)?);
-    }
-    mend_catalog(&mut shards, &directory, &mut report)?;
-    mend_namespaces(&mut shards, &mut report);
+/// The place that holds the damaged shards.
+trait Source {
+    fn shard_count(&self) -> u32;
 
-    let lock = DirLock::take(target).map_err(|error| CannotRun(error.to_string()))?;
-    let open = || RealDisk::open(target).map_err(|error| CannotRun(error.to_string()));
-    for shard in &mut shards {
-        shard.write(&directory, &mut LocalBlobs::new(open()?), &mut report)?;
+    /// Shows the segments and checkpoints.
+    fn disk(&mut self) -> &mut dyn Disk;
+
+    /// Returns the intact frames of a shard's log, and the highest epoch of that log.
+    fn log(&mut self, start: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun>;
+
+    /// Whether recovery would pass over a damaged checkpoint, because the log is intact from `start` on.
+    fn is_log_enough(&mut self, _start: LogStart<'_>) -> bool {
+        false
     }
-    identity::open(&mut open()?, directory.cluster_id, directory.shard_count)
-        .map_err(|error| CannotRun(error.to_string()))?;
-    for shard in &shards {
-        prove(&mut LocalBlobs::new(open()?), shard)?;
-    }
-    secrets::keys::copy_master_key(source, target).map_err(CannotRun)?;
-    drop(lock);
+}
+
+/// The place in a shard's log at which the checkpoints end.
+#[derive(Clone, Copy)]
+struct LogStart<'a> {
+    shard: ShardId,
+    epoch: ShardEpoch,
+    from: Lsn,
+    /// The WAL slots that belong to segments.
+    lent: &'a BTreeSet<u32>,
+}
+
+/// The relation between the saved shard and its source.
+#[derive(Clone, Copy)]
+enum Output {
+    /// Every segment is rewritten under its own name, and the log begins anew.
+    Copy,
+    /// Intact segments stay. New blobs belong to this unused epoch, and the log goes on after its last frame.
+    Beside(ShardEpoch),
+}
+
+type Batches = Vec<(PartitionId, IntactBatch)>;
+
+/// Stores a new segment.
+type Put<'a> = &'a mut dyn FnMut(BlobName, Vec<Bytes>) -> Result<(), CannotRun>;
+
+/// A saved shard whose new segments are stored, but not yet its checkpoint.
+struct Saved {
+    checkpoint: BlobName,
+    parts: Vec<Bytes>,
+    /// The source's segments that the checkpoint lists.
+    kept: Vec<BlobName>,
+    /// The first frame after the checkpoint.
+    next: Lsn,
+}
+
+/// Recreates the objects that the shards know of each other.
+fn mend(shards: &mut [ShardSalvage], source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
+    mend_catalog(shards, source.disk(), report)?;
+    mend_namespaces(shards, report);
     report.topics = shards.iter().map(|shard| shard.state.topics.all().count() as u64).sum();
     report.partitions = shards.iter().map(|shard| shard.state.partitions.len() as u64).sum();
-    Ok(report)
+    Ok(())
+}
+
+/// Reads and mends the state of all shards.
+fn read_all_shards(
+    source: &mut dyn Source,
+    coordinators: Coordinators,
+    report: &mut SalvageReport,
+) -> Result<Vec<ShardSalvage>, CannotRun> {
+    let all = (0..source.shard_count()).map(|shard| ShardSalvage::read(source, ShardId(shard), coordinators, report));
+    let mut shards = all.collect::<Result<Vec<_>, _>>()?;
+    mend(&mut shards, source, report)?;
+    Ok(shards)
 }
 
 /// One shard's recovered state and record sources.
@@ -141,6 +178,8 @@ struct ShardSalvage {
     lsn: Lsn,
     /// The highest frame in any checkpoint, intact or not. The WAL may lack earlier frames.
     lsn_reached: Lsn,
+    /// The last frame that was durable, lost or not.
+    log_end: Lsn,
     /// Part of the state is lost.
     state_is_damaged: bool,
     /// Segments that the checkpoint names.
@@ -155,43 +194,40 @@ struct ShardSalvage {
 impl ShardSalvage {
     /// Loads the checkpoints and replays the WAL as far as possible.
     fn read(
-        directory: &Directory,
+        source: &mut dyn Source,
         shard: ShardId,
         coordinators: Coordinators,
         report: &mut SalvageReport,
     ) -> Result<ShardSalvage, CannotRun> {
-        refuse_newer_segments(directory, shard)?;
-        let mut disk = directory.disk()?;
+        refuse_newer_segments(source.disk(), shard)?;
         let mut one = ShardSalvage {
             coordinators,
             shard,
-            shard_count: directory.shard_count,
+            shard_count: source.shard_count(),
             state: State::new(Catalog::of_cell(shard), Vec::new()),
             epoch: ShardEpoch(0),
             lsn: Lsn(0),
             lsn_reached: Lsn(0),
+            log_end: Lsn(0),
             state_is_damaged: false,
             listed: BTreeSet::new(),
             checkpoint_highest: 0,
             compacted: BTreeMap::new(),
             from_log: BTreeMap::new(),
         };
-        one.read_checkpoints(directory, &mut disk, report)?;
-        one.read_log(directory, &mut disk, report)?;
+        one.read_checkpoints(source, report)?;
+        one.read_log(source, report)?;
         Ok(one)
     }
 
     /// Loads the state of the checkpoints.
-    fn read_checkpoints(
-        &mut self,
-        directory: &Directory,
-        disk: &mut dyn Disk,
-        report: &mut SalvageReport,
-    ) -> Result<(), CannotRun> {
+    fn read_checkpoints(&mut self, source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
         let mut objects: BTreeMap<ObjectKey, Vec<u8>> = BTreeMap::new();
         let mut certain: BTreeSet<u64> = BTreeSet::new();
         let mut certain_highest = 0;
-        if let Ok(loaded) = load(&mut LocalBlobs::new(directory.disk()?), self.shard) {
+        let chain = load(&mut LocalBlobs::new(source.disk()), self.shard);
+        let broken = chain.as_ref().err().cloned();
+        if let Ok(loaded) = chain {
             refuse_newer(self.shard, &loaded, std::iter::empty(), self.coordinators)?;
             (objects, self.lsn, self.epoch) = (loaded.objects, loaded.lsn, loaded.epoch);
             self.lsn_reached = self.lsn;
@@ -199,13 +235,9 @@ impl ShardSalvage {
             certain.extend(loaded.leftovers);
             certain_highest = loaded.number.unwrap_or(0);
             certain.extend(loaded.chain);
-            let (shard, cluster_id, from) = (self.shard, directory.cluster_id, loaded.lsn.next());
-            let files = blobs_of(disk, self.shard, BlobKind::Segment)?;
-            let lent = &lent_to(&mut LocalBlobs::new(directory.disk()?), &files, &self.listed);
-            let question =
-                SurveyRequest { shard, cluster_id, from, may_be_new: !directory.made && from == Lsn(1), lent };
             if let Some(passed) = loaded.passed_over
-                && survey(disk, question).is_ok()
+                && let lent = &self.lent(source.disk())?
+                && source.is_log_enough(self.log_start(lent))
             {
                 certain.insert(passed.number);
                 let consequence = "nothing is lost: the previous checkpoint and the WAL are intact";
@@ -217,7 +249,7 @@ impl ShardSalvage {
                 ));
             }
         }
-        let mut bases_seen = !certain.is_empty();
+        let (mut bases_seen, disk) = (!certain.is_empty(), source.disk());
         for (name, length) in blobs_of(disk, self.shard, BlobKind::Checkpoint)? {
             self.checkpoint_highest = self.checkpoint_highest.max(name.number);
             if certain.contains(&name.number) || name.number < certain_highest {
@@ -245,9 +277,7 @@ impl ShardSalvage {
                         )));
                     }
                     FormatError::Damaged { at, why } => {
-                        let consequence =
-                            "topics, partitions and producers stored only here are rebuilt where possible";
-                        report.findings.push(Finding::damage(name, *at, why, consequence));
+                        report.findings.push(Finding::damage(name, *at, why, REBUILT));
                         self.state_is_damaged = true;
                     }
                 }
@@ -269,6 +299,11 @@ impl ShardSalvage {
                     None => objects.remove(&key),
                 };
             }
+        }
+        // Intact files can still lack a link of their chain.
+        if let Some(OpenError::Corrupt(corrupt)) = broken.filter(|_| !self.state_is_damaged) {
+            report.findings.push(Finding::damage(corrupt.name, corrupt.at, corrupt.why, REBUILT));
+            self.state_is_damaged = true;
         }
         if !bases_seen && self.checkpoint_highest > 0 {
             self.state_is_damaged = true;
@@ -330,17 +365,16 @@ impl ShardSalvage {
     /// Recreates partitions that survive only as records.
     fn host_orphans(
         &mut self,
-        directory: &Directory,
+        disk: &mut dyn Disk,
         damaged: &BTreeSet<ShardId>,
         report: &mut SalvageReport,
     ) -> Result<(), CannotRun> {
-        let mut disk = directory.disk()?;
         let mut orphans: BTreeSet<PartitionId> = BTreeSet::new();
-        for (name, length) in blobs_of(&mut disk, self.shard, BlobKind::Segment)? {
-            let index = match segment_index::load(&mut LocalBlobs::new(directory.disk()?), name, length) {
+        for (name, length) in blobs_of(disk, self.shard, BlobKind::Segment)? {
+            let index = match segment_index::load(&mut LocalBlobs::new(&mut *disk), name, length) {
                 Ok(index) => index,
                 Err(_) => {
-                    let mut read = |file, at, bytes| read_block(&mut disk, file, at, bytes).ok();
+                    let mut read = |file, at, bytes| read_block(disk, file, at, bytes).ok();
                     // `read_segment` reports unreadable segments.
                     let Ok((index, _)) = salvage_index(name, length, &mut read) else { continue };
                     index
@@ -368,21 +402,23 @@ impl ShardSalvage {
         Ok(())
     }
 
-    /// Replays the intact WAL frames and collects their batches.
-    fn read_log(
-        &mut self,
-        directory: &Directory,
-        disk: &mut dyn Disk,
-        report: &mut SalvageReport,
-    ) -> Result<(), CannotRun> {
-        let dir = DirName::Wal(self.shard);
-        self.read_epochs(disk, dir)?;
-        let (shard, cluster_id) = (self.shard, directory.cluster_id);
-        // Lent slots are read with their segments. Most slots of a large directory are lent.
+    /// The WAL slots that are read with their segments. Most slots of a large directory are lent.
+    fn lent(&self, disk: &mut dyn Disk) -> Result<BTreeSet<u32>, CannotRun> {
         let files = blobs_of(disk, self.shard, BlobKind::Segment)?;
-        let lent = &lent_to(&mut LocalBlobs::new(directory.disk()?), &files, &self.listed);
-        let question = SurveyRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
-        let found = read_for_salvage(disk, question).map_err(|error| CannotRun(error.to_string()))?;
+        Ok(lent_to(&mut LocalBlobs::new(disk), &files, &self.listed))
+    }
+
+    fn log_start<'a>(&self, lent: &'a BTreeSet<u32>) -> LogStart<'a> {
+        LogStart { shard: self.shard, epoch: self.epoch, from: self.lsn_reached.next(), lent }
+    }
+
+    /// Replays the intact WAL frames and collects their batches.
+    fn read_log(&mut self, source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
+        let (shard, dir, lent) = (self.shard, DirName::Wal(self.shard), self.lent(source.disk())?);
+        let (found, epoch) = source.log(self.log_start(&lent))?;
+        self.epoch = self.epoch.max(epoch);
+        let ends = found.frames.iter().map(|(lsn, _)| *lsn).chain(found.lost.iter().map(|lost| lost.last));
+        self.log_end = ends.fold(self.lsn_reached, Lsn::max);
         for note in found.notes {
             let consequence = "any durable frames lost here are listed separately";
             report.findings.push(Finding::note(note.name, note.at, note.why, consequence));
@@ -394,6 +430,8 @@ impl ShardSalvage {
             let consequence =
                 "their contents are unknown; records are listed as lost only where later frames reveal a gap";
             report.findings.push(Finding::damage(&lost.place.name, lost.place.at, what, consequence));
+            // The lost frames may have created the partitions of records that survive.
+            self.state_is_damaged = true;
         }
         let frames = found.frames.iter().map(|(lsn, body)| (*lsn, body));
         refuse_newer(shard, &LoadedCheckpoints::default(), frames, self.coordinators)?;
@@ -437,18 +475,6 @@ impl ShardSalvage {
         Ok(())
     }
 
-    /// Finds the WAL's highest epoch, which the new directory must exceed.
-    fn read_epochs(&mut self, disk: &mut dyn Disk, dir: DirName) -> Result<(), CannotRun> {
-        for (file, _) in list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
-            if let Ok(page) = read_all(disk, file, 0, PAGE_BYTES as u64)
-                && let SlotPage::Header(header, _) = slot::decode(&page)
-            {
-                self.epoch = self.epoch.max(header.life.epoch);
-            }
-        }
-        Ok(())
-    }
-
     fn apply(&mut self, lsn: Lsn, record: &Entry) {
         match record {
             // Skip appends that the state already has: a frame can be older than a partly recovered checkpoint.
@@ -475,19 +501,28 @@ impl ShardSalvage {
         beside.machine.apply(note);
     }
 
-    /// Writes all intact records as segments, then the checkpoint that lists them.
+    /// Writes the intact records as segments, and returns the checkpoint that lists them.
     fn write(
         &mut self,
-        directory: &Directory,
-        target: &mut dyn Blobs,
+        disk: &mut dyn Disk,
+        output: Output,
+        put: Put<'_>,
         report: &mut SalvageReport,
-    ) -> Result<(), CannotRun> {
-        let mut disk = directory.disk()?;
+    ) -> Result<Saved, CannotRun> {
+        if let Output::Beside(epoch) = output {
+            self.epoch = epoch;
+        }
+        let (shard, mut kept) = (self.shard, Vec::new());
+        // A copy keeps the number that its source had.
+        let name_of = |kind, copied: u64, written_count: usize| match output {
+            Output::Copy => BlobName { shard, kind, number: copied },
+            Output::Beside(epoch) => BlobName { shard, kind, number: blob_number(epoch, written_count as u32 + 1) },
+        };
         let mut covered = OffsetCoverage::default();
         let mut segments = Vec::new();
-        let mut files = blobs_of(&mut disk, self.shard, BlobKind::Segment)?;
+        let mut files = blobs_of(disk, self.shard, BlobKind::Segment)?;
         files.sort_by_key(|(name, _)| (!self.listed.contains(&name.number), name.number));
-        let evicted = evicted_of(&mut disk, self.shard)?;
+        let evicted = evicted_of(disk, self.shard)?;
         for name in &evicted {
             let advice = format!("to include these records, download {} to {name} and repeat", names::blob(*name));
             report.findings.push(Finding::damage(name, None, "the segment is only in the bucket", advice));
@@ -507,50 +542,76 @@ impl ShardSalvage {
         }
         for (name, length) in files {
             highest = highest.max(name.number);
-            let batches = self.read_segment(directory, &mut disk, name, length, &mut covered, report)?;
-            if self.write_segment(target, name, batches, &covered, report)? {
+            let (batches, intact) = self.read_segment(disk, name, length, &mut covered, report)?;
+            if let (Some(index), Output::Beside(_)) = (intact, output) {
+                self.live_runs(&index).for_each(|run| covered.seal(run));
+                report.bytes += index.data_bytes;
+                kept.push(name);
+                continue;
+            }
+            let name = name_of(BlobKind::Segment, name.number, segments.len());
+            if self.write_segment(put, name, batches, &covered, report)? {
                 segments.push(name.number);
             }
         }
         let batches = self.read_rest(&mut covered);
-        let name = BlobName { shard: self.shard, kind: BlobKind::Segment, number: highest + 1 };
-        if self.write_segment(target, name, batches, &covered, report)? {
+        let name = name_of(BlobKind::Segment, highest + 1, segments.len());
+        if self.write_segment(put, name, batches, &covered, report)? {
             segments.push(name.number);
         }
         report.records += covered.saved;
         self.list_lost(&covered, report);
 
-        let number = self.checkpoint_highest + 1;
-        let objects = self.state.objects().into_iter().map(|(key, value)| (key, Some(value))).collect();
-        let work = Work::EncodeCheckpoint(CheckpointPlan {
-            shard: self.shard,
-            number,
-            is_base: true,
-            base_number: number,
-            previous: None,
-            epoch: self.epoch,
-            lsn: Lsn(0),
-            segments,
-            objects,
-        });
-        if let WorkDone::Checkpoint { parts, .. } = work.run() {
-            put(target, BlobName { shard: self.shard, kind: BlobKind::Checkpoint, number }, parts)?;
-        }
-        Ok(())
+        segments.extend(kept.iter().map(|name| name.number));
+        segments.sort_unstable();
+        let checkpoint = name_of(BlobKind::Checkpoint, self.checkpoint_highest + 1, 0);
+        let (lsn, parts) = self.encode_checkpoint(checkpoint.number, output, segments);
+        Ok(Saved { checkpoint, parts, kept, next: lsn.next() })
     }
 
-    /// Returns a segment's intact, live batches that no earlier source supplied.
+    /// Returns the last frame of the new base checkpoint, and its bytes.
+    fn encode_checkpoint(&self, number: u64, output: Output, segments: Vec<u64>) -> (Lsn, Vec<Bytes>) {
+        let mut objects: Vec<_> = self.state.objects().into_iter().map(|(key, value)| (key, Some(value))).collect();
+        let mut lsn = Lsn(0);
+        if let Output::Beside(_) = output {
+            // A segment that stays may hold runs that a compaction has replaced.
+            let rows = self.compacted.iter().filter(|(id, _)| self.state.partitions.get(**id).is_some());
+            objects.extend(rows.map(|(id, row)| (key_compacted(*id), Some(encode_compacted(row)))));
+            lsn = self.log_end;
+        }
+        let (shard, epoch, base_number, previous) = (self.shard, self.epoch, number, None);
+        let plan =
+            CheckpointPlan { shard, number, is_base: true, base_number, previous, epoch, lsn, segments, objects };
+        let WorkDone::Checkpoint { parts, .. } = Work::EncodeCheckpoint(plan).run() else {
+            unreachable!("the work yields a checkpoint")
+        };
+        (lsn, parts)
+    }
+
+    /// The runs of a segment that recovery would give to their partitions.
+    fn live_runs<'a>(&'a self, index: &'a SegmentIndex) -> impl Iterator<Item = &'a Run> {
+        index.runs.iter().filter(|run| {
+            let is_replaced = |row: &Compacted| row.replaces(index.number, run.first_offset);
+            self.state.partitions.get(run.partition).is_some_and(|partition| run.last_offset >= partition.start)
+                && !self.compacted.get(&run.partition).is_some_and(is_replaced)
+        })
+    }
+
+    /// Returns a segment's intact, live batches that no earlier source supplied, and the index of a segment that can
+    /// stay as it is.
     fn read_segment(
         &self,
-        directory: &Directory,
         disk: &mut dyn Disk,
         name: BlobName,
         length: u64,
         covered: &mut OffsetCoverage,
         report: &mut SalvageReport,
-    ) -> Result<Vec<(PartitionId, IntactBatch)>, CannotRun> {
+    ) -> Result<(Batches, Option<SegmentIndex>), CannotRun> {
         let is_listed = self.listed.contains(&name.number);
-        let index = match segment_index::load(&mut LocalBlobs::new(directory.disk()?), name, length) {
+        let loaded = segment_index::load(&mut LocalBlobs::new(&mut *disk), name, length);
+        let may_stay =
+            is_listed && loaded.as_ref().is_ok_and(|index| !self.live_runs(index).any(|run| covered.overlaps(run)));
+        let index = match loaded {
             Ok(index) => index,
             Err(error) => {
                 let (at, why) = place_of(&error);
@@ -565,7 +626,7 @@ impl ShardSalvage {
                     let finding = Finding::damage(name, at, why, consequence);
                     let matters = is_listed || self.state_is_damaged;
                     report.findings.push(Finding { is_damage: matters, ..finding });
-                    let Ok((index, _)) = saved else { return Ok(Vec::new()) };
+                    let Ok((index, _)) = saved else { return Ok((Vec::new(), None)) };
                     index
                 }
             }
@@ -605,14 +666,14 @@ impl ShardSalvage {
                 let file = block.file(name);
                 // An unlisted segment no longer owns its slots, and the WAL may have reused them.
                 let is_its = is_listed || block.place.slot().is_none();
-                let walk = walks.entry(number).or_insert_with(|| {
-                    match read_block(disk, file, block.pos(), u64::from(block.bytes)) {
-                        Ok(block_bytes) => batches::walk(&block_bytes, expected),
-                        Err(error) => {
-                            batches::Walk { faults: vec![(0, error.to_string())], ..batches::Walk::default() }
-                        }
-                    }
-                });
+                let mut read = || match read_block(disk, file, block.pos(), u64::from(block.bytes)) {
+                    Ok(block_bytes) => batches::walk(&block_bytes, expected),
+                    Err(error) => batches::Walk { faults: vec![(0, error.to_string())], ..batches::Walk::default() },
+                };
+                // A download may damage bytes, so only a second read proves the damage.
+                let walk = walks
+                    .entry(number)
+                    .or_insert_with(|| Some(read()).filter(|walk| walk.faults.is_empty()).unwrap_or_else(read));
                 for (pos, what) in walk.faults.iter().filter(|_| is_its) {
                     let what =
                         format!("{what} ({} offsets {first}..{end})", partition_name(Some(&self.state), run.partition));
@@ -634,7 +695,8 @@ impl ShardSalvage {
                 }
             }
         }
-        Ok(batches)
+        let is_intact = may_stay && walks.values().all(|walk| walk.faults.is_empty());
+        Ok((batches, is_intact.then_some(index)))
     }
 
     /// Returns the WAL batches that the segments lack, plus an empty batch for each lost partition end. Finalizes
@@ -674,7 +736,7 @@ impl ShardSalvage {
     /// Writes a segment. Returns `false` if `batches` is empty.
     fn write_segment(
         &self,
-        target: &mut dyn Blobs,
+        put: Put<'_>,
         name: BlobName,
         mut batches: Vec<(PartitionId, IntactBatch)>,
         covered: &OffsetCoverage,
@@ -712,7 +774,7 @@ impl ShardSalvage {
         let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
         let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, pieces, lent, shared_bytes_min, indexed });
         if let WorkDone::Segment { parts, .. } = work.run() {
-            put(target, name, parts)?;
+            put(name, parts)?;
         }
         Ok(true)
     }
@@ -747,6 +809,20 @@ impl OffsetCoverage {
         self.saved += to.0 - from.0;
         add(ranges, from, to);
         true
+    }
+
+    fn overlaps(&self, run: &Run) -> bool {
+        let last =
+            self.saved_ranges.get(&run.partition).and_then(|ranges| ranges.range(..=run.last_offset).next_back());
+        last.is_some_and(|(_, end)| *end > run.first_offset)
+    }
+
+    /// Claims a whole run that stays, so that no other source fills the gaps in that run.
+    fn seal(&mut self, run: &Run) {
+        let ranges = self.saved_ranges.entry(run.partition).or_default();
+        let inner = ranges.extract_if(run.first_offset..=run.last_offset, |_, _| true);
+        let end = inner.map(|(_, end)| end).fold(run.last_offset.plus(1), Offset::max);
+        add(ranges, run.first_offset, end);
     }
 
     fn known(&mut self, partition: PartitionId, from: Offset, to: Offset) {
@@ -803,11 +879,7 @@ fn add(ranges: &mut BTreeMap<Offset, Offset>, from: Offset, to: Offset) {
 }
 
 /// Repairs damaged state: recreates missing partitions and topics from each other, and prevents id reuse.
-fn mend_catalog(
-    shards: &mut [ShardSalvage],
-    directory: &Directory,
-    report: &mut SalvageReport,
-) -> Result<(), CannotRun> {
+fn mend_catalog(shards: &mut [ShardSalvage], disk: &mut dyn Disk, report: &mut SalvageReport) -> Result<(), CannotRun> {
     if !shards.iter().any(|one| one.state_is_damaged) {
         return Ok(());
     }
@@ -841,7 +913,7 @@ fn mend_catalog(
     // A partition without a topic was deleted, unless the shard that issued the partition's id has lost state.
     let damaged: BTreeSet<ShardId> = shards.iter().filter(|one| one.state_is_damaged).map(|one| one.shard).collect();
     for one in shards.iter_mut() {
-        one.host_orphans(directory, &damaged, report)?;
+        one.host_orphans(disk, &damaged, report)?;
     }
     mend_topics(shards, &topics, &damaged, report);
     let partitions: Vec<PartitionId> = shards
@@ -1009,15 +1081,15 @@ fn put(target: &mut dyn Blobs, name: BlobName, parts: Vec<Bytes>) -> Result<(), 
     target.submit(BlobTag(0), BlobOp::Put { name, parts });
     match target.wait_done() {
         (_, BlobDone::Put(Ok(()))) => Ok(()),
-        (_, BlobDone::Put(Err(error))) => Err(CannotRun(format!("the new directory cannot be written: {error}"))),
-        (_, other) => Err(CannotRun(format!("the new directory cannot be written: {other:?}"))),
+        (_, BlobDone::Put(Err(error))) => Err(CannotRun(format!("the saved data cannot be written: {error}"))),
+        (_, other) => Err(CannotRun(format!("the saved data cannot be written: {other:?}"))),
     }
 }
 
 /// Verifies a new shard by opening it as recovery would.
 fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
     let config = ShardConfig { shard: one.shard, shard_count: one.shard_count, ..ShardConfig::default() };
-    let refused = |error| CannotRun(format!("bug in salvage: the new directory does not open: {error:?}"));
+    let refused = |error| CannotRun(format!("bug in salvage: the saved shard does not open: {error:?}"));
     let loaded = Loaded::load(&config, blobs).map_err(refused)?;
     let opened = WalOpened {
         epoch: ShardEpoch(one.epoch.0.saturating_add(1)),
@@ -1027,14 +1099,14 @@ fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
         torn_at: None,
     };
     let machines = one.state.coordinators.keys().copied().map(|which| machine(which, one.coordinators));
-    Shard::open(config, loaded, opened, machines.collect(), Now::default()).map_err(refused)?;
-    Ok(())
+    let shard = Shard::open(config, loaded, opened, machines.collect(), Now::default()).map_err(refused)?;
+    shard.damage().next().map_or(Ok(()), |corrupt| Err(refused(OpenError::Corrupt(corrupt.clone()))))
 }
 
 /// Reads the index of every segment and stub, so that a newer format stops the salvage before its first write.
-fn refuse_newer_segments(directory: &Directory, shard: ShardId) -> Result<(), CannotRun> {
-    let files = blobs_of(&mut WithStubs::new(directory.disk()?), shard, BlobKind::Segment);
-    let mut blobs = LocalBlobs::new(WithStubs::new(directory.disk()?));
+fn refuse_newer_segments(disk: &mut dyn Disk, shard: ShardId) -> Result<(), CannotRun> {
+    let files = blobs_of(&mut WithStubs::new(&mut *disk), shard, BlobKind::Segment);
+    let mut blobs = LocalBlobs::new(WithStubs::new(disk));
     // The salvage itself reports a damaged stub, or an unreadable folder.
     for (name, length) in files.unwrap_or_default() {
         if let Err(error @ OpenError::Newer { .. }) = segment_index::load(&mut blobs, name, length) {
@@ -1102,13 +1174,14 @@ impl SalvageReport {
             let records = count(lost.to.0 - lost.from.0, "record");
             text.push_str(&format!("lost: {} offsets {}..{} ({records})\n", lost.name, lost.from, lost.to));
         }
+        let place = if self.target.is_empty() { String::new() } else { format!(" to {}", self.target) };
         text.push_str(&format!(
-            "saved {}, {}, {} ({}) to {}\n",
+            "{} {}, {}, {} ({}){place}\n",
+            if place.is_empty() { "intact:" } else { "saved" },
             count(self.topics, "topic"),
             count(self.partitions, "partition"),
             count(self.records, "record"),
             bytes(self.bytes),
-            self.target,
         ));
         let lost: u64 = self.lost.iter().map(|lost| lost.to.0 - lost.from.0).sum();
         text.push_str(&match (lost, self.damage_count()) {
@@ -1116,6 +1189,9 @@ impl SalvageReport {
             (0, _) => "no record is known to be lost; see the damage above\n".to_owned(),
             (lost, _) => format!("{} records are lost\n", thousands(lost)),
         });
+        if self.target.is_empty() && !self.findings.is_empty() {
+            text.push_str("Nothing was changed. Restore the named objects, or repeat with --accept-loss.\n");
+        }
         text
     }
 

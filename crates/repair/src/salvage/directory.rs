@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog salvage DIR --out NEW` copies all intact data into a new directory. The old directory stays unchanged.
+//!
+//! Owns: the local WAL as a source, and the files of the new directory.
+//!
+//! The new directory holds the rewritten segments, one more segment for WAL records, and a base checkpoint before
+//! frame 1. Its identity tells the next start to create the WALs. The identity is written last, so no broker opens an
+//! incomplete directory.
+
+use super::{LogStart, Output, SalvageReport, Source, prove, put, read_all_shards};
+use crate::directory::Directory;
+use crate::{CannotRun, Coordinators};
+use model::limits::PAGE_BYTES;
+use model::{Lsn, ShardEpoch};
+use secrets::keys::{MASTER_KEY_FILE, copy_master_key};
+use std::path::Path;
+use storage::disk::real::{DirLock, RealDisk};
+use storage::disk::{DirName, Disk, list, read_all};
+use storage::identity;
+use storage::local::blobs::LocalBlobs;
+use storage::local::wal::offline::{Salvaged, read_for_salvage};
+use storage::local::wal::slot::{self, SlotPage};
+use storage::local::wal::survey::{SurveyRequest, survey};
+
+/// Copies the intact data of `source` into `target`, which must be missing or empty.
+pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<SalvageReport, CannotRun> {
+    let directory = Directory::open(source)?;
+    let is_free = match std::fs::read_dir(target) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    if !is_free {
+        return Err(CannotRun(format!("{} exists and is not an empty directory", target.display())));
+    }
+    let mut report = SalvageReport {
+        source: source.display().to_string(),
+        target: target.display().to_string(),
+        findings: directory.findings.clone(),
+        ..SalvageReport::default()
+    };
+    let mut files = Files { disk: directory.disk()?, directory: &directory };
+    let mut shards = read_all_shards(&mut files, coordinators, &mut report)?;
+
+    let lock = DirLock::take(target).map_err(|error| CannotRun(error.to_string()))?;
+    let open = || RealDisk::open(target).map_err(|error| CannotRun(error.to_string()));
+    let mut blobs = LocalBlobs::new(open()?);
+    for shard in &mut shards {
+        let store = &mut |name, parts| put(&mut blobs, name, parts);
+        let saved = shard.write(&mut files.disk, Output::Copy, store, &mut report)?;
+        store(saved.checkpoint, saved.parts)?;
+    }
+    identity::open(&mut open()?, directory.cluster_id, directory.shard_count)
+        .map_err(|error| CannotRun(error.to_string()))?;
+    for shard in &shards {
+        prove(&mut blobs, shard)?;
+    }
+    if directory.findings.iter().all(|finding| finding.file != MASTER_KEY_FILE) {
+        copy_master_key(source, target).map_err(CannotRun)?;
+    }
+    drop(lock);
+    Ok(report)
+}
+
+struct Files<'a> {
+    directory: &'a Directory,
+    disk: RealDisk,
+}
+
+impl Source for Files<'_> {
+    fn shard_count(&self) -> u32 {
+        self.directory.shard_count
+    }
+
+    fn disk(&mut self) -> &mut dyn Disk {
+        &mut self.disk
+    }
+
+    fn log(&mut self, LogStart { shard, lent, .. }: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun> {
+        let (dir, mut epoch) = (DirName::Wal(shard), ShardEpoch(0));
+        for (file, _) in list(&mut self.disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
+            if let Ok(page) = read_all(&mut self.disk, file, 0, PAGE_BYTES as u64)
+                && let SlotPage::Header(header, _) = slot::decode(&page)
+            {
+                epoch = epoch.max(header.life.epoch);
+            }
+        }
+        let cluster_id = self.directory.cluster_id;
+        let question = SurveyRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
+        let found = read_for_salvage(&mut self.disk, question).map_err(|error| CannotRun(error.to_string()))?;
+        Ok((found, epoch))
+    }
+
+    fn is_log_enough(&mut self, LogStart { shard, from, lent, .. }: LogStart<'_>) -> bool {
+        let (cluster_id, may_be_new) = (self.directory.cluster_id, !self.directory.made && from == Lsn(1));
+        survey(&mut self.disk, SurveyRequest { shard, cluster_id, from, may_be_new, lent }).is_ok()
+    }
+}
