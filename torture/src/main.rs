@@ -21,6 +21,7 @@ mod soak;
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 #[derive(Parser)]
 #[command(name = "polylog-torture", about = "Fault tests for Polylog")]
@@ -104,12 +105,30 @@ enum Command {
         /// Duration of each wave
         #[arg(long, default_value_t = 15)]
         seconds: u64,
+        /// Longest wait of a well-behaved client, in seconds
+        #[arg(long, default_value_t = 5)]
+        patience: u64,
         /// Seed for positions and sizes; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
         /// Run only the idle waves and those matching one of these comma-separated texts;
         /// `control` runs a broker without limits, which must die
         #[arg(long, value_name = "WAVE")]
+        only: Option<String>,
+    },
+    /// Send every verb of every protocol in four hostile manners to a broker limited to 512 MiB (needs root)
+    FloodTable {
+        /// Send the verbs of a section together
+        #[arg(long)]
+        short: bool,
+        /// Longest growth of one attack
+        #[arg(long, default_value_t = 1)]
+        seconds: u64,
+        /// Longest wait of a well-behaved client, in seconds
+        #[arg(long, default_value_t = 5)]
+        patience: u64,
+        /// Run only these comma-separated cells: SECTION/SAMPLE/MANNER, or any of those parts
+        #[arg(long, value_name = "CELL")]
         only: Option<String>,
     },
     /// Run a mixed load with kills, pauses and dropped connections, and check for leaks
@@ -160,8 +179,16 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Command::Disk { rounds, seed, only } => {
             disk::run(&disk::DiskPlan { rounds, seed: or_clock(seed), program, folder, only })
         }
-        Command::Flood { seconds, seed, only } => {
-            flood::run(&flood::FloodPlan { seconds, seed: or_clock(seed), program, folder, only })
+        Command::Flood { seconds, patience, seed, only } => {
+            let patience = Duration::from_secs(patience);
+            flood::run(&flood::FloodPlan { seconds, patience, seed: or_clock(seed), program, folder, only })
+        }
+        Command::FloodTable { short, seconds, patience, only } => {
+            let patience = Duration::from_secs(patience);
+            flood::run_table(
+                &flood::FloodPlan { seconds, patience, seed: or_clock(None), program, folder, only },
+                short,
+            )
         }
         Command::Soak { minutes, seed } => {
             soak::run(&soak::SoakPlan { minutes, seed: or_clock(seed), program, folder })

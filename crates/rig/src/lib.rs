@@ -6,6 +6,7 @@
 //!
 //! - `kafka`, `amqp`, `rocketmq`, `mqtt` and `http` are clients. They share no code with the heads, so a mistake in a
 //!   head cannot hide itself.
+//! - `samples` has a request for every verb of every protocol.
 //! - `broker` starts and stops the program under test, and `process` reads its statistics.
 //! - `bucket` runs several nodes on one MinIO.
 //! - `report` writes results to files and pages.
@@ -19,6 +20,7 @@ pub mod mqtt;
 pub mod process;
 pub mod report;
 pub mod rocketmq;
+pub mod samples;
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};

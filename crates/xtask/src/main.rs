@@ -47,6 +47,8 @@ cargo xtask COMMAND [--install]
                                       test full, failing and stalling disks (as root)
   torture flood [--seconds N] [--only WAVE]
                                       flood a 512 MiB broker with hostile clients (as root)
+  torture flood-table [--short] [--only CELL]
+                                      send every verb in four hostile manners to such a broker (as root)
   torture soak [--minutes N]          run a mixed load with faults for an hour, and check for leaks
   torture bucket [--only PART] [--percent N]
                                       stop the store, kill owners and restart a cluster under load

@@ -75,6 +75,7 @@ const STEPS: &[Step] = &[
     step(12, "stores"),
     more(9, "torture bucket --unrecorded", "--percent", 40),
     step(10, "torture flood"),
+    step(11, "torture flood-table"),
     step(20, "conformance kafka amqp --release"),
     step(60, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),

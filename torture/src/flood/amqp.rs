@@ -4,7 +4,7 @@
 //! Owns: their counts and sizes.
 //! Must not know: the broker's limits.
 
-use super::raw::WaveContext;
+use super::raw::{ATTACKER, WaveContext};
 use super::words;
 use rig::amqp::connection::{Connection, LinkError};
 use rig::amqp::frames::{self, Arguments, Properties};
@@ -32,7 +32,7 @@ const QUEUES_A_CONNECTION: u64 = 2_000;
 
 /// An attacker's connection.
 fn connect(field: &WaveContext) -> Result<Connection, LinkError> {
-    Connection::open_on(field.connect_amqp(HOST)?)
+    Connection::log_in(field.connect_amqp(HOST)?, ATTACKER, ATTACKER)
 }
 
 /// Opens a non-blocking attacker connection.

@@ -4,13 +4,14 @@
 //! Owns: their counts and sizes, and their deletion after the restarts.
 //! Must not know: the broker's limits.
 
-use super::raw::WaveContext;
-use super::{TIMEOUT, words};
+use super::raw::{ATTACKER, WaveContext};
+use super::words;
 use rig::amqp::connection::{self as amqp, LinkError};
 use rig::amqp::frames::{self, Arguments};
 use rig::amqp::queue::Queue;
 use rig::broker::Endpoints;
-use rig::kafka::{Code, Connection, WireError};
+use rig::kafka::{Code, WireError};
+use std::net::TcpStream;
 use std::time::Duration;
 
 pub const WAVE: &str = "declarations";
@@ -26,7 +27,7 @@ const RESOURCE_ERROR: u16 = 506;
 
 /// Runs until both refusals, even past the wave's deadline.
 pub fn run(field: &WaveContext) -> Result<String, String> {
-    let topic_count = fill_with_topics(field.endpoints)?;
+    let topic_count = fill_with_topics(field)?;
     let queue_count = fill_with_queues(field.endpoints)?;
     field.pause(Duration::MAX);
     Ok(format!("refused after {topic_count} topics of {PARTITIONS} partitions and {queue_count} queues of 120 KB"))
@@ -50,11 +51,12 @@ fn queue_name(number: usize) -> String {
 }
 
 fn connect(endpoints: Endpoints) -> Result<amqp::Connection, String> {
-    amqp::Connection::open(endpoints.amqp.ok_or("the broker has no AMQP listener")?).map_err(words)
+    let stream = TcpStream::connect(endpoints.amqp.ok_or("the broker has no AMQP listener")?).map_err(words)?;
+    amqp::Connection::log_in(stream, ATTACKER, ATTACKER).map_err(words)
 }
 
-fn fill_with_topics(endpoints: Endpoints) -> Result<usize, String> {
-    let mut connection = Connection::open(endpoints.kafka, TIMEOUT).map_err(words)?;
+fn fill_with_topics(field: &WaveContext) -> Result<usize, String> {
+    let mut connection = field.connect_client(18)?;
     for count in 0..TOPICS {
         match connection.create_topic(&format!("large-topic-{count}"), PARTITIONS, &[]) {
             Err(WireError::Refused { code: POLICY_VIOLATION, .. }) => return Ok(count),

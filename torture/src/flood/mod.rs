@@ -6,8 +6,11 @@
 //!
 //! - `cap.rs`: the broker's memory cgroup and its OOM kill count.
 //! - `client.rs`: a steady producer, a reader and two committers.
+//! - `bystanders.rs`: a client in each protocol that publishes, reconnects and consumes.
 //! - `raw.rs`: connections that send arbitrary bytes from their own addresses.
 //! - `waves.rs` and the other files: the attacks, each bounded in time and count.
+//! - `solo.rs` has the waves that need their own broker, and `table.rs` crosses every verb with four manners. Both use
+//!   `arena.rs` for the broker and `mob.rs` for the attackers.
 //! - The control raises the broker's memory limits beyond the cap. The system *must* kill that broker, or the rig is
 //!   blind.
 //!
@@ -15,23 +18,29 @@
 //! errors (`Code::retriable`). Their acknowledged data must survive a `kill -9` and a restart under the same cap.
 //! Timings and memory are only printed.
 //!
-//! Attackers use separate loopback addresses, so per-address limits affect only them.
+//! Attackers use their own users and loopback addresses, so the limits of a user or an address affect only them.
 
 mod amqp;
+mod arena;
 mod bombs;
+mod bystanders;
 mod cap;
 mod client;
 mod declarations;
 mod lies;
+mod mob;
 mod raw;
 mod sessions;
+mod solo;
 mod swarms;
+mod table;
 mod waves;
 
 use crate::apart::{self, Isolation};
 use crate::kill::load;
 use crate::kill::shared::Shared;
 use crate::kill::verdict::{percentile, tell};
+use bystanders::{Board, Bystanders};
 use cap::MemoryCap;
 use checker::history::{Event, History};
 use checker::rng::Rng;
@@ -40,6 +49,7 @@ use raw::WaveContext;
 use rig::broker::{Broker, BrokerPlan};
 use rig::kafka::Connection;
 use rig::process;
+use rig::samples::Listeners;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,6 +77,8 @@ const RAISED: &[(&str, &str)] = &[
 pub struct FloodPlan {
     /// How long each wave lasts.
     pub seconds: u64,
+    /// The longest time that a bystander may wait for an acknowledgement, or need for a visit.
+    pub patience: Duration,
     pub seed: u64,
     pub program: PathBuf,
     pub folder: PathBuf,
@@ -89,6 +101,32 @@ fn words(error: impl std::fmt::Display) -> String {
 /// # Errors
 /// The rig could not be set up.
 pub fn run(plan: &FloodPlan) -> Result<bool, String> {
+    under_cap(plan, |cap, folder| {
+        let mut good = true;
+        if waves::WAVES.iter().any(|wave| plan.wants(wave.name)) {
+            good &= flood(plan, cap, &folder.join("waves")).unwrap_or_else(|why| {
+                println!("flood: FAILED: {why}");
+                false
+            });
+        }
+        good &= solo::run(plan, cap, folder)?;
+        if plan.wants("control") {
+            good &= control(plan, cap, &folder.join("control"))?;
+        }
+        Ok(good)
+    })
+}
+
+/// Runs the table of verbs and manners, and returns whether all cells passed.
+///
+/// # Errors
+/// The rig could not be set up.
+pub fn run_table(plan: &FloodPlan, is_short: bool) -> Result<bool, String> {
+    under_cap(plan, |cap, folder| table::run(plan, is_short, cap, folder))
+}
+
+/// Gives `attack` private namespaces, the memory cap, and a folder that stays after a failure.
+fn under_cap(plan: &FloodPlan, attack: impl FnOnce(&MemoryCap, &Path) -> Result<bool, String>) -> Result<bool, String> {
     match apart::run()? {
         Isolation::Inside => {}
         Isolation::Ran(good) => return Ok(good),
@@ -108,16 +146,8 @@ pub fn run(plan: &FloodPlan) -> Result<bool, String> {
     let folder = plan.folder.join(format!("flood-{}", plan.seed));
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let mut good = true;
-    if plan.only.as_deref() != Some("control") {
-        good &= flood(plan, &cap, &folder.join("waves")).unwrap_or_else(|why| {
-            println!("flood: FAILED: {why}");
-            false
-        });
-    }
-    if plan.wants("control") {
-        good &= control(plan, &cap, &folder.join("control"))?;
-    }
+    rig::amqp::connection::allow_many().map_err(words)?;
+    let good = attack(&cap, &folder)?;
     if good {
         fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     } else {
@@ -127,12 +157,23 @@ pub fn run(plan: &FloodPlan) -> Result<bool, String> {
 }
 
 fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, &str)]) -> BrokerPlan {
-    let mut broker = BrokerPlan::new(&plan.program, &folder.join("data")).with_amqp();
+    let mut broker = BrokerPlan::new(&plan.program, &folder.join("data"))
+        .with_amqp()
+        .with_listener("rocketmq")
+        .with_listener("mqtt");
     // The shell joins the cgroup before `exec`, so the broker sees its limit.
     broker.launcher = vec!["sh".into(), "-c".into(), r#"echo 0 > "$0" && exec "$@""#.into(), cap.door().into()];
     // Per-address limits keep their defaults. The attackers use several addresses.
     broker.environment = more.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     broker
+}
+
+fn listeners_of(broker: &Broker) -> Result<Listeners, String> {
+    let listeners = || {
+        let (rocketmq, mqtt) = (broker.listener("rocketmq")?, broker.listener("mqtt")?);
+        Some(Listeners { kafka: broker.address, amqp: broker.amqp?, rocketmq, mqtt, http: broker.http? })
+    };
+    listeners().ok_or_else(|| "the broker lacks a listener".to_owned())
 }
 
 /// The broker's peak resource use during a wave.
@@ -178,8 +219,12 @@ fn flood(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Strin
             load::first_answer(&broker, TIMEOUT).map_err(words)?;
             shared.serve_at(&broker);
             waves::prepare(broker.address)?;
+            raw::add_attacker((&broker).into())?;
+            let listeners = listeners_of(&broker)?;
+            Bystanders::prepare(&listeners).map_err(words)?;
+            let bystanders = Bystanders::start(listeners, plan.patience).map_err(words)?;
             client::start(scope, &shared, &pace, plan.seed);
-            all_waves(plan, &mut broker, &shared, &pace, &mut wrong)?;
+            all_waves(plan, &mut broker, &shared, (&pace, &bystanders.board), &mut wrong)?;
             Ok(broker)
         })();
         if outcome.is_ok() {
@@ -237,7 +282,7 @@ fn all_waves(
     plan: &FloodPlan,
     broker: &mut Broker,
     shared: &Shared,
-    pace: &Pace,
+    (pace, board): (&Pace, &Board),
     wrong: &mut Vec<String>,
 ) -> Result<(), String> {
     let at_rest = Peak::now(broker.pid()).map_err(words)?;
@@ -246,8 +291,8 @@ fn all_waves(
         "wave", "answers", "p50 ms", "p99 ms", "later", "CPU s", "MiB", "files", "thr."
     );
     for (number, wave) in (0..).zip(waves::WAVES).filter(|(_, wave)| wave.name == "idle" || plan.wants(wave.name)) {
-        let field =
-            WaveContext::new((&*broker).into(), Duration::from_secs(plan.seconds), Rng::of(plan.seed, 100 + number));
+        let (lasts, rng) = (Duration::from_secs(plan.seconds), Rng::of(plan.seed, 100 + number));
+        let field = WaveContext::new((&*broker).into(), lasts, rng, Some(board.clone()));
         pace.take();
         let done = AtomicBool::new(false);
         let pid = broker.pid();
@@ -277,6 +322,7 @@ fn all_waves(
         );
         print!("{said}");
         said.clear();
+        wrong.extend(board.take().harm().map(|harm| format!("in the wave {:?}, {harm}", wave.name)));
         if answers.took_ms.is_empty() {
             wrong.push(format!("the steady sender got no response during the wave {:?}", wave.name));
         }
@@ -321,7 +367,9 @@ fn control(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Str
     let before = cap.killed()?;
     let mut broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
     load::first_answer(&broker, TIMEOUT).map_err(words)?;
-    let field = WaveContext::new((&broker).into(), Duration::from_secs(plan.seconds.max(20)), Rng::of(plan.seed, 99));
+    raw::add_attacker((&broker).into())?;
+    let lasts = Duration::from_secs(plan.seconds.max(20));
+    let field = WaveContext::new((&broker).into(), lasts, Rng::of(plan.seed, 99), None);
     // The attackers' errors are expected once the broker is dead.
     let _ = waves::half_sent(&field);
     let died = broker.wait_end(Duration::from_secs(5)).map_err(words)?.is_some();

@@ -4,8 +4,11 @@
 //! Owns: connecting, the request header.
 //! Must not know: the attacks.
 
+use super::bystanders::Board;
+use super::{TIMEOUT, words};
 use checker::rng::Rng;
 use rig::broker::Endpoints;
+use rig::kafka::Connection;
 use rig::kafka::codec::Encoder;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::cell::RefCell;
@@ -16,23 +19,34 @@ use std::time::{Duration, Instant};
 /// Timeout for each connect and write, so a wave ends on time.
 const STEP_TIME_MAX: Duration = Duration::from_millis(250);
 
+const ROLL_CALL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The attackers' user, and that user's password.
+pub const ATTACKER: &str = "attacker";
+
+/// Creates the attackers' user.
+pub fn add_attacker(endpoints: Endpoints) -> Result<(), String> {
+    rig::http::add_user(endpoints.http, ATTACKER).map_err(words)
+}
+
 /// A wave's target addresses and deadline.
 pub struct WaveContext {
     pub endpoints: Endpoints,
     lasts: Duration,
     until: Instant,
     rng: RefCell<Rng>,
+    bystanders: Option<Board>,
 }
 
 impl WaveContext {
-    pub fn new(endpoints: Endpoints, lasts: Duration, rng: Rng) -> WaveContext {
-        WaveContext { endpoints, lasts, until: Instant::now() + lasts, rng: RefCell::new(rng) }
+    pub fn new(endpoints: Endpoints, lasts: Duration, rng: Rng, bystanders: Option<Board>) -> WaveContext {
+        WaveContext { endpoints, lasts, until: Instant::now() + lasts, rng: RefCell::new(rng), bystanders }
     }
 
     /// Forks the context for another thread.
     pub fn part(&self) -> WaveContext {
         let rng = Rng::new(self.rng.borrow_mut().bits());
-        WaveContext { endpoints: self.endpoints, lasts: self.lasts, until: self.until, rng: RefCell::new(rng) }
+        WaveContext { rng: RefCell::new(rng), bystanders: self.bystanders.clone(), ..*self }
     }
 
     /// Restarts the deadline after a wave's setup.
@@ -44,17 +58,40 @@ impl WaveContext {
         self.rng.borrow_mut()
     }
 
+    /// A wave goes on after its deadline, until the bystanders have finished a roll call under the full attack.
     pub fn over(&self) -> bool {
-        Instant::now() >= self.until
+        Instant::now() >= self.until && self.bystanders.as_ref().is_none_or(|board| board.roll_call(self.until))
     }
 
-    /// Sleeps, but not past the deadline.
+    /// Sleeps, but not past the wave's end.
     pub fn pause(&self, most: Duration) {
-        std::thread::sleep(most.min(self.until.saturating_duration_since(Instant::now())));
+        let began = Instant::now();
+        while began.elapsed() < most && !self.over() {
+            std::thread::sleep(most.saturating_sub(began.elapsed()).min(ROLL_CALL_PAUSE));
+        }
+    }
+
+    /// Connects from 127.0.0.`host` to the Kafka listener, and logs in as [`ATTACKER`].
+    pub fn connect(&self, host: u8) -> io::Result<TcpStream> {
+        let mut stream = self.connect_as_stranger(host)?;
+        let login = format!("\0{ATTACKER}\0{ATTACKER}");
+        stream.write_all(&request(17, 1, &Encoder::default().string("PLAIN").bytes))?;
+        stream.write_all(&request(36, 1, &Encoder::default().byte_string(login.as_bytes()).bytes))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        if !(answered(&mut stream) && answered(&mut stream)) {
+            return Err(io::Error::other("the attacker could not log in"));
+        }
+        stream.set_read_timeout(Some(STEP_TIME_MAX))?;
+        Ok(stream)
+    }
+
+    /// Like [`WaveContext::connect`], for an attacker that waits for its answers.
+    pub fn connect_client(&self, host: u8) -> Result<Connection, String> {
+        self.connect(host).and_then(|stream| Connection::over(stream, TIMEOUT)).map_err(words)
     }
 
     /// Connects from 127.0.0.`host` to the Kafka listener.
-    pub fn connect(&self, host: u8) -> io::Result<TcpStream> {
+    pub fn connect_as_stranger(&self, host: u8) -> io::Result<TcpStream> {
         self.connect_to(self.endpoints.kafka, host)
     }
 

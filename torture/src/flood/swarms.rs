@@ -111,7 +111,7 @@ pub fn delete_all(connection: &mut Connection) -> Result<(), WireError> {
 
 /// Writes one record per partition under invented producer ids, and requests ids that stay unused.
 pub fn producers(field: &WaveContext) -> Result<String, String> {
-    let mut connection = Connection::open(field.endpoints.kafka, TIMEOUT).map_err(words)?;
+    let mut connection = field.connect_client(17)?;
     let mut produced = Vec::new();
     let (mut pairs, mut put_off, mut refused, mut ids) = (0, 0u64, 0u64, 0u64);
     let mut id = FIRST_ID;

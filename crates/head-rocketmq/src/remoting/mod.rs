@@ -15,6 +15,7 @@ mod verbs;
 pub mod wire;
 
 pub use session::Session;
+pub use verbs::served;
 
 #[cfg(test)]
 mod tests;

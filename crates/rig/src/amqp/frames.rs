@@ -150,7 +150,7 @@ pub fn put_method(out: &mut Vec<u8>, method: Method, arguments: &Arguments) {
     put_frame(out, METHOD, channel, &[&method.0.to_be_bytes(), &arguments.bytes]);
 }
 
-fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, pieces: &[&[u8]]) {
+pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, pieces: &[&[u8]]) {
     let length: usize = pieces.iter().map(|piece| piece.len()).sum();
     out.push(kind);
     out.extend(channel.to_be_bytes());

@@ -341,7 +341,11 @@ pub struct Connection {
 impl Connection {
     /// Connects. `timeout` also applies to every later read.
     pub fn open(address: SocketAddr, timeout: Duration) -> io::Result<Connection> {
-        let stream = TcpStream::connect_timeout(&address, timeout)?;
+        Connection::over(TcpStream::connect_timeout(&address, timeout)?, timeout)
+    }
+
+    /// Like `open`, on a connected stream.
+    pub fn over(stream: TcpStream, timeout: Duration) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;

@@ -45,6 +45,11 @@ pub(super) enum Pace {
 
 macro_rules! verbs {
     ($($code:literal $name:ident: $pace:expr, $handler:path;)+) => {
+        /// The code and the name of every request that the head serves.
+        pub fn served() -> impl Iterator<Item = (i32, &'static str)> {
+            send::CODES.into_iter().chain([$(($code, stringify!($name))),+])
+        }
+
         pub(super) fn find(code: i32) -> Option<Verb> {
             use Pace::{Heavy, Light, Poll};
             Some(match code {

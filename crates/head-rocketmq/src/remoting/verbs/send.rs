@@ -54,8 +54,17 @@ pub struct SendRequest {
     replier: Option<String>,
 }
 
+/// The requests that bypass the table of verbs.
+pub const CODES: [(i32, &str); 5] = [
+    (SEND_MESSAGE, "SEND_MESSAGE"),
+    (SEND_MESSAGE_V2, "SEND_MESSAGE_V2"),
+    (SEND_BATCH_MESSAGE, "SEND_BATCH_MESSAGE"),
+    (SEND_REPLY_MESSAGE, "SEND_REPLY_MESSAGE"),
+    (SEND_REPLY_MESSAGE_V2, "SEND_REPLY_MESSAGE_V2"),
+];
+
 pub fn is_send(code: i32) -> bool {
-    matches!(code, SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2)
+    CODES.iter().any(|(send, _)| *send == code)
 }
 
 impl SendRequest {

@@ -12,5 +12,6 @@ mod logins;
 mod owners;
 mod quotas;
 mod rights;
+mod samples;
 mod tiered;
 pub mod tls;
