@@ -27,7 +27,7 @@ pub enum KeyPlace {
 
 pub struct SharedValues {
     pub identity: Identity,
-    /// The bucket's master key, if intact.
+    /// The bucket's master key, or the new key that replaces a lost one.
     pub master_key: Option<[u8; 32]>,
     pub findings: Vec<Finding>,
     /// The requests that accept these findings.
@@ -81,7 +81,7 @@ impl SharedValues {
                 );
             }
         } else if is_key_in_bucket && (is_damaged || is_key_expected(store, print)?) {
-            let key: [u8; 32] = random::bytes();
+            let key = *self.master_key.insert(random::bytes());
             self.add(source, fault, KEYS_LOST, overwrite(names::MASTER_KEY, key.encode()));
             self.mends.retain(|mend| mend.key() != names::KEY_PRINT);
             self.mends.push(reprint(key));
