@@ -24,6 +24,11 @@ pub fn readyz(pages: &Pages) -> Response {
         };
     }
     if phase == Phase::Ready
+        && let Some(reason) = pages.node.get().and_then(|node| node.unfitness())
+    {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {reason}\n")).into_response();
+    }
+    if phase == Phase::Ready
         && let Some(trouble) = pages.node.get().and_then(|node| node.trouble().or_else(|| node.peers.get()?.trouble()))
     {
         // The node still serves the other shards.

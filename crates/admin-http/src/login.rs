@@ -32,6 +32,7 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
         ("bearer", token) if passwords::is_same(token.as_bytes(), node.logins.operator_token.as_bytes()) => {
             return Ok(Admin::operator(host, peer(head)));
         }
+        _ if let Err(reason) = node.check_logins(peer(head), "http") => return Err(AdminError::unavailable(reason)),
         ("bearer", token) => Ok(bearer(node, peer(head), token)),
         ("basic", encoded) => {
             let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();

@@ -11,6 +11,7 @@
 //!
 //! Must not know: any head, and any socket, clock, thread or random source.
 
+mod flow;
 pub mod grpc;
 mod head;
 pub mod login;
@@ -24,6 +25,7 @@ mod tickets;
 pub mod users;
 pub mod view;
 
+pub use flow::Flow;
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
 pub use outage::is_outage;
 pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};

@@ -6,12 +6,13 @@
 //!                       +- Session -+                        +-> Event
 //! requests <-> Machine -+           +-> Question  -> driver -+
 //! ```
-//! A driver follows four rules:
+//! A driver follows five rules:
 //! 1. After any `handle_*` it drains questions, commands, output and served requests. Taking output can yield commands.
 //!    It reports the output that has left.
 //! 2. It hands commands to their shards before it sends output that the session produced later.
 //! 3. It offers input only while `wants_input` is true, and offers leftover input again when that turns true.
 //! 4. When the client leaves, it sends [`Command::Gone`] to every shard.
+//! 5. It shows all commands and events to a [`crate::Flow`], and offers no input while that flow is paused.
 
 use crate::login::{Question, Revocation, Verdict};
 use crate::view::ClientView;

@@ -3,6 +3,7 @@
 //!
 //! A broker is a node with a listener of the same name. A partition's leader is the owner of its shard. While no broker
 //! owns a shard, each node names itself, because a node holds and forwards commands. Clients thus always have a leader.
+//! A stranded node can neither serve nor forward, so that node names other brokers only.
 //!
 //! Must not know: the layout of any response. Source: KIP-36 (racks), KIP-951 (leader hints).
 
@@ -48,7 +49,10 @@ impl<'a> Brokers<'a> {
     /// All brokers, sorted by id.
     pub fn all(self) -> Vec<Broker<'a>> {
         let listed = self.table.nodes.iter().filter_map(|node| self.broker(node));
-        let mut all: Vec<_> = listed.filter(|broker| !self.is_local(broker)).chain([self.local()]).collect();
+        let mut all: Vec<_> = listed.filter(|broker| !self.is_local(broker)).collect();
+        if self.stand_in().is_none() {
+            all.push(self.local());
+        }
         all.sort_by_key(|broker| broker.id);
         all
     }
@@ -85,7 +89,13 @@ impl<'a> Brokers<'a> {
     }
 
     fn remote_owner(self, shard: ShardId) -> Option<Broker<'a>> {
-        self.broker(self.table.owner(shard).filter(|owner| owner.id != self.table.local)?)
+        let owner = self.table.owner(shard).filter(|owner| owner.id != self.table.local);
+        owner.and_then(|owner| self.broker(owner)).or_else(|| self.stand_in())
+    }
+
+    /// The broker that takes the place of a stranded local node.
+    fn stand_in(self) -> Option<Broker<'a>> {
+        self.table.is_stranded().then(|| self.table.nodes.iter().find_map(|node| self.broker(node)))?
     }
 
     fn is_local(self, broker: &Broker<'_>) -> bool {

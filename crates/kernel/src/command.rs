@@ -185,6 +185,12 @@ pub enum Command {
     /// From a driver, never from a head: memory for the holder's [`crate::queue::Demand`] of this number is reserved.
     /// Replies with [`crate::Reply::Done`] behind the answers that the memory was for.
     Reserved { demand: u64, bytes: u64 },
+
+    // A driver sends these commands for its session (`backpressure/senders.rs`).
+    /// The holder's driver obeys [`crate::queue::Notice::Pause`] from now on. No reply.
+    Pipeline,
+    /// Follows the last command of a paused holder. No reply, but [`crate::queue::Notice::Resume`].
+    Barrier,
 }
 
 /// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
@@ -213,6 +219,8 @@ impl Command {
             | Command::Resolve(_)
             | Command::Ledgers(_)
             | Command::Gone
+            | Command::Pipeline
+            | Command::Barrier
             | Command::Cancel { .. }
             | Command::Credit(_)
             | Command::Reserved { .. }
@@ -255,7 +263,8 @@ impl Command {
 
     /// True if the command gets a reply.
     pub fn is_answered(&self) -> bool {
-        !matches!(self, Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_))
+        use Command::{Barrier, CancelPoll, Credit, Gone, Pipeline, Settle};
+        !matches!(self, Gone | CancelPoll { .. } | Credit(_) | Settle(_) | Pipeline | Barrier)
     }
 }
 

@@ -47,8 +47,10 @@ pub struct ShardConfig {
     pub queue_cache_bytes_max: u64,
     /// Interval between retention passes.
     pub retention_check_ms: u64,
-    /// Memory budget for volatile queues. At the limit they reject publishes.
+    /// Memory budget for the volatile queues of all shards that share `volatile_used`. At the limit they reject
+    /// publishes.
     pub volatile_bytes_max: u64,
+    pub volatile_used: SharedUsage,
     /// Memory budget for timed leases: two thirds for waiting commands, and one third for cached batches.
     pub lease_bytes_max: u64,
     /// Disk budget for volatile queues. Their newest records move to disk once half of the memory budget is used.
@@ -76,11 +78,49 @@ impl Default for ShardConfig {
             queue_cache_bytes_max: QUEUE_CACHE_BYTES_MAX,
             retention_check_ms: 5_000,
             volatile_bytes_max: 256 * 1024 * 1024,
+            volatile_used: SharedUsage::default(),
             lease_bytes_max: 96 * 1024 * 1024,
             scratch_bytes_max: 0,
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,
         }
+    }
+}
+
+/// The use of a budget that the shards of a node share, because a fixed part could be smaller than one message.
+#[derive(Clone, Debug, Default)]
+pub struct SharedUsage(Arc<AtomicU64>);
+
+/// One shard's part of a [`SharedUsage`], as of the end of its last drain. Dropping the part frees its bytes.
+#[derive(Debug, Default)]
+pub(crate) struct UsagePart {
+    total: SharedUsage,
+    bytes: u64,
+}
+
+impl SharedUsage {
+    pub(crate) fn part(&self) -> UsagePart {
+        UsagePart { total: self.clone(), bytes: 0 }
+    }
+}
+
+impl UsagePart {
+    pub(crate) fn report(&mut self, bytes: u64) {
+        if bytes != self.bytes {
+            self.total.0.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            self.bytes = bytes;
+        }
+    }
+
+    /// The usage of all other shards.
+    pub(crate) fn bytes_beside(&self) -> u64 {
+        self.total.0.load(Ordering::Relaxed) - self.bytes
+    }
+}
+
+impl Drop for UsagePart {
+    fn drop(&mut self) {
+        self.report(0);
     }
 }
 

@@ -60,6 +60,8 @@ pub struct ShardFigures {
     /// Stored bytes that retention has removed.
     pub retention_bytes: u64,
     pub parked_publishes: u64,
+    /// Number of times that a connection had to stop reading, behind a long line or a refusal.
+    pub paused_senders: u64,
     pub duplicate_publishes: u64,
     /// Batches whose compressed records the broker found to be malformed when scanning them.
     pub malformed_batches: u64,

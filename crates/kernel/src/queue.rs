@@ -455,6 +455,11 @@ pub enum Notice {
     ConsumerGone(ConsumerId),
     /// A lease exceeded the queue's acknowledgement timeout.
     Late { consumer: Option<ConsumerId>, lease: Lease, lease_ms_max: u64 },
+    /// For the driver: read nothing from the client, and send [`crate::Command::Barrier`] after the ready commands.
+    /// A repeated notice only updates the size of the holder's parked commands.
+    Pause { shard: ShardId, parked_bytes: u64 },
+    /// For the driver: the shard has admitted or refused every command before the barrier.
+    Resume { shard: ShardId },
     /// For the driver, which never passes a demand on to a session.
     Demand(Demand),
 }

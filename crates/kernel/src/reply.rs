@@ -88,6 +88,7 @@ impl Reply {
             Command::Take { .. } => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
+            Command::Pipeline | Command::Barrier => return None,
         })
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct NodeTable {
     /// The node that holds this table.
     pub local: NodeId,
-    /// The live nodes, sorted by id, including the local node.
+    /// The live nodes, sorted by id. A node that should get no clients is missing, even if it is the local node.
     pub nodes: Vec<NodeEntry>,
     /// One entry for each shard, by number.
     pub shards: Vec<ShardEntry>,
@@ -52,6 +52,11 @@ pub struct ShardEntry {
 impl NodeTable {
     pub fn is_cluster(&self) -> bool {
         !self.nodes.is_empty()
+    }
+
+    /// True if the local node has lost the bucket or the other nodes, and other nodes can serve its clients.
+    pub fn is_stranded(&self) -> bool {
+        self.is_cluster() && self.node(self.local).is_none()
     }
 
     pub fn node(&self, id: NodeId) -> Option<&NodeEntry> {

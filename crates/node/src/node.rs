@@ -10,8 +10,8 @@ use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
-use crate::peers::Peers;
-use crate::peers::forwarding::Forwarding;
+use crate::peers::forwarding::{BLIND, Forwarding};
+use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
@@ -20,9 +20,11 @@ use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
 use crate::shards::wal_thread::WalQueue;
 use arc_swap::ArcSwap;
+use kernel::refusal::Requester;
 use kernel::{Catalog, Shard};
 use model::ShardId;
 use ops::{Health, Metrics};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 /// Handles to all parts of a running node.
@@ -114,6 +116,27 @@ impl Node {
     pub fn spare_bytes(&self) -> u64 {
         let window_bytes = self.forwarding.get().map_or(u64::MAX, |forwarding| forwarding.window_bytes());
         self.fetch_memory.spare_bytes().min(window_bytes) / self.shards.len() as u64
+    }
+
+    /// The reason why this member of a cluster cannot serve new clients, if there is one.
+    pub fn unfitness(&self) -> Option<&'static str> {
+        if self.catalog.load().nodes().is_stranded() {
+            return Some(STRANDED);
+        }
+        self.forwarding.get().is_some_and(|forwarding| forwarding.is_blind()).then_some(BLIND)
+    }
+
+    /// Checks that the node's users and grants are current. Only the operator's token needs no such check.
+    ///
+    /// # Errors
+    /// The reason for the client, which may try another node. The refusal is in the log.
+    pub fn check_logins(&self, address: IpAddr, protocol: &str) -> Result<(), &'static str> {
+        if !self.forwarding.get().is_some_and(|forwarding| forwarding.is_blind()) {
+            return Ok(());
+        }
+        let requester = Requester { address: Some(address), protocol: Some(protocol), ..Requester::default() };
+        requester.refused("login", "cluster.advertise", BLIND);
+        Err(BLIND)
     }
 
     /// Names the shards that are damaged or stand still, with the reasons.

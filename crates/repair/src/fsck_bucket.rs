@@ -90,7 +90,7 @@ pub(super) fn rehearse(
             Err(End::Overtaken { epoch, .. }) => after = epoch,
             Err(End::Damaged(why)) => return Ok(Err(why)),
             Err(End::Refused(why)) => return Err(CannotRun(why)),
-            Err(End::Lost | End::Released) => return Err(changed(shard)),
+            Err(End::Lost | End::Lapsed | End::Released) => return Err(changed(shard)),
         }
     }
 }

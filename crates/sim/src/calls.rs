@@ -138,6 +138,10 @@ impl<S: Stream, M: Service> Session for Connection<S, M> {
         self.session_mut().handle_timeout(now, catalog);
     }
 
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.session_mut().handle_throttle(until_us);
+    }
+
     fn handle_end(&mut self) -> Vec<Submission> {
         self.session_mut().handle_end()
     }

@@ -10,7 +10,8 @@ use crate::process::Output;
 use crate::rng::Rng;
 use crate::world::{Death, World};
 use bytes::{Bytes, BytesMut};
-use contract::{Close, Event, Head, Peer, Session, Stream, Submission, login};
+use contract::{Close, Event, Flow, Head, Peer, Session, Stream, Submission, login};
+use kernel::queue::Notice;
 use model::{HolderId, Now};
 use std::collections::BTreeMap;
 
@@ -26,11 +27,22 @@ struct Link<S> {
 struct Server<S> {
     seat: Seat,
     session: S,
+    flow: Flow,
     input: BytesMut,
     /// Peak length of `input`.
     input_bytes_max: usize,
     fresh: bool,
     blocked: bool,
+}
+
+impl<S: Stream> Server<S> {
+    fn wants_input(&self) -> bool {
+        self.session.wants_input() && !self.flow.is_paused()
+    }
+
+    fn drive(&mut self, now: Now, broker: &mut dyn Broker) -> bool {
+        drive(now, broker, &mut self.session, &mut self.flow)
+    }
 }
 
 impl<S: Stream> Link<S> {
@@ -39,7 +51,7 @@ impl<S: Stream> Link<S> {
         self.up.next_due_us().is_some_and(|due| due <= now_us)
             || self.server.as_ref().is_some_and(|server| {
                 server.fresh
-                    || (server.blocked && server.session.wants_input())
+                    || (server.blocked && server.wants_input())
                     || server.session.poll_timeout().is_some_and(|due| due <= now_us)
             })
     }
@@ -62,7 +74,7 @@ const INPUT_ROOM_BYTES_MAX: usize = 64 * 1024;
 const REFUSAL_US: u64 = 300_000;
 
 /// Answers the questions of a session of either layer and submits its commands. Returns true if there were any.
-pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session) -> bool {
+pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session, flow: &mut Flow) -> bool {
     let mut busy = false;
     while let Some(question) = session.poll_question() {
         let catalog = broker.catalog().clone();
@@ -70,8 +82,10 @@ pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session) -> b
         session.handle_event(now, &catalog, Event::Verdict(verdict));
         busy = true;
     }
-    while let Some(Submission { shard, ctx, ticket, command }) = session.poll_command() {
-        broker.submit(shard, &ctx, ticket, command);
+    while let Some(submission) = session.poll_command().or_else(|| flow.poll_command(session)) {
+        for Submission { shard, ctx, ticket, command } in flow.before(&submission).into_iter().chain([submission]) {
+            broker.submit(shard, &ctx, ticket, command);
+        }
         busy = true;
     }
     while session.poll_served().is_some() {}
@@ -99,14 +113,20 @@ impl<H: Head> Service<H> {
 
     /// Connects a client to a random node. If no node accepts clients, the connection ends after a while.
     pub fn open(&mut self, world: &World, client: usize) -> u64 {
+        let seats = world.seats();
+        let seat = if seats.len() > 1 { Some(self.net.pick(&seats)) } else { seats.first().copied() };
+        self.open_at(world, client, seat)
+    }
+
+    /// Connects a client to one process. Without a process, the connection ends after a while.
+    pub fn open_at(&mut self, world: &World, client: usize, seat: Option<Seat>) -> u64 {
         let id = self.next_link;
         self.next_link += 1;
         let profile = self.net.pick(&self.profiles);
         let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
-        let seats = world.seats();
-        let seat = if seats.len() > 1 { Some(self.net.pick(&seats)) } else { seats.first().copied() };
-        let input = BytesMut::new();
-        let server = seat.map(|seat| Server { seat, session, input, input_bytes_max: 0, fresh: true, blocked: false });
+        let (flow, input) = (Flow::default(), BytesMut::new());
+        let server =
+            seat.map(|seat| Server { seat, session, flow, input, input_bytes_max: 0, fresh: true, blocked: false });
         let mut link = Link { profile, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
         if seat.is_none() {
             link.down.end(world.clock.us() + REFUSAL_US, profile, &mut self.net);
@@ -216,14 +236,20 @@ impl<H: Head> Service<H> {
             let Some(server) = self.links.get_mut(&holder.0).and_then(|link| link.server.as_mut()) else {
                 continue;
             };
+            if let Event::Notice(Notice::Pause { shard, .. }) = event {
+                let is_remote = world.fleet.as_ref().is_some_and(|fleet| !fleet.holders(shard).contains(&server.seat));
+                world.sightings.saw(if is_remote { "sender paused from another node" } else { "sender paused" });
+            }
             let Some(broker) = world.broker(server.seat) else { continue };
             if let Event::ShardLost(shard) = event {
                 // The commands that the session has ready must not overtake the failed commands.
-                drive(now, broker, &mut server.session);
+                server.drive(now, broker);
                 for (ticket, reply) in broker.take_loss(holder, shard) {
                     server.session.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
                 }
             }
+            server.flow.excuse(now, &mut server.session, 0);
+            server.flow.observe(&event);
             server.session.handle_event(now, broker.catalog(), event);
             server.fresh = true;
         }
@@ -275,10 +301,10 @@ impl<H: Head> Service<H> {
                     server.input.extend_from_slice(&bytes);
                     server.input_bytes_max = server.input_bytes_max.max(server.input.len());
                     server.fresh = true;
-                    if server.session.wants_input() {
+                    if server.wants_input() {
                         server.session.handle_input(now, catalog, &mut server.input);
                     }
-                    server.blocked = !server.session.wants_input();
+                    server.blocked = !server.wants_input();
                     let (room, came) = (server.input.capacity(), server.input_bytes_max);
                     if !clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
                         return Err(format!(
@@ -293,15 +319,16 @@ impl<H: Head> Service<H> {
             }
         }
         if let Some(server) = link.server.as_mut() {
-            if server.blocked && server.session.wants_input() && close.is_none() {
+            if server.blocked && server.wants_input() && close.is_none() {
                 server.fresh = true;
                 busy = true;
                 server.session.handle_input(now, catalog, &mut server.input);
-                server.blocked = !server.session.wants_input();
+                server.blocked = !server.wants_input();
             }
             if server.session.poll_timeout().is_some_and(|due| due <= now.mono_us) && close.is_none() {
                 server.fresh = true;
                 busy = true;
+                server.flow.excuse(now, &mut server.session, 0);
                 server.session.handle_timeout(now, catalog);
                 if server.session.poll_close().is_none()
                     && server.session.poll_timeout().is_some_and(|due| due <= now.mono_us)
@@ -345,7 +372,7 @@ impl<H: Head> Service<H> {
         let mut busy = false;
         loop {
             let now = world.clock.now();
-            let mut is_any = world.broker(server.seat).is_some_and(|broker| drive(now, broker, &mut server.session));
+            let mut is_any = world.broker(server.seat).is_some_and(|broker| server.drive(now, broker));
             while let Some(bytes) = server.session.poll_output(now) {
                 let length = bytes.len() as u64;
                 world.clock.note(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));

@@ -3,6 +3,7 @@
 //!
 //! Owns: the list of parts. Must not know: how a part works.
 
+mod cut;
 mod faults;
 mod sessions;
 
@@ -11,7 +12,7 @@ use rig::bucket::Suite;
 pub const SUITE: Suite = Suite {
     package: "torture",
     page: "docs/reliability.md",
-    parts: &[("outage", faults::outage), ("standby", faults::standby), ("cluster", faults::cluster)],
+    parts: &[("outage", faults::outage), ("standby", faults::standby), ("cluster", faults::cluster), ("cut", cut::cut)],
 };
 
 #[cfg(test)]

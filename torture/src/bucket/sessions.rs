@@ -12,7 +12,7 @@ use rig::bucket::trial::eventually;
 use rig::bucket::{Outcome, TIMEOUT};
 use rig::rocketmq::remoting::{Message, Remoting, Timing};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 
 const ROCKETMQ_TOPIC: &str = "rocketmq";
 const CONNECTION_FORCED: u16 = 320;
@@ -81,10 +81,12 @@ impl Amqp {
 pub struct Mqtt(Option<TcpStream>);
 
 impl Mqtt {
-    const CONNECT: &[u8] = b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01c";
+    const CONNECT: &[u8] = b"\x10\x0d\0\x04MQTT\x05\x02\0\0\0\0\0";
     const PUBLISH: &[u8] = b"\x33\x07\0\x01t\0\x01\0x";
+    const SUBSCRIBE: &[u8] = b"\x82\x07\0\x01\0\0\x01t\0";
     const CONNACK: u8 = 0x20;
     const PUBACK: u8 = 0x40;
+    const SUBACK: u8 = 0x90;
     const DISCONNECT: u8 = 0xe0;
 
     /// Returns the first byte and the body of the answer, which must be shorter than 128 bytes.
@@ -97,8 +99,31 @@ impl Mqtt {
         Ok((head[0], body))
     }
 
-    fn connect(nodes: &Nodes) -> Outcome<TcpStream> {
-        let mut stream = TcpStream::connect(nodes.address("mqtt")?)?;
+    pub fn publish_at(address: SocketAddr) -> Outcome {
+        match Mqtt::call(&mut Mqtt::connect(address)?, Mqtt::PUBLISH)? {
+            (Mqtt::PUBACK, body) if body.get(2).is_none_or(|reason| *reason < 0x80) => Ok(()),
+            answer => Err(format!("the broker answered PUBLISH with {answer:02x?}").into()),
+        }
+    }
+
+    /// Subscribes to the retained message.
+    pub fn subscribe_at(address: SocketAddr) -> Outcome<TcpStream> {
+        let mut stream = Mqtt::connect(address)?;
+        match Mqtt::call(&mut stream, Mqtt::SUBSCRIBE)? {
+            (Mqtt::SUBACK, _) => Ok(stream),
+            answer => Err(format!("the broker answered SUBSCRIBE with {answer:02x?}").into()),
+        }
+    }
+
+    pub fn await_publish(stream: &mut TcpStream) -> Outcome {
+        match Mqtt::call(stream, &[])? {
+            (first, _) if first >> 4 == Mqtt::PUBLISH[0] >> 4 => Ok(()),
+            answer => Err(format!("the broker sent {answer:02x?}").into()),
+        }
+    }
+
+    fn connect(address: SocketAddr) -> Outcome<TcpStream> {
+        let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         match Mqtt::call(&mut stream, Mqtt::CONNECT)? {
             (Mqtt::CONNACK, body) if body.get(1) == Some(&0) => Ok(stream),
@@ -109,7 +134,7 @@ impl Mqtt {
 
 impl Session for Mqtt {
     fn step(&mut self, nodes: &Nodes, ends: &mut Interruptions) -> Outcome {
-        let mut stream = self.0.take().map_or_else(|| eventually(|| Mqtt::connect(nodes)), Ok)?;
+        let mut stream = self.0.take().map_or_else(|| eventually(|| Mqtt::connect(nodes.address("mqtt")?)), Ok)?;
         match Mqtt::call(&mut stream, Mqtt::PUBLISH) {
             Ok((Mqtt::PUBACK, body)) if body.get(2).is_none_or(|reason| *reason < 0x80) => self.0 = Some(stream),
             Ok((Mqtt::DISCONNECT, _)) => ends.orderly += 1,

@@ -34,7 +34,7 @@ pub fn describe(node: &Node) -> Cluster {
         })
         .collect();
     let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-    let nodes = view.nodes.iter().map(|(id, NodeView { profile, state, is_reachable })| ClusterNode {
+    let nodes = view.nodes.iter().map(|(id, NodeView { profile, state, is_reachable, .. })| ClusterNode {
         id: id.0,
         zone: given(&profile.zone),
         state: node_word(*state),
@@ -98,7 +98,8 @@ fn alone(node: &Node) -> View {
     let profile = Arc::new(Profile { version: crate::VERSION.to_owned(), ..Profile::default() });
     let shard = ShardView { node: Some(NodeId(0)), epoch: ShardEpoch(0), state: ShardState::Serving, is_pinned: false };
     View {
-        nodes: [(NodeId(0), NodeView { profile, state: NodeState::Active, is_reachable: true })].into(),
+        nodes: [(NodeId(0), NodeView { profile, state: NodeState::Active, is_reachable: true, dead_after_us: 0 })]
+            .into(),
         shards: vec![shard; node.shards.len()],
     }
 }
@@ -109,6 +110,7 @@ fn node_word(state: NodeState) -> NodeWord {
         NodeState::Draining => NodeWord::Draining,
         NodeState::Drained => NodeWord::Drained,
         NodeState::CutOff => NodeWord::CutOff,
+        NodeState::Isolated => NodeWord::Isolated,
         NodeState::Dead => NodeWord::Dead,
         NodeState::Left => NodeWord::Left,
     }

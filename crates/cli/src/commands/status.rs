@@ -77,6 +77,7 @@ impl Report {
             match state {
                 NodeWord::Dead => self.warnings.push(format!("node {id} fell silent")),
                 NodeWord::CutOff => self.warnings.push(format!("node {id} cannot write to the bucket")),
+                NodeWord::Isolated => self.warnings.push(format!("node {id} cannot reach the other nodes")),
                 NodeWord::Active | NodeWord::Draining if !reachable => {
                     self.warnings.push(format!("node {id} is not reachable"));
                 }

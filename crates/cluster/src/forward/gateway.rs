@@ -20,6 +20,8 @@ use std::sync::Arc;
 pub(super) struct Gateway {
     /// One lane for each shard, by number.
     lanes: Vec<Lane>,
+    /// Every wait for an owner ends this much before its deadline.
+    pub(super) wait_cut_us: u64,
 }
 
 /// The traffic from this node to one shard.
@@ -30,13 +32,13 @@ struct Lane {
     epoch: ShardEpoch,
     /// The owner in that epoch, while the owner is reachable.
     owner: Option<NodeId>,
+    /// The time at which the last reachable owner was lost.
+    lost_us: u64,
     /// The owner still answers, but starts no further request.
     is_sealed: bool,
     number_last: u64,
     /// Unanswered records at an owner on another node.
     in_flight_bytes: usize,
-    /// Unanswered records for queues, at any owner.
-    routed_bytes: usize,
     streams: BTreeMap<HolderId, Stream>,
     /// The end of the wait of each stream with waiting commands.
     deadlines: BTreeSet<(u64, HolderId)>,
@@ -69,7 +71,13 @@ struct Submitted {
 
 impl Gateway {
     pub(super) fn new(shard_count: u32) -> Gateway {
-        Gateway { lanes: (0..shard_count).map(|number| Lane { shard: ShardId(number), ..Lane::default() }).collect() }
+        let lanes = (0..shard_count).map(|number| Lane { shard: ShardId(number), ..Lane::default() }).collect();
+        Gateway { lanes, wait_cut_us: 0 }
+    }
+
+    /// `None` while the shard has a reachable owner, and 0 before its first owner.
+    pub(super) fn ownerless_since_us(&self, shard: ShardId) -> Option<u64> {
+        self.lanes.get(shard.0 as usize).filter(|lane| lane.owner.is_none()).map(|lane| lane.lost_us)
     }
 
     pub(super) fn owner(&self, shard: ShardId) -> Option<(NodeId, Tenure)> {
@@ -86,7 +94,7 @@ impl Gateway {
     }
 
     pub(super) fn has_backlog(&self, port: &Port) -> bool {
-        self.lanes.iter().any(|lane| lane.is_window_full(port)) || self.has_peer_above(port, peer_bytes_max(port) / 2)
+        self.has_peer_above(port, peer_bytes_max(port) / 2)
     }
 
     fn has_peer_above(&self, port: &Port, bytes: usize) -> bool {
@@ -95,11 +103,8 @@ impl Gateway {
 
     /// The senders of a backlog pause at half of the peer's share, which leaves room for the other sessions.
     pub(super) fn must_pause(&self, port: &Port, holder: HolderId) -> bool {
-        if self.lanes.iter().any(|lane| lane.is_window_full(port) && lane.has_sent(holder, routed_bytes)) {
-            return true;
-        }
         let bytes_max = peer_bytes_max(port);
-        let has_records = |lane: &Lane| lane.has_sent(holder, |command| lane.flight_bytes(port, command));
+        let has_records = |lane: &Lane| lane.has_records_in_flight(port, holder);
         port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes_max / 2 && self.lanes_to(*peer).any(has_records))
     }
 
@@ -183,12 +188,14 @@ impl Gateway {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.lanes.iter().filter_map(|lane| lane.deadlines.first()).map(|(until_us, _)| *until_us).min()
+        let deadlines = self.lanes.iter().filter_map(|lane| lane.deadlines.first());
+        deadlines.map(|(until_us, _)| until_us.saturating_sub(self.wait_cut_us)).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Now, port: &mut Port) {
+        let due_us = now.mono_us + self.wait_cut_us;
         for lane in &mut self.lanes {
-            while let Some(&(_, holder)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= now.mono_us) {
+            while let Some(&(_, holder)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= due_us) {
                 lane.fail(port, holder);
             }
         }
@@ -250,7 +257,6 @@ impl Lane {
         port.send(owner, Message::Request(request));
         port.figures.sent += u64::from(!is_local);
         let bytes = self.flight_bytes(port, &submitted.command);
-        self.routed_bytes += routed_bytes(&submitted.command);
         self.in_flight_bytes += bytes;
         port.figures.in_flight_bytes += bytes;
         let stream = self.streams.entry(ctx.holder).or_default();
@@ -271,19 +277,13 @@ impl Lane {
         }
     }
 
-    fn is_window_full(&self, port: &Port) -> bool {
-        self.routed_bytes * (port.peers.len() + 1) > port.config.routed_bytes_max
-    }
-
-    /// Whether the holder has an unanswered command that `bytes_of` counts.
-    fn has_sent(&self, holder: HolderId, bytes_of: impl Fn(&Command) -> usize) -> bool {
+    fn has_records_in_flight(&self, port: &Port, holder: HolderId) -> bool {
         let mut sent = self.streams.get(&holder).into_iter().flat_map(|stream| &stream.sent);
-        sent.any(|(_, submitted)| bytes_of(&submitted.command) > 0)
+        sent.any(|(_, submitted)| self.flight_bytes(port, &submitted.command) > 0)
     }
 
     fn end_flight(&mut self, port: &mut Port, command: &Command) {
         let bytes = self.flight_bytes(port, command);
-        self.routed_bytes -= routed_bytes(command);
         self.in_flight_bytes -= bytes;
         port.figures.in_flight_bytes -= bytes;
     }
@@ -339,7 +339,7 @@ impl Lane {
                 self.streams.remove(&holder);
             }
         }
-        (self.owner, self.is_sealed) = (None, false);
+        (self.owner, self.is_sealed, self.lost_us) = (None, false, now.mono_us);
     }
 
     /// Fails all open commands of a holder.
@@ -386,14 +386,6 @@ impl Submitted {
 /// Each peer gets an equal share of the bound. The bound therefore also holds for all that one owner receives.
 fn peer_bytes_max(port: &Port) -> usize {
     port.config.bytes_max / port.peers.len().max(1)
-}
-
-/// The clients of logs repeat a refused `Publish`, so those clients need no window.
-fn routed_bytes(command: &Command) -> usize {
-    match command {
-        Command::Publish(_) => 0,
-        _ => batch_bytes(command).map_or(0, |bytes| size_of::<Request>() + bytes),
-    }
 }
 
 fn only_reads(command: &Command) -> bool {

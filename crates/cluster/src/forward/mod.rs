@@ -39,6 +39,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use windows::Windows;
 
+/// A node without the meta shard's owner for this long is *blind*: its users and grants may be stale. The time covers
+/// a take-over, and the hand-over of an isolated owner.
+pub const BLIND_AFTER_MS: u64 = 20_000;
+/// Replaces [`Config::wait_ms_max`] on a stranded node, whose clients should try another node.
+const STRANDED_WAIT_MS: u64 = 1_000;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     pub node: NodeId,
@@ -46,9 +52,6 @@ pub struct Config {
     /// Bounds the unanswered records at other nodes, where sessions pause. Separately bounds the commands that wait for
     /// an owner, where commands are refused.
     pub bytes_max: usize,
-    /// The window of unanswered records for one shard's queues, which the nodes share equally. Senders pause at a full
-    /// window, so that a slow store makes the shard refuse nothing.
-    pub routed_bytes_max: usize,
     /// A command waits this long for an owner, and is then refused.
     pub wait_ms_max: u64,
     /// A reply waits this long until every peer has applied the catalog that the reply reports, and then leaves.
@@ -58,14 +61,7 @@ pub struct Config {
 impl Config {
     /// The wait covers two take-overs of five seconds.
     pub fn new(node: NodeId, shard_count: u32) -> Config {
-        Config {
-            node,
-            shard_count,
-            bytes_max: 64 << 20,
-            routed_bytes_max: 16 << 20,
-            wait_ms_max: 10_000,
-            confirm_ms_max: 3_000,
-        }
+        Config { node, shard_count, bytes_max: 64 << 20, wait_ms_max: 10_000, confirm_ms_max: 3_000 }
     }
 }
 
@@ -236,6 +232,18 @@ impl Router {
     /// True once the node has the catalog of every cell.
     pub fn is_ready(&self) -> bool {
         self.replicas.is_complete()
+    }
+
+    /// The time from which the node is blind, unless the meta shard's owner becomes reachable before.
+    pub fn blind_from_us(&self) -> Option<u64> {
+        self.gateway.ownerless_since_us(ShardId::META).map(|since_us| since_us + BLIND_AFTER_MS * 1000)
+    }
+
+    /// Takes [`model::nodes::NodeTable::is_stranded`], which shortens every wait for an owner.
+    pub fn set_stranded(&mut self, now: Now, is_stranded: bool) {
+        let cut_ms = if is_stranded { self.port.config.wait_ms_max.saturating_sub(STRANDED_WAIT_MS) } else { 0 };
+        self.gateway.wait_cut_us = cut_ms * 1000;
+        self.gateway.handle_timeout(now, &mut self.port);
     }
 
     pub fn figures(&self) -> Figures {

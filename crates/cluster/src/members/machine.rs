@@ -34,6 +34,8 @@ const FAILURE_WAIT_US: u64 = 10 * SECOND_US;
 const FAILURE_DOUBLINGS_MAX: u32 = 5;
 /// A node that lost a shard or the store waits for this many balance delays, because the trouble may return.
 const PROBATION_DELAYS: u64 = 10;
+/// An outranked node waits this long for its links. The hand-over then ends within 30 s of the cut.
+const ISOLATED_AFTER_US: u64 = 15 * SECOND_US;
 
 /// Work for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +96,7 @@ pub struct Members {
     pulse: Pulse,
     shards: Vec<ShardNotes>,
     settled_at_us: u64,
+    outranked_since_us: Option<u64>,
     tick_due_us: u64,
     beat_due_us: u64,
     list_due_us: u64,
@@ -158,6 +161,7 @@ impl Members {
             roster,
             shards: vec![ShardNotes::default(); config.shard_count as usize],
             settled_at_us: now_us + config.balance_delay_us,
+            outranked_since_us: None,
             tick_due_us: now_us,
             beat_due_us: now_us,
             // This list follows the node's first put. If two nodes join at once, at least one node sees the other.
@@ -190,7 +194,7 @@ impl Members {
         let shards = survey.shards().zip(&self.shards);
         NodeTable {
             local: self.id,
-            nodes: survey.nodes.iter().map(|(id, object)| view::table_entry(*id, object)).collect(),
+            nodes: survey.usable_nodes().map(|(id, object)| view::table_entry(id, object)).collect(),
             shards: shards.map(|(id, notes)| ShardEntry { owner: survey.server(id), epoch: notes.served }).collect(),
         }
     }
@@ -369,11 +373,17 @@ impl Members {
 
     fn refresh_status(&mut self, now_us: u64) {
         self.own.status.is_cut_off = self.pulse.is_cut_off(now_us);
-        if self.own.status.is_cut_off {
+        self.own.status.hears = self.roster.heard(now_us);
+        // Without the store, the picture of the peers is stale.
+        let is_outranked = !self.own.status.is_cut_off && self.survey().is_outranked();
+        self.outranked_since_us = is_outranked.then(|| self.outranked_since_us.unwrap_or(now_us));
+        self.own.status.is_isolated =
+            self.outranked_since_us.is_some_and(|since_us| now_us >= since_us + ISOLATED_AFTER_US);
+        let is_troubled = self.own.status.is_cut_off || self.own.status.is_isolated;
+        if is_troubled {
             self.begin_probation(now_us);
         }
-        self.own.status.is_settled = now_us >= self.settled_at_us && !self.own.status.is_cut_off;
-        self.own.status.hears = self.roster.heard(now_us);
+        self.own.status.is_settled = now_us >= self.settled_at_us && !is_troubled;
     }
 
     /// Adopts the peers' knowledge of a shard, and ends the shard's waits.
@@ -559,7 +569,10 @@ impl fmt::Display for OrderError {
             OrderError::Unreachable(node) => write!(f, "node {node} is down, or has no link to this node"),
             OrderError::LastNode(node) => write!(f, "no other active node could take the shards of node {node}"),
             OrderError::Unfit(node) => {
-                write!(f, "node {node} is draining, cannot reach the bucket, or has just failed to open the shard")
+                write!(
+                    f,
+                    "node {node} is draining, lacks the bucket or its peers, or has just failed to open the shard"
+                )
             }
             OrderError::NotServed(shard) => write!(f, "no node serves shard {shard} right now"),
         }

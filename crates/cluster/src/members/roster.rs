@@ -16,6 +16,10 @@ use std::collections::BTreeMap;
 const REFUSED_DEAD_AFTER_US: u64 = SECOND_US;
 /// The period of reads that wait for a dead peer's return.
 const DEAD_READ_US: u64 = 2 * SECOND_US;
+/// Each false verdict doubles the wait for the next verdict on that process, three times at most: 16 s by default.
+const DOUBLINGS_MAX: u32 = 3;
+/// The wait returns to `dead_after_us` after this long without a false verdict.
+const FORGIVEN_AFTER_US: u64 = 600 * SECOND_US;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -40,6 +44,8 @@ pub(super) struct Peer {
     /// The start of the latest read that showed no sign of life.
     unchanged_until_us: u64,
     cut_off_since_us: Option<u64>,
+    /// The number of recent verdicts of death that this process has outlived, and the time of its latest return.
+    false_verdicts: (u32, u64),
 }
 
 /// The reads of one node's object.
@@ -53,7 +59,7 @@ struct Reads {
 }
 
 pub(super) struct Roster {
-    config: Config,
+    pub config: Config,
     pub peers: BTreeMap<NodeId, Peer>,
     reads: BTreeMap<NodeId, Reads>,
     /// The number of processes that have become known.
@@ -71,11 +77,18 @@ impl Peer {
             is_refusing: false,
             unchanged_until_us: 0,
             cut_off_since_us: None,
+            false_verdicts: (0, 0),
         }
     }
 
     fn hear(&mut self, now_us: u64, status: Status) {
         if status.seq > self.object.status.seq {
+            let (count, returned_us) = self.false_verdicts;
+            if self.verdict == Verdict::Gone && status.stage != Stage::Left {
+                self.false_verdicts = ((count + 1).min(DOUBLINGS_MAX), now_us);
+            } else if now_us >= returned_us + FORGIVEN_AFTER_US {
+                self.false_verdicts.0 = 0;
+            }
             self.cut_off_since_us = status.is_cut_off.then(|| self.cut_off_since_us.unwrap_or(now_us));
             if !status.is_cut_off {
                 self.verdict = Verdict::Alive;
@@ -86,11 +99,16 @@ impl Peer {
         }
     }
 
+    /// The silence after which this peer counts as dead, unless its port refuses connections.
+    pub fn dead_after_us(&self, config: &Config) -> u64 {
+        config.dead_after_us << self.false_verdicts.0
+    }
+
     /// The time after which a read that shows no change proves the peer's death.
     fn deadline_us(&self, config: &Config) -> u64 {
         // The refusal of an address that never worked, or that the peer has outlived, says nothing about the peer.
         let has_crashed = self.is_refusing && self.beat.is_some_and(|(_, seq)| seq == self.object.status.seq);
-        self.heard_us + if has_crashed { REFUSED_DEAD_AFTER_US } else { config.dead_after_us }
+        self.heard_us + if has_crashed { REFUSED_DEAD_AFTER_US } else { self.dead_after_us(config) }
     }
 
     fn judge(&mut self, now_us: u64, config: &Config, pulse: &Pulse) {

@@ -74,6 +74,9 @@ pub struct Status {
     pub(super) is_settled: bool,
     /// The node's puts have failed for several seconds.
     pub(super) is_cut_off: bool,
+    /// The node has long lacked a link to a node that outranks it, and therefore gives up its shards.
+    #[serde(default)]
+    pub(super) is_isolated: bool,
     /// The ids of the peers whose beats arrive.
     pub(super) hears: Vec<u32>,
     /// One entry for each shard, by number.
@@ -160,6 +163,11 @@ impl Hold {
 }
 
 impl Status {
+    /// The stage that placement sees. An isolated node drains until its links return.
+    pub(super) fn placed_stage(&self) -> Stage {
+        if self.is_isolated { self.stage.max(Stage::Draining) } else { self.stage }
+    }
+
     pub(super) fn shard(&self, shard: ShardId) -> &ShardStatus {
         &self.shards[shard.0 as usize]
     }
@@ -195,6 +203,7 @@ impl NodeObject {
             stage: Stage::Active,
             is_settled: false,
             is_cut_off: false,
+            is_isolated: false,
             hears: Vec::new(),
             shards: vec![ShardStatus::default(); shard_count as usize],
         };

@@ -10,6 +10,7 @@ use super::placement::Loads;
 use super::roster::{Roster, Verdict};
 use super::status::{Hold, NodeObject, ShardStatus, Stage, Status};
 use model::{NodeId, ShardId};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 pub(super) struct Survey<'a> {
@@ -68,10 +69,35 @@ impl<'a> Survey<'a> {
         one == other || (hears(one, other) && hears(other, one))
     }
 
+    /// True if the local node lacks a link to a node that is a better place for shards.
+    ///
+    /// More links win, then a link to the users in shard 0, then the lower id. One of any two unlinked nodes is
+    /// therefore outranked, and the remaining nodes all reach each other.
+    pub fn is_outranked(&self) -> bool {
+        let meta_node = self.status(self.local).shard(ShardId::META).claim.node;
+        let rank = |node: NodeId| {
+            let link_count = self.nodes.keys().filter(|other| self.are_linked(node, **other)).count();
+            (link_count, self.are_linked(node, meta_node), Reverse(node))
+        };
+        let is_fit = |status: &Status| status.stage == Stage::Active && !status.is_cut_off;
+        let mut unlinked = self.nodes.iter().filter(|(id, _)| !self.are_linked(self.local, **id));
+        unlinked.any(|(id, node)| is_fit(&node.status) && rank(*id) > rank(self.local))
+    }
+
+    /// The nodes that clients should use: all but the nodes that have neither a shard nor a way to the other shards.
+    pub fn usable_nodes(&self) -> impl Iterator<Item = (NodeId, &'a NodeObject)> {
+        let is_sound = |node: &NodeObject| !node.status.is_cut_off && !node.status.is_isolated;
+        let has_sound_node = self.nodes.values().any(|node| is_sound(node));
+        let serves = |id: NodeId| self.shards().any(|shard| self.server(shard) == Some(id));
+        let all = self.nodes.iter().map(|(id, node)| (*id, *node));
+        all.filter(move |(id, node)| is_sound(node) || !has_sound_node || serves(*id))
+    }
+
     /// The nodes that may take the shard. Draining nodes are the last resort.
     pub fn candidates(&self, shard: ShardId) -> Vec<NodeId> {
         let in_stage = |stage| -> Vec<NodeId> {
-            let fits = |of: &Status| of.stage == stage && !of.is_cut_off && of.shard(shard).hold != Hold::Failed;
+            let fits =
+                |of: &Status| of.placed_stage() == stage && !of.is_cut_off && of.shard(shard).hold != Hold::Failed;
             self.nodes.keys().copied().filter(|id| fits(self.status(*id))).collect()
         };
         let active = in_stage(Stage::Active);
@@ -80,14 +106,14 @@ impl<'a> Survey<'a> {
 
     /// True if the local node is leaving, and another node is a better place for the shard.
     pub fn must_give(&self, shard: ShardId) -> bool {
-        self.status(self.local).stage != Stage::Active && {
+        self.status(self.local).placed_stage() != Stage::Active && {
             let candidates = self.candidates(shard);
             !candidates.is_empty() && !candidates.contains(&self.local)
         }
     }
 
     pub fn plan(&self) -> Plan {
-        let active = self.nodes.iter().filter(|(_, node)| node.status.stage == Stage::Active);
+        let active = self.nodes.iter().filter(|(_, node)| node.status.placed_stage() == Stage::Active);
         let mut loads = Loads::new(active.map(|(id, node)| (*id, node.profile.zone.as_str())));
         self.shards().filter_map(|shard| self.destination(shard)).for_each(|node| loads.add(node));
         let mut plan = Plan::default();
@@ -126,7 +152,8 @@ impl<'a> Survey<'a> {
 
     /// The cluster balances one shard at a time, and only while nothing else moves.
     fn balance(&self, loads: &Loads<'_>) -> Option<(ShardId, NodeId)> {
-        let rests = |(node, hold): (NodeId, Hold)| hold == Hold::Serving && self.status(node).stage == Stage::Active;
+        let rests =
+            |(node, hold): (NodeId, Hold)| hold == Hold::Serving && self.status(node).placed_stage() == Stage::Active;
         if !self.shards().all(|shard| !self.is_pinned(shard) && self.holder(shard).is_none_or(rests)) {
             return None;
         }

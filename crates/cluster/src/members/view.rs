@@ -25,6 +25,8 @@ pub struct NodeView {
     pub state: NodeState,
     /// Beats flow in both directions between this node and the local node.
     pub is_reachable: bool,
+    /// The silence after which the local node takes this node for dead. A false verdict raises the value.
+    pub dead_after_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub enum NodeState {
     Drained,
     /// The node runs, but cannot write to the store.
     CutOff,
+    /// The node lacks links to the larger part of the cluster, and gives up its shards.
+    Isolated,
     Dead,
     Left,
 }
@@ -72,7 +76,17 @@ impl View {
         let nodes = peers.chain([(local, own, Verdict::Alive)]).map(|(id, object, verdict)| {
             let is_linked = own.status.hears.contains(&id.0) && object.status.hears.contains(&local.0);
             let state = node_state(object, verdict);
-            (id, NodeView { profile: object.profile.clone(), state, is_reachable: id == local || is_linked })
+            let config = &roster.config;
+            let dead_after_us = roster.peers.get(&id).map_or(config.dead_after_us, |peer| peer.dead_after_us(config));
+            (
+                id,
+                NodeView {
+                    profile: object.profile.clone(),
+                    state,
+                    is_reachable: id == local || is_linked,
+                    dead_after_us,
+                },
+            )
         });
         let shards = survey.shards().map(|shard| ShardView {
             node: survey.holder(shard).map(|(node, _)| node),
@@ -89,6 +103,7 @@ fn node_state(NodeObject { status, .. }: &NodeObject, verdict: Verdict) -> NodeS
         Stage::Left => NodeState::Left,
         _ if verdict == Verdict::Gone => NodeState::Dead,
         _ if status.is_cut_off => NodeState::CutOff,
+        Stage::Active if status.is_isolated => NodeState::Isolated,
         Stage::Active => NodeState::Active,
         _ if status.shards.iter().all(|shard| matches!(shard.hold, Hold::None | Hold::Failed)) => NodeState::Drained,
         Stage::Draining | Stage::Stopping => NodeState::Draining,
@@ -116,7 +131,7 @@ pub(super) fn table_entry(id: NodeId, NodeObject { profile, status }: &NodeObjec
     NodeEntry {
         id,
         zone: (!profile.zone.is_empty()).then(|| profile.zone.as_str().into()),
-        is_leaving: status.stage != Stage::Active,
+        is_leaving: status.placed_stage() != Stage::Active,
         listeners: profile.listeners.iter().map(advertised).collect(),
     }
 }

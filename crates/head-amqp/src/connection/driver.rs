@@ -201,6 +201,8 @@ impl Connection {
                     self.session.handle_consumer_cancelled(channel, number);
                 }
             }
+            // The driver stops and resumes the reading.
+            Notice::Pause { .. } | Notice::Resume { .. } => {}
             Notice::Late { lease, lease_ms_max, .. } => {
                 if let Some(channel) = self.session.channel_with(lease) {
                     let refusal = Refusal::ConsumerTimeout { channel: channel.number, ms: lease_ms_max };

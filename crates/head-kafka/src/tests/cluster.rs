@@ -62,6 +62,18 @@ fn the_owner_leads_if_the_client_can_reach_it_and_otherwise_this_node_does() {
 }
 
 #[test]
+fn a_stranded_node_names_only_other_brokers() {
+    let mut client = owned_by(None);
+    let mut table = NodeTable::clone(client.kernel.catalog.nodes());
+    table.nodes.remove(0);
+    client.kernel.catalog = client.kernel.catalog.with_nodes(Arc::new(table));
+    let metadata = client.call(12, &MetadataRequest::default().with_topics(None));
+    assert_eq!(metadata.brokers.iter().map(|one| one.node_id.0).collect::<Vec<_>>(), [1]);
+    assert_eq!((metadata.controller_id.0, metadata.topics[0].partitions[0].leader_id.0), (1, 1));
+    assert_eq!(client.call(3, &FindCoordinatorRequest::default().with_key(text("g"))).node_id.0, 1);
+}
+
+#[test]
 fn one_broker_reports_a_shards_groups_and_log_sizes() {
     for (owner, reports) in [(Some(0), true), (Some(1), false), (None, true)] {
         let mut client = owned_by(owner);

@@ -459,7 +459,8 @@ impl Session for Connection {
                 outcome = Err(Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"))
             }
             Event::ShardLost(_) => self.lose_cell(now),
-            Event::Notice(Notice::Late { .. } | Notice::Demand(_)) | Event::Wake(_) | Event::MemoryPressure => {}
+            Event::Notice(Notice::Late { .. } | Notice::Demand(_) | Notice::Pause { .. } | Notice::Resume { .. }) => {}
+            Event::Wake(_) | Event::MemoryPressure => {}
         }
         if was_waiting {
             self.restart_keep_alive(now.mono_us);

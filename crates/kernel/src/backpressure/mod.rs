@@ -8,24 +8,31 @@
 //! to `DELAY_MS_MAX`, so senders slow down before they hit the limit. A full tail admits nothing until a spill frees
 //! space.
 //!
-//! Parked commands leave in FIFO order. Beyond `parked_bytes_max`, a publish is rejected with a retry delay.
-//! Acknowledged data is never dropped.
+//! Parked commands leave in FIFO order. Beyond half of the tail limit, their senders must pause (`senders.rs`). Only a
+//! sender that cannot pause is refused, with a retry delay. Acknowledged data is never dropped.
 //!
 //! Queue changes also wait for space. The holder's later commands wait behind them, because they may depend on the
-//! change.
+//! change. Requests to coordinators wait only for the extra room of notes, and so pass the parked records.
+
+mod senders;
+
+pub use senders::{Senders, Share};
 
 use crate::command::{Command, Ctx};
-use crate::error::{CoordinatorError, Full, PublishError};
+use crate::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
 use crate::queue::QueueError;
 use crate::reply::Reply;
-use model::{HolderId, Now, Ticket};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use model::{HolderId, Now, PartitionId, ShardId, Ticket};
+use std::collections::VecDeque;
 
 /// Maximum pacing delay. A full tail can make publishes wait longer.
 pub const DELAY_MS_MAX: u64 = 50;
-/// Bytes charged per parked publish in addition to its batch.
+/// The retry delay for records that need a stalled shard.
+pub const STALLED_RETRY_MS: u32 = 100;
+/// Bytes charged per parked command in addition to its batch.
 const PARKED_OVERHEAD_BYTES: u64 = 256;
+/// Senders that cannot pause may park at least this much.
+const UNPACED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
 /// The bytes of the batches in a command, or `None` if the command carries no records.
 /// The copies that queues will make are unknown until the records are routed.
@@ -39,35 +46,90 @@ pub fn batch_bytes(command: &Command) -> Option<usize> {
     }
 }
 
+fn parked_bytes(command: &Command) -> u64 {
+    let input_bytes = if let Command::Coordinator { input, .. } = command { input.len() } else { 0 };
+    batch_bytes(command).unwrap_or(input_bytes) as u64 + PARKED_OVERHEAD_BYTES
+}
+
+/// The records of one holder that stay in order among each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stream {
+    Partition(PartitionId),
+    /// All records whose destinations the shard chooses.
+    Routed,
+}
+
+impl Stream {
+    /// `None` if the command carries no records.
+    pub fn of(command: &Command) -> Option<Stream> {
+        match command {
+            Command::Publish(publish) => Some(Stream::Partition(publish.partition)),
+            _ => batch_bytes(command).map(|_| Stream::Routed),
+        }
+    }
+}
+
 /// Why admission refuses a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     Full(Full),
     StorageFull,
-    Overloaded { retry_after_ms: u32 },
+    Overloaded {
+        retry_after_ms: u32,
+    },
+    /// The records must reach another shard, which has confirmed no transfer for seconds.
+    Stalled,
     LogFailed,
 }
 
 impl Refusal {
-    /// The reply to a refused command, which is a publish or a command for the queues.
+    /// The tail has no room, and the command cannot wait.
+    pub const BUSY: Refusal = Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 };
+
+    /// Writes the refusal's log line.
+    pub fn report(self, ctx: &Ctx, shard: ShardId) {
+        let (setting, outcome) = match self {
+            Refusal::StorageFull => ("data_dir", "the request is refused: the disk is full"),
+            Refusal::Overloaded { .. } => {
+                ("memory.tail_bytes_max", "the request is refused: the tail is full, and the request cannot wait")
+            }
+            Refusal::Stalled => {
+                ("memory.tail_bytes_max", "the records are refused: they must reach a shard that does not answer")
+            }
+            // A quota and the failure of the log have their own lines.
+            Refusal::Full(_) | Refusal::LogFailed => return,
+        };
+        ctx.refused(format_args!("shard {shard}"), setting, outcome);
+    }
+
+    /// The reply to a refused command, which carries records or may have been parked.
     pub fn reply(self, command: &Command) -> Reply {
-        let (publish_error, error) = match self {
-            Refusal::Full(full) => (PublishError::Full(full), QueueError::Full(full)),
-            Refusal::StorageFull => (PublishError::StorageFull, QueueError::StorageFull),
-            Refusal::Overloaded { retry_after_ms } => (
-                PublishError::Overloaded { retry_after_ms },
-                QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
-            ),
-            Refusal::LogFailed => (PublishError::LogFailed, QueueError::LogFailed),
+        // The errors of all operations have the same causes.
+        macro_rules! error {
+            ($kind:ident) => {
+                match self {
+                    Refusal::Full(full) => $kind::Full(full),
+                    Refusal::StorageFull => $kind::StorageFull,
+                    Refusal::Overloaded { retry_after_ms } => $kind::Overloaded { retry_after_ms },
+                    Refusal::Stalled => $kind::Overloaded { retry_after_ms: STALLED_RETRY_MS },
+                    Refusal::LogFailed => $kind::LogFailed,
+                }
+            };
+        }
+        let error = match self {
+            Refusal::Full(full) => QueueError::Full(full),
+            Refusal::StorageFull => QueueError::StorageFull,
+            Refusal::Overloaded { retry_after_ms } => QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
+            Refusal::Stalled => QueueError::Overloaded { retry_after_ms: Some(STALLED_RETRY_MS) },
+            Refusal::LogFailed => QueueError::LogFailed,
         };
         match command {
-            Command::Publish(_) => Reply::Published(Err(publish_error)),
-            Command::PublishVia { .. } => Reply::Coordinated(Err(match self {
-                Refusal::Full(full) => CoordinatorError::Full(full),
-                Refusal::StorageFull => CoordinatorError::StorageFull,
-                Refusal::Overloaded { retry_after_ms } => CoordinatorError::Overloaded { retry_after_ms },
-                Refusal::LogFailed => CoordinatorError::LogFailed,
-            })),
+            Command::Publish(_) => Reply::Published(Err(error!(PublishError))),
+            Command::PublishVia { .. } | Command::Coordinator { .. } => {
+                Reply::Coordinated(Err(error!(CoordinatorError)))
+            }
+            Command::DeclareTopic(_) => Reply::Declared(Err(error!(DeclareError))),
+            Command::AlterTopic(_) => Reply::Altered(Err(error!(AlterError))),
             Command::Handshake(_) => Reply::Received(Err(error)),
             Command::Route(_) => Reply::Routed(Err(error)),
             Command::Atomic(_) => Reply::Committed(Err(error)),
@@ -93,11 +155,11 @@ pub struct Parked {
 #[derive(Debug)]
 pub struct Admission {
     tail_bytes_max: u64,
-    parked_bytes_max: u64,
     parked: VecDeque<Parked>,
+    /// The requests to coordinators, which leave before all other parked commands.
+    notes: VecDeque<Parked>,
     parked_bytes: u64,
-    /// The number of parked commands without records, by holder.
-    asked: BTreeMap<HolderId, u32>,
+    pub senders: Senders,
 }
 
 /// The admission verdict on a publish.
@@ -106,7 +168,7 @@ pub enum Admit {
     Now,
     /// Park until this time, or until there is space if `None`.
     Park(Option<u64>),
-    /// The parked commands have reached their bound.
+    /// The sender cannot pause, and such senders have reached their bound.
     Refuse {
         retry_after_ms: u32,
     },
@@ -114,9 +176,8 @@ pub enum Admit {
 
 impl Admission {
     pub fn new(tail_bytes_max: u64) -> Admission {
-        // Two producers alone can have ten 1 MiB requests in flight, which should not cause rejections.
-        let parked_bytes_max = (tail_bytes_max / 2).max(4 * 1024 * 1024);
-        Admission { tail_bytes_max, parked_bytes_max, parked: VecDeque::new(), parked_bytes: 0, asked: BTreeMap::new() }
+        let (parked, notes, senders) = Default::default();
+        Admission { tail_bytes_max, parked, notes, parked_bytes: 0, senders }
     }
 
     /// True if `bytes` more fit into a tail that holds `tail_bytes`. An empty tail accepts any size.
@@ -133,92 +194,103 @@ impl Admission {
     }
 
     /// Decides whether to admit, park or reject a publish.
-    pub fn decide(&self, now: Now, tail_bytes: u64, frame_bytes: u64, batch_bytes: usize) -> Admit {
+    pub fn decide(&self, now: Now, holder: HolderId, tail_bytes: u64, frame_bytes: u64, batch_bytes: usize) -> Admit {
         let delay_us = self.delay_us(tail_bytes);
         let fits = self.fits(tail_bytes, frame_bytes);
-        if fits && delay_us == 0 && self.parked.is_empty() {
+        if fits && delay_us == 0 && self.is_empty() {
             return Admit::Now;
         }
-        if self.parked_bytes + batch_bytes as u64 + PARKED_OVERHEAD_BYTES > self.parked_bytes_max {
+        if !self.may_park(holder, batch_bytes) {
             return Admit::Refuse { retry_after_ms: DELAY_MS_MAX as u32 };
         }
         Admit::Park(fits.then_some(now.mono_us + delay_us))
     }
 
+    /// False if the holder cannot pause, and the line has no room for such a holder's command.
+    pub fn may_park(&self, holder: HolderId, bytes: usize) -> bool {
+        self.senders.is_paced(holder) || self.has_unpaced_room(bytes as u64 + PARKED_OVERHEAD_BYTES)
+    }
+
+    /// The first command may have any size, or a large message could never be stored.
+    fn has_unpaced_room(&self, bytes: u64) -> bool {
+        let used_bytes = self.senders.unpaced_bytes();
+        used_bytes == 0 || used_bytes + bytes <= (self.tail_bytes_max / 2).max(UNPACED_BYTES_MIN)
+    }
+
+    /// True if the line can fill the next spill by itself, so that further senders should pause.
+    pub fn is_long(&self) -> bool {
+        self.parked_bytes > self.tail_bytes_max / 2
+    }
+
     /// Appends a command to the FIFO.
     pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>) {
-        self.parked_bytes += batch_bytes(&command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
-        if batch_bytes(&command).is_none() {
-            *self.asked.entry(ctx.holder).or_default() += 1;
-        }
-        self.parked.push_back(Parked { ctx, ticket, command, due_us: due_us.unwrap_or(0) });
+        self.parked_bytes += parked_bytes(&command);
+        self.senders.count(ctx.holder, &command);
+        let line = if let Command::Coordinator { .. } = command { &mut self.notes } else { &mut self.parked };
+        line.push_back(Parked { ctx, ticket, command, due_us: due_us.unwrap_or(0) });
     }
 
-    /// The oldest parked command.
-    pub fn front(&self) -> Option<&Command> {
-        self.parked.front().map(|parked| &parked.command)
+    /// The parked command that leaves next.
+    pub fn front(&self) -> Option<&Parked> {
+        self.notes.front().or(self.parked.front())
     }
 
-    /// Removes the oldest command if its deadline has passed.
+    /// Removes the next command if its deadline has passed.
     pub fn take_due(&mut self, now: Now) -> Option<Parked> {
-        self.parked.front().filter(|parked| parked.due_us <= now.mono_us)?;
+        self.front().filter(|parked| parked.due_us <= now.mono_us)?;
         self.take()
     }
 
-    /// Removes the oldest command regardless of its deadline.
+    /// Removes the next command regardless of its deadline.
     pub fn take(&mut self) -> Option<Parked> {
-        let parked = self.parked.pop_front()?;
+        let parked = self.notes.pop_front().or_else(|| self.parked.pop_front())?;
         self.uncount(&parked);
         Some(parked)
     }
 
     /// Updates the counters for a command that has left the FIFO.
     fn uncount(&mut self, parked: &Parked) {
-        self.parked_bytes -= batch_bytes(&parked.command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
-        if batch_bytes(&parked.command).is_none()
-            && let Entry::Occupied(mut count) = self.asked.entry(parked.ctx.holder)
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
+        self.parked_bytes -= parked_bytes(&parked.command);
+        self.senders.uncount(parked.ctx.holder, &parked.command);
     }
 
-    /// True if this holder has a parked command without records.
+    /// True if this holder has parked a command that changes or uses queues and topics.
     pub fn has_asked(&self, holder: HolderId) -> bool {
-        self.asked.contains_key(&holder)
+        self.senders.share(holder).change_count > 0
     }
 
-    /// Removes a disconnected holder's parked commands, except its publishes.
-    pub fn take_asked(&mut self, holder: HolderId) -> Vec<Parked> {
-        let mut asked = Vec::new();
-        if !self.has_asked(holder) {
-            return asked;
+    /// True if a request to a coordinator is parked.
+    pub fn has_notes(&self) -> bool {
+        !self.notes.is_empty()
+    }
+
+    /// Removes a disconnected holder's parked commands. Its records stay, unless they exceed the bound for senders
+    /// that cannot pause.
+    pub fn leave(&mut self, holder: HolderId) -> Vec<Parked> {
+        let share = self.senders.share(holder);
+        let keeps_records = share.bytes == 0 || !self.senders.is_paced(holder) || self.has_unpaced_room(share.bytes);
+        self.senders.leave(holder);
+        let mut removed = Vec::new();
+        if keeps_records && share.change_count + share.note_count == 0 {
+            return removed;
         }
-        let is_asked = |parked: &Parked| parked.ctx.holder == holder && batch_bytes(&parked.command).is_none();
-        for parked in std::mem::take(&mut self.parked) {
-            if is_asked(&parked) {
-                self.uncount(&parked);
-                asked.push(parked);
-            } else {
-                self.parked.push_back(parked);
+        for line in [&mut self.notes, &mut self.parked] {
+            for parked in std::mem::take(line) {
+                let stays = parked.ctx.holder != holder || (keeps_records && batch_bytes(&parked.command).is_some());
+                if stays { line.push_back(parked) } else { removed.push(parked) }
             }
         }
-        asked
+        removed.iter().for_each(|parked| self.uncount(parked));
+        removed
     }
 
-    /// The deadline of the oldest parked command.
+    /// The deadline of the next command.
     pub fn due_us(&self) -> Option<u64> {
-        self.parked.front().map(|parked| parked.due_us)
-    }
-
-    pub fn waiting(&self) -> u64 {
-        self.parked.len() as u64
+        self.front().map(|parked| parked.due_us)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.parked.is_empty()
+        self.parked.is_empty() && self.notes.is_empty()
     }
 }
 
@@ -236,9 +308,9 @@ mod tests {
     #[test]
     fn a_full_tail_takes_nothing_and_an_empty_one_anything() {
         let admission = Admission::new(1000);
-        let now = Now::default();
-        assert_eq!(admission.decide(now, 0, 5000, 10), Admit::Now);
-        assert_eq!(admission.decide(now, 900, 200, 10), Admit::Park(None));
-        assert_eq!(admission.decide(now, 900, 200, 5 * 1024 * 1024), Admit::Refuse { retry_after_ms: 50 });
+        let (now, holder) = (Now::default(), HolderId(1));
+        assert_eq!(admission.decide(now, holder, 0, 5000, 10), Admit::Now);
+        assert_eq!(admission.decide(now, holder, 900, 200, 10), Admit::Park(None));
+        assert_eq!(admission.decide(now, holder, 900, 200, 16 * 1024 * 1024), Admit::Park(None));
     }
 }

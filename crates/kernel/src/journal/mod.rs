@@ -53,6 +53,7 @@ pub(crate) use open::open;
 pub(crate) use starved::{Reservation, Starved};
 pub(crate) use upkeep::Alarm;
 
+use crate::backpressure::Refusal;
 use crate::config::ShardConfig;
 use crate::drops::DropCounters;
 use crate::effect::Effect;
@@ -64,6 +65,7 @@ use crate::state::stored::Stored;
 use crate::timer::Wheel;
 use model::storage::WalDone;
 use model::{Now, PartitionId, ShardEpoch};
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 /// A shard's log, the state built from that log, and the effects that wait for durability.
@@ -97,6 +99,8 @@ pub(crate) struct Journal {
     /// The log's storage is full. The little room left in the log is kept for entries that free space.
     is_log_short: bool,
     drops: DropCounters,
+    /// The first passing cause for which a part has refused the current command.
+    refusal: Cell<Option<Refusal>>,
     figures: ShardFigures,
 }
 
@@ -153,6 +157,22 @@ impl Journal {
     pub(crate) fn has_room_for_notes(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
         !self.is_log_short && self.tail_fill_bytes() < bytes_max + bytes_max / 8
+    }
+
+    /// Notes that the current command has met a refusal that its sender may repeat. The shard logs the refusal.
+    pub(crate) fn note_refusal(&self, refusal: Refusal) {
+        self.refusal.set(self.refusal.get().or(Some(refusal)));
+    }
+
+    pub(crate) fn take_refusal(&mut self) -> Option<Refusal> {
+        self.refusal.take()
+    }
+
+    /// Notes a refusal for lack of room in the tail. Returns true if the cause is a full disk.
+    pub(crate) fn note_no_room(&self) -> bool {
+        let is_full = self.is_storage_full();
+        self.note_refusal(if is_full { Refusal::StorageFull } else { Refusal::BUSY });
+        is_full
     }
 
     pub(crate) fn handle_wal(&mut self, done: WalDone) {

@@ -116,6 +116,7 @@ pub(crate) fn open(
         failed: false,
         is_log_short: false,
         drops: Default::default(),
+        refusal: Default::default(),
         figures: ShardFigures::default(),
     };
     for hosted in journal.state.coordinators.values_mut() {

@@ -6,18 +6,19 @@
 //!
 //! Records wait for room, and so do changes of queues and routes. A holder's later queue commands wait behind its
 //! parked change, because they may refer to that change. Commands wait for a spill, never for an operator:
-//! on a full disk they are refused.
+//! on a full disk they are refused. A long line or a refusal makes the sender pause (`backpressure/senders.rs`).
 
 use crate::auth::quotas::Measure;
-use crate::backpressure::{Admission, Admit, Parked, Refusal, batch_bytes};
+use crate::backpressure::{Admission, Admit, Parked, Refusal, Stream, batch_bytes};
 use crate::command::{Command, Ctx};
+use crate::effect::Effect;
 use crate::error::Full;
 use crate::journal::{Alarm, Journal};
-use crate::queue::{Lifetime, VOLATILE_FROM};
+use crate::queue::{Lifetime, Notice, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::shard::producers;
 use crate::shard::queues::Queues;
-use model::{HolderId, Now, Ticket};
+use model::{HolderId, Lsn, Now, Ticket};
 
 /// The gate's answer to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +37,20 @@ pub(super) struct Gate {
     line: Admission,
     alarm_us: Option<u64>,
     parked_count: u64,
+    pause_count: u64,
+    /// Pauses and their ends leave after this frame, which keeps them in order and behind the refusals.
+    notices_lsn: Lsn,
 }
 
 impl Gate {
     pub(super) fn new(tail_bytes_max: u64) -> Gate {
-        Gate { line: Admission::new(tail_bytes_max), alarm_us: None, parked_count: 0 }
+        Gate {
+            line: Admission::new(tail_bytes_max),
+            alarm_us: None,
+            parked_count: 0,
+            pause_count: 0,
+            notices_lsn: Lsn(0),
+        }
     }
 
     /// Judges a command that has just arrived. Changes nothing.
@@ -48,14 +58,16 @@ impl Gate {
         match batch_bytes(command) {
             Some(_) if journal.has_failed() => Verdict::Refuse(Refusal::LogFailed),
             Some(bytes) => {
-                match judge_quota(journal, ctx, command).unwrap_or_else(|| self.judge_records(now, journal, bytes)) {
+                match judge_quota(journal, ctx, command)
+                    .unwrap_or_else(|| self.judge_records(now, journal, ctx, command, bytes))
+                {
                     Verdict::Pass => Verdict::Pass,
                     _ if self.needs_no_room(journal, queues, ctx, command) => Verdict::Pass,
                     verdict => verdict,
                 }
             }
             None if self.must_wait(journal, queues, ctx, command) => {
-                match self.line.decide(now, journal.tail_fill_bytes(), 1, 0) {
+                match self.line.decide(now, ctx.holder, journal.tail_fill_bytes(), 1, 0) {
                     Admit::Park(due_us) => Verdict::Park { due_us },
                     // The line is full, but a holder's commands must stay in order.
                     Admit::Refuse { .. } if self.line.has_asked(ctx.holder) => Verdict::Park { due_us: None },
@@ -63,18 +75,22 @@ impl Gate {
                     Admit::Now | Admit::Refuse { .. } => Verdict::Pass,
                 }
             }
+            None if self.must_follow(journal, ctx, command) => Verdict::Park { due_us: None },
             None => Verdict::Pass,
         }
     }
 
-    fn judge_records(&self, now: Now, journal: &Journal, batch_bytes: usize) -> Verdict {
+    fn judge_records(&self, now: Now, journal: &Journal, ctx: &Ctx, command: &Command, batch_bytes: usize) -> Verdict {
+        if let Some(refusal) = self.line.senders.fence(ctx.holder, command) {
+            return Verdict::Refuse(refusal);
+        }
         if journal.takes_no_publishes() {
             return Verdict::Refuse(Refusal::StorageFull);
         }
         let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes);
         // A congested outbox holds publishes back like a full tail.
         let tail_bytes = if journal.is_outbox_congested() { journal.config().tail_bytes_max } else { tail_bytes };
-        match self.line.decide(now, tail_bytes, more_bytes, batch_bytes) {
+        match self.line.decide(now, ctx.holder, tail_bytes, more_bytes, batch_bytes) {
             Admit::Now => Verdict::Pass,
             Admit::Park(None) | Admit::Refuse { .. } if journal.is_storage_full() => {
                 Verdict::Refuse(Refusal::StorageFull)
@@ -109,6 +125,7 @@ impl Gate {
                 is_logged && queues.id_of(state, ctx.namespace, &declare.name).is_none()
             }
             Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) | Command::Recall(_) => true,
+            Command::DeclareTopic(_) | Command::AlterTopic(_) => true,
             // The `Consume` that starts an unknown consumer may still be parked.
             Command::Cancel { consumer } if !queues.has_consumer(ctx.holder, *consumer) => false,
             Command::DeleteRoutedTopic { .. }
@@ -126,17 +143,90 @@ impl Gate {
         !journal.has_failed() && (waits_for_spill || self.line.has_asked(ctx.holder))
     }
 
-    /// Puts a command at the end of the line.
-    pub(super) fn park(&mut self, ctx: &Ctx, ticket: Ticket, command: Command, due_us: Option<u64>) {
+    /// Whether a barrier must follow its holder's parked commands, or a coordinator must wait for room for its notes.
+    fn must_follow(&self, journal: &Journal, ctx: &Ctx, command: &Command) -> bool {
+        match command {
+            Command::Barrier => self.line.senders.share(ctx.holder).bytes > 0,
+            Command::Coordinator { which, input } if self.line.has_notes() || waits_for_notes(journal) => {
+                let hosted = journal.state().coordinators.get(which);
+                let writes = hosted.is_some_and(|hosted| !hosted.machine.only_reads(input));
+                self.line.senders.share(ctx.holder).note_count > 0
+                    || (writes && self.line.may_park(ctx.holder, input.len()))
+            }
+            _ => false,
+        }
+    }
+
+    /// Puts a command at the end of the line, and pauses the sender if the line is long.
+    pub(super) fn park(
+        &mut self,
+        journal: &mut Journal,
+        ctx: &Ctx,
+        ticket: Ticket,
+        command: Command,
+        due_us: Option<u64>,
+    ) {
         self.parked_count += u64::from(batch_bytes(&command).is_some());
         self.line.park(ctx.clone(), ticket, command, due_us);
+        if self.line.is_long() {
+            self.pause(journal, ctx.holder);
+        }
+    }
+
+    /// Keeps later records from overtaking a refused record, whose reply leaves with frame `after`.
+    pub(super) fn fence(
+        &mut self,
+        journal: &mut Journal,
+        holder: HolderId,
+        stream: Stream,
+        refusal: Refusal,
+        after: Lsn,
+    ) {
+        self.line.senders.raise_fence(holder, stream, refusal);
+        self.notices_lsn = self.notices_lsn.max(after);
+        if !self.line.senders.is_paused(holder) {
+            self.pause(journal, holder);
+        }
+    }
+
+    fn pause(&mut self, journal: &mut Journal, holder: HolderId) {
+        let was_paused = self.line.senders.is_paused(holder);
+        if self.line.senders.pause(holder) {
+            self.pause_count += u64::from(!was_paused);
+            let (shard, parked_bytes) = (journal.config().shard, self.line.senders.share(holder).bytes);
+            let notice = Notice::Pause { shard, parked_bytes };
+            journal.emit_after(self.notices_lsn, Effect::Notice { holder, notice });
+        }
+    }
+
+    /// Handles [`Command::Pipeline`].
+    pub(super) fn pace(&mut self, holder: HolderId) {
+        self.line.senders.pace(holder);
+    }
+
+    /// Handles a [`Command::Barrier`] that no command of its holder precedes any more.
+    pub(super) fn resume(&mut self, journal: &mut Journal, holder: HolderId) {
+        if self.line.senders.resume(holder) {
+            let notice = Notice::Resume { shard: journal.config().shard };
+            journal.emit_after(self.notices_lsn, Effect::Notice { holder, notice });
+        }
     }
 
     /// Takes the first parked command if its wait is over, with the reason to refuse the command, if any.
     pub(super) fn unpark(&mut self, now: Now, journal: &mut Journal) -> Option<(Parked, Option<Refusal>)> {
-        let has_records = batch_bytes(self.line.front()?).is_some();
+        let Parked { ctx, command, .. } = self.line.front()?;
+        let has_records = batch_bytes(command).is_some();
+        if let Command::Barrier = command {
+            return Some((self.line.take()?, None));
+        }
         if journal.has_failed() {
             return Some((self.line.take()?, Some(Refusal::LogFailed)));
+        }
+        if let Some(refusal) = self.line.senders.fence(ctx.holder, command) {
+            return Some((self.line.take()?, Some(refusal)));
+        }
+        if self.line.has_notes() {
+            return if waits_for_notes(journal) { None } else { Some((self.line.take()?, None)) };
         }
         if journal.takes_no_publishes() || self.wants_room(journal) || (has_records && journal.is_outbox_congested()) {
             if !journal.is_storage_full() {
@@ -164,7 +254,7 @@ impl Gate {
     /// The first parked command does not fit into the tail.
     pub(super) fn wants_room(&self, journal: &Journal) -> bool {
         self.line.front().is_some_and(|front| {
-            let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes(front).unwrap_or(0));
+            let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes(&front.command).unwrap_or(0));
             !self.line.fits(tail_bytes, more_bytes)
         })
     }
@@ -182,11 +272,16 @@ impl Gate {
         self.alarm_us = None;
     }
 
-    /// Refuses the parked commands of a holder that is gone. Its records stay in line.
+    /// Refuses the parked commands of a holder that is gone. Its records stay in line, as far as the line has room.
     pub(super) fn holder_gone(&mut self, journal: &mut Journal, holder: HolderId) {
-        for Parked { ticket, command, .. } in self.line.take_asked(holder) {
-            let reply = Refusal::Overloaded { retry_after_ms: 0 }.reply(&command);
-            journal.reply_after(journal.deliveries_lsn(), holder, ticket, reply);
+        let refusal = Refusal::Overloaded { retry_after_ms: 0 };
+        for Parked { ctx, ticket, command, .. } in self.line.leave(holder) {
+            if batch_bytes(&command).is_some() {
+                refusal.report(&ctx, journal.config().shard);
+            }
+            if command.is_answered() {
+                journal.reply_after(journal.deliveries_lsn(), holder, ticket, refusal.reply(&command));
+            }
         }
     }
 
@@ -198,6 +293,16 @@ impl Gate {
     pub(super) fn parked_count(&self) -> u64 {
         self.parked_count
     }
+
+    /// How often a sender has had to pause since the shard opened.
+    pub(super) fn pause_count(&self) -> u64 {
+        self.pause_count
+    }
+}
+
+/// True if notes have no room now, and a spill will make that room.
+fn waits_for_notes(journal: &Journal) -> bool {
+    !journal.has_room_for_notes() && !journal.is_storage_full() && !journal.has_failed()
 }
 
 /// Refuses new records beyond the namespace's quota of stored bytes.

@@ -5,7 +5,7 @@
 //! Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
-use crate::backpressure::batch_bytes;
+use crate::backpressure::{Refusal, batch_bytes};
 use crate::command::{Command, Ctx};
 use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, PaidBy};
 use crate::drops::Dropped;
@@ -14,6 +14,7 @@ use crate::format::v1::entry::{self, Entry};
 use crate::holdings::{Holdings, Life, has_payers};
 use crate::journal::Journal;
 use crate::payer::Payer;
+use crate::queue::QueueError;
 use crate::reply::Reply;
 use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
@@ -47,13 +48,12 @@ impl CoordinatorOps<'_> {
     pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &Bytes) {
         let has_room = self.journal.has_room_for_notes();
         let has_failed = self.journal.has_failed();
-        let is_full = self.journal.is_storage_full();
         let room = self.journal.coordinator_room(ctx, which);
         let error = match self.journal.coordinator(which) {
             Some(machine) if !machine.permits(ctx, input) => CoordinatorError::Denied,
             _ if has_failed => CoordinatorError::LogFailed,
             None => CoordinatorError::NotFound,
-            Some(machine) if !has_room && !machine.only_reads(input) => match is_full {
+            Some(machine) if !has_room && !machine.only_reads(input) => match self.journal.note_no_room() {
                 true => CoordinatorError::StorageFull,
                 false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
             },
@@ -183,6 +183,14 @@ impl CoordinatorOps<'_> {
             Some(reply) if !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
             _ => self.queues.with(self.journal).act(now, &ctx, command, quota),
         };
+        match reply {
+            Reply::Routed(Err(QueueError::Full(full))) => self.journal.note_refusal(Refusal::Full(full)),
+            Reply::Routed(Err(QueueError::StorageFull)) => self.journal.note_refusal(Refusal::StorageFull),
+            Reply::Routed(Err(QueueError::Overloaded { retry_after_ms: Some(_) })) => {
+                self.journal.note_refusal(Refusal::BUSY);
+            }
+            _ => {}
+        }
         chain.acted_lsn = chain.acted_lsn.max(lsn);
         Acted { holder: ctx.holder, ticket, reply }
     }

@@ -24,7 +24,7 @@ mod producers;
 mod queues;
 
 pub use crate::config::{
-    BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig,
+    BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig, SharedUsage,
 };
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
@@ -32,7 +32,7 @@ pub use crate::figures::{Churn, ShardFigures};
 pub use crate::journal::{Loaded, Loader, check_known};
 
 use crate::auth::Access;
-use crate::backpressure::{Parked, Refusal};
+use crate::backpressure::{Parked, Refusal, Stream};
 use crate::catalog::Catalog;
 use crate::command::{Command, Condition, Ctx};
 use crate::coordinator::Coordinator;
@@ -49,7 +49,7 @@ use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
-use model::{Corrupt, HolderId, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
+use model::{Corrupt, HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
 use queues::{QueueOps, Queues, Taker};
@@ -83,7 +83,7 @@ impl Shard {
         let mut shard = Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
             producers: Producers::new(journal.state()),
-            queues: Queues::default(),
+            queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
             placements: Placements::default(),
             inbox: Inbox::default(),
@@ -156,12 +156,27 @@ impl Shard {
             return self.journal.reply_now(ctx.holder, ticket, reply);
         }
         match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {
-            Verdict::Pass => self.dispatch(now, ctx, ticket, command),
+            Verdict::Pass => self.carry_out(now, ctx, ticket, command),
             Verdict::Park { due_us } => {
-                self.gate.park(ctx, ticket, command, due_us);
+                self.gate.park(&mut self.journal, ctx, ticket, command, due_us);
                 self.gate.set_alarm(now, &mut self.journal);
             }
             Verdict::Refuse(refusal) => self.refuse(ctx, ticket, &command, refusal),
+        }
+    }
+
+    /// Dispatches an admitted command. A part can still refuse records, which later records must not overtake.
+    fn carry_out(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        let stream = Stream::of(&command);
+        let coordinator = if let Command::PublishVia { which, .. } = command { Some(which) } else { None };
+        // A coordinator's timer may have met a refusal, which concerns no client.
+        self.journal.take_refusal();
+        self.dispatch(now, ctx, ticket, command);
+        let Some(refusal) = self.journal.take_refusal() else { return };
+        refusal.report(ctx, self.journal.config().shard);
+        if let Some(stream) = stream {
+            let after = coordinator.map_or(Lsn(0), |which| self.journal.coordinator_depends_on(which, Lsn(0)));
+            self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, after);
         }
     }
 
@@ -193,6 +208,8 @@ impl Shard {
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
                 self.coordinators().coordinate(now, ctx, ticket, which, &input)
             }
+            Command::Pipeline => self.gate.pace(ctx.holder),
+            Command::Barrier => self.gate.resume(&mut self.journal, ctx.holder),
             Command::Gone => self.gone(now, ctx.holder),
             Command::Reserved { demand, bytes } => {
                 self.resume(now, demand, Reservation { holder: ctx.holder, ticket, bytes });
@@ -226,6 +243,11 @@ impl Shard {
             admission::report_stored(&self.journal, ctx, command, full);
         }
         self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
+        refusal.report(ctx, self.journal.config().shard);
+        // Only a sender that cannot pause meets a full line, and its earlier records keep their place there.
+        if let Some(stream) = Stream::of(command).filter(|_| refusal != Refusal::BUSY) {
+            self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, Lsn(0));
+        }
     }
 
     /// Dispatches or refuses the parked commands whose wait is over. A wide publish ends first, because its slices
@@ -235,7 +257,7 @@ impl Shard {
             && let Some((Parked { ctx, ticket, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal)
         {
             match refusal {
-                None => self.dispatch(now, &ctx, ticket, command),
+                None => self.carry_out(now, &ctx, ticket, command),
                 Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
             }
         }
@@ -348,6 +370,7 @@ impl Shard {
         }
         self.placements().publish_catalog();
         self.journal.report_declared_bytes();
+        self.queues.report_volatile_bytes();
         self.journal.finish(now, self.gate.wants_room(&self.journal));
         self.producers.forget_partitions(&self.journal.take_dropped());
     }
@@ -453,6 +476,7 @@ impl Shard {
     pub fn figures(&self) -> ShardFigures {
         let mut figures = self.journal.figures();
         figures.parked_publishes = self.gate.parked_count();
+        figures.paused_senders = self.gate.pause_count();
         figures.duplicate_publishes = self.producers.duplicate_count();
         figures.malformed_batches += self.inbox.malformed_count;
         self.queues.report(self.journal.state(), &mut figures);

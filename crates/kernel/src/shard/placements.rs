@@ -187,7 +187,7 @@ impl PlacementOps<'_> {
             return Ok(());
         }
         if !self.journal.has_room() {
-            return Err(match self.journal.is_storage_full() {
+            return Err(match self.journal.note_no_room() {
                 true => DeclareError::StorageFull,
                 false => DeclareError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
@@ -242,7 +242,7 @@ impl PlacementOps<'_> {
             return Ok(());
         }
         if !self.journal.has_room() {
-            return Err(match self.journal.is_storage_full() {
+            return Err(match self.journal.note_no_room() {
                 true => AlterError::StorageFull,
                 false => AlterError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });

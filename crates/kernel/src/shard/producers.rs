@@ -7,6 +7,7 @@
 //! Bounds: keys are checked for `KEYS_BYTES_MAX` of batches at a time, or for one batch. Further publishes must retry.
 
 use crate::auth::{Action, Resource};
+use crate::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds};
 use crate::command::{Ctx, Publish};
 use crate::effect::Effect;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 /// Maximum total size of the batches in key checks.
 const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Retry delay for a publish rejected at that limit, or by a stalled outbox.
+/// Retry delay for a publish rejected at that limit.
 const RETRY_AFTER_MS: u32 = 100;
 
 /// A shard's volatile knowledge of producers.
@@ -112,7 +113,8 @@ impl ProducerOps<'_> {
             append::Decision::Append(base_offset, leader_epoch) => {
                 if !self.queues.with(self.journal).can_feed(now, publish) {
                     self.producers.note_refusal(self.journal.state(), publish);
-                    let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
+                    self.journal.note_refusal(Refusal::Stalled);
+                    let error = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
                     return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
                 }
                 let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
@@ -176,7 +178,7 @@ impl ProducerOps<'_> {
             Some(id) => id,
             None => {
                 if !self.journal.has_room() {
-                    let error = match self.journal.is_storage_full() {
+                    let error = match self.journal.note_no_room() {
                         true => ProducerError::StorageFull,
                         false => ProducerError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
                     };
@@ -204,6 +206,8 @@ impl ProducerOps<'_> {
         let bytes = producers.scanning_bytes + publish.batch.bytes().len();
         if producers.scanning_bytes > 0 && bytes > KEYS_BYTES_MAX {
             producers.note_refusal(self.journal.state(), &publish);
+            let shard = self.journal.config().shard;
+            ctx.refused(format_args!("shard {shard}"), "key checks", "the batch is refused: too many batches wait");
             let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
             self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
             return None;

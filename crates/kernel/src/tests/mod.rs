@@ -22,6 +22,7 @@ mod merges;
 mod model_check;
 mod origins;
 mod outbox;
+mod overload;
 mod owners;
 mod queue_check;
 mod queue_script;

@@ -237,6 +237,7 @@ impl Script {
         match notice {
             Notice::Demand(demand) => format!("that it needs {} bytes", demand.bytes),
             Notice::ConsumerGone(consumer) => format!("that consumer {} is gone", consumer.0),
+            Notice::Pause { .. } | Notice::Resume { .. } => format!("{notice:?}"),
             Notice::Late { consumer, lease, lease_ms_max } => {
                 let value = self.leases.iter().find(|(_, known)| *known == lease).map(|((_, value), _)| value);
                 format!("that {value:?} of {consumer:?} is held longer than {lease_ms_max} ms")

@@ -321,6 +321,12 @@ impl ShardTask<'_> {
                 tracing::warn!(%shard, "another node has taken the shard over");
                 Closed::Lost
             }
+            End::Lapsed => {
+                let why =
+                    self.owner.trouble().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
+                tracing::warn!(%shard, why, "the shard is lost, because its lease was not renewed");
+                Closed::Lost
+            }
             End::Damaged(why) | End::Refused(why) => {
                 let advice = "restore the named object, or accept the loss with `polylog salvage BUCKET`";
                 tracing::error!(%shard, why, advice, "cannot open the shard");

@@ -97,12 +97,12 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
             None => {}
         }
         let now = node.clock.now();
-        let wants_read = driver.session.wants_input() && !driver.is_paused(now) && input.len() <= BUFFER_BYTES_MAX;
+        let wants_read = driver.wants_input() && !driver.is_paused(now) && input.len() <= BUFFER_BYTES_MAX;
         let due_us = driver.session.poll_timeout().into_iter().chain(driver.resume_us(now)).min();
         let timer = tokio::time::sleep_until(node.clock.instant(due_us.unwrap_or(0)).into());
         tokio::select! {
             () = poll_fn(|context| mailbox.poll(context, false)) => {}
-            () = timer, if due_us.is_some() => driver.session.handle_timeout(node.clock.now(), &node.catalog.load()),
+            () = timer, if due_us.is_some() => driver.handle_timeout(node.clock.now()),
             sent = writer.write_buf(&mut output), if !output.is_empty() => driver.metrics.sent.add(sent? as u64),
             received = reader.read_buf(&mut input), if wants_read => match received? {
                 0 => return Ok(End::Closed),
@@ -122,7 +122,7 @@ fn step<M: JsonMachine>(
     let (now, catalog) = (node.clock.now(), node.catalog.load());
     driver.renew_access(now, &catalog);
     driver.answer_questions(now);
-    while driver.session.wants_input() {
+    while driver.wants_input() {
         let line = match input.iter().position(|byte| *byte == b'\n') {
             Some(end) => input.split_to(end + 1),
             None if input.len() > BUFFER_BYTES_MAX => return Err("a line is too long".to_owned()),

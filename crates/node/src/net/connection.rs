@@ -342,7 +342,7 @@ impl<S: Stream> Connection<S> {
         self.closing.is_none()
             && !self.finishing
             && self.output_bytes <= self.bounds.output_bytes_max
-            && self.driver.session.wants_input()
+            && self.driver.wants_input()
     }
 
     /// Whether the session has unparsed input and may parse it.
@@ -377,7 +377,8 @@ impl<S: Stream> Connection<S> {
         let buffered_bytes = self.input.len() + layer_bytes;
         self.unfinished.note(now.mono_us, buffered_bytes + session.unfinished_bytes());
         let spare_bytes = self.allocation.spare_bytes(&self.input);
-        let input_bytes = buffered_bytes + session.arriving_bytes() + self.driver.held_input_bytes().unwrap_or(0);
+        let waiting_bytes = self.driver.held_input_bytes().unwrap_or(0) + self.driver.flow.parked_bytes();
+        let input_bytes = buffered_bytes + session.arriving_bytes() + waiting_bytes;
         let held = Held { input_bytes, spare_bytes, output_bytes };
         if self.share.set(held).is_err() {
             self.closing = Some((End::Evicted, now.mono_us));
@@ -592,7 +593,9 @@ impl<S: Stream> Connection<S> {
     /// Whether the client was too slow for its request memory in the window that ends, while others want that memory.
     fn hogs_request_memory(&mut self) -> bool {
         let is_wanted = self.share.is_wanted();
-        self.privileged_holds = if is_wanted && self.share.is_privileged() { self.privileged_holds + 1 } else { 0 };
+        // A request that a shard has parked has arrived whole, so its client owes nothing.
+        let lingers = self.share.is_privileged() && !self.driver.flow.is_paused();
+        self.privileged_holds = if is_wanted && lingers { self.privileged_holds + 1 } else { 0 };
         let output_bytes = self.output_bytes - self.unsent.leaving_bytes();
         // A client that waits for the broker is not stalling.
         let owed_bytes = match (self.read_held, self.unanswered) {
@@ -698,8 +701,7 @@ impl<S: Stream> Connection<S> {
             let reason = "the client reads records too slowly while other connections wait for memory";
             self.expel(now, fetch_memory::SETTING, reason.to_owned());
         } else if self.driver.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
-            let catalog = self.node.catalog.load();
-            self.driver.session.handle_timeout(now, &catalog);
+            self.driver.handle_timeout(now);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::shards::mailbox::Mail;
 use contract::login::{Proof, Question, Verdict};
 use contract::memory::{ClientMemory, Owner};
 use contract::view::ConnectionView;
-use contract::{Activity, Event, Session, Submission};
+use contract::{Activity, Event, Flow, Session, Submission};
 use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::{Now, ShardId, Ticket};
@@ -49,6 +49,7 @@ pub struct Driver<S: Session> {
     pub metrics: Arc<ProtocolMetrics>,
     pub is_tls: bool,
     pub fetches: Fetches,
+    pub flow: Flow,
     node: Arc<Node>,
     meter: Meter,
     /// The end of the throttle that the session last heard of.
@@ -80,6 +81,7 @@ impl<S: Session> Driver<S> {
             metrics,
             is_tls: arrival.endpoint.tls.is_some(),
             fetches: Fetches::default(),
+            flow: Flow::default(),
             node,
             meter: Meter::default(),
             throttled_until_us: 0,
@@ -140,7 +142,20 @@ impl<S: Session> Driver<S> {
             // The operator's request may have timed out.
             ConnectionMail::Describe(sender) => return drop(sender.send(self.view())),
         };
+        self.flow.excuse(now, &mut self.session, self.throttled_until_us);
+        self.flow.observe(&event);
         self.session.handle_event(now, catalog, event);
+    }
+
+    /// The session's deadline has passed.
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.flow.excuse(now, &mut self.session, self.throttled_until_us);
+        self.session.handle_timeout(now, &self.node.catalog.load());
+    }
+
+    /// False applies backpressure, for the session or for a shard.
+    pub fn wants_input(&self) -> bool {
+        self.session.wants_input() && !self.flow.is_paused()
     }
 
     /// Returns the error replies that the transport must deliver ahead of a [`ConnectionMail::Lost`].
@@ -170,6 +185,10 @@ impl<S: Session> Driver<S> {
             && let Some(question) = self.session.poll_question()
         {
             let catalog = self.node.catalog.load();
+            // A refused login would make clients give up for good. A closed connection makes them try another node.
+            if let Err(reason) = self.node.check_logins(self.arrival.peer.ip(), self.arrival.endpoint.protocol.name) {
+                return self.session.handle_event(now, &catalog, Event::Disconnect(reason.into()));
+            }
             let secret_bytes = secret_bytes(&question);
             match self.gate.ask(&self.node, &catalog.access, question) {
                 Step::Done(verdict) => {
@@ -204,7 +223,10 @@ impl<S: Session> Driver<S> {
         }
         let mut admitted = self.meter.poll_deferred(now.mono_us);
         while admitted.is_none() {
-            let submission = self.session.poll_command()?;
+            let Some(submission) = self.session.poll_command() else {
+                // A barrier must also follow the commands that wait for a debt.
+                return if self.meter.held_bytes().is_none() { self.flow.poll_command(&self.session) } else { None };
+            };
             if self.meter.identify(&submission.ctx) {
                 self.select_quotas(now, &self.node.catalog.load());
             }
@@ -243,7 +265,14 @@ impl<S: Session> Driver<S> {
     }
 
     /// Puts a command into its shard's mailbox. [`Driver::flush`] runs the command.
-    pub fn submit(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
+    pub fn submit(&mut self, submission: Submission) {
+        if let Some(first) = self.flow.before(&submission) {
+            self.post(first);
+        }
+        self.post(submission);
+    }
+
+    fn post(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
         if !self.gate.has_granted() {
             tracing::error!(
                 protocol = self.arrival.endpoint.protocol.name,

@@ -29,12 +29,13 @@ use tokio::sync::Notify;
 
 /// A peer's commands wait while the link to that peer has more unsent bytes than this.
 const LINK_BYTES_MAX: usize = 8 << 20;
-/// Even the smallest shard parks twice this size.
-const ROUTED_BYTES_MIN: usize = 2 << 20;
 /// A full link, and the memory for a peer's window, are checked again after this time.
 const FULL_LINK_MS: u64 = 2;
 /// A starting node waits this long for the other cells' catalogs. One damaged shard must not keep every node down.
 const CATALOGS_WAIT: Duration = Duration::from_secs(5);
+
+/// The reason for the log, for `/readyz` and for clients.
+pub const BLIND: &str = "this node cannot reach the owner of shard 0, which holds the users, and so admits no logins";
 
 pub struct Forwarding {
     node: Weak<Node>,
@@ -42,6 +43,7 @@ pub struct Forwarding {
     is_congested: AtomicBool,
     has_backlog: AtomicBool,
     window_bytes: AtomicU64,
+    is_blind: AtomicBool,
     timeout_earlier: Notify,
     catalog_changed: Notify,
 }
@@ -88,8 +90,6 @@ impl Forwarding {
         let mut config = Config::new(id, node.shards.len() as u32);
         let limits = budget::divide(&loaded.settings).limits;
         config.bytes_max = config.bytes_max.min(limits.request_bytes_max as usize);
-        // A shard parks half of its tail. The window leaves half of that room for each sender's last read.
-        config.routed_bytes_max = (limits.tail_bytes_max as usize / node.shards.len() / 4).max(ROUTED_BYTES_MIN);
         let router = Router::new(config, &loaded.heads.coordinators(&loaded.values));
         let forwarding = Arc::new(Forwarding {
             node: Arc::downgrade(node),
@@ -97,6 +97,7 @@ impl Forwarding {
             is_congested: AtomicBool::new(false),
             has_backlog: AtomicBool::new(false),
             window_bytes: AtomicU64::new(u64::MAX),
+            is_blind: AtomicBool::new(false),
             timeout_earlier: Notify::new(),
             catalog_changed: Notify::new(),
         });
@@ -135,6 +136,16 @@ impl Forwarding {
     /// True while connections should read no further requests.
     pub fn is_congested(&self) -> bool {
         self.is_congested.load(Ordering::Relaxed)
+    }
+
+    /// True while the node cannot learn of changed rights. See [`forward::BLIND_AFTER_MS`].
+    pub fn is_blind(&self) -> bool {
+        self.is_blind.load(Ordering::Relaxed)
+    }
+
+    /// See [`Router::set_stranded`].
+    pub fn set_stranded(&self, node: &Arc<Node>, is_stranded: bool) {
+        self.run(node, Drain::InTask, |state, now| state.router.set_stranded(now, is_stranded));
     }
 
     /// See [`Router::must_pause`].
@@ -196,12 +207,28 @@ impl Forwarding {
         self.has_backlog.store(state.router.has_backlog(), Ordering::Relaxed);
         self.window_bytes.store(state.router.window_bytes(node.fetch_memory.bytes_max() / 4), Ordering::Relaxed);
         self.is_congested.store(state.router.is_congested(), Ordering::Relaxed);
-        if let Some(due_us) = state.due_us(now).filter(|due_us| *due_us < state.armed_us.unwrap_or(u64::MAX)) {
+        let blind_from_us = self.follow_blindness(&state.router, now);
+        let due_us = state.due_us(now).into_iter().chain(blind_from_us).min();
+        if let Some(due_us) = due_us.filter(|due_us| *due_us < state.armed_us.unwrap_or(u64::MAX)) {
             state.armed_us = Some(due_us);
             self.timeout_earlier.notify_one();
         }
         drop(state);
         deferred.finish(node, drain);
+    }
+
+    /// Publishes and logs a change of [`Forwarding::is_blind`]. Returns the time of the next change, if one is ahead.
+    fn follow_blindness(&self, router: &Router, now: Now) -> Option<u64> {
+        let from_us = router.blind_from_us().filter(|_| router.has_access());
+        let is_blind = from_us.is_some_and(|from_us| from_us <= now.mono_us);
+        if is_blind != self.is_blind() {
+            self.is_blind.store(is_blind, Ordering::Relaxed);
+            match is_blind {
+                true => tracing::warn!("{BLIND}"),
+                false => tracing::info!("this node reaches the owner of shard 0 again, and admits logins"),
+            }
+        }
+        from_us.filter(|_| !is_blind)
     }
 
     async fn until(&self, holds: fn(&Router) -> bool) {

@@ -37,6 +37,9 @@ const LEAVE_TIME_MAX: Duration = Duration::from_secs(2);
 /// A data link outlasts the verdict on a silent peer by this time, because a broken link closes client connections.
 const LINK_PATIENCE: Duration = Duration::from_secs(3);
 
+/// The reason for the log and for `/readyz`.
+pub const STRANDED: &str = "this node has lost the bucket or the other nodes, and sends its clients elsewhere";
+
 type Call = Box<dyn FnOnce(&mut Members, u64) + Send>;
 type ShardEvents = mpsc::UnboundedReceiver<(ShardId, ShardEvent)>;
 
@@ -252,7 +255,14 @@ impl Task {
     fn publish(&self) {
         let (members, table) = (&self.members, Arc::new(self.members.table()));
         if *self.node.catalog.load().nodes() != table {
-            self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
+            let before = self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
+            if before.nodes().is_stranded() != table.is_stranded() {
+                self.node.router().set_stranded(&self.node, table.is_stranded());
+                match table.is_stranded() {
+                    true => tracing::warn!("{STRANDED}"),
+                    false => tracing::info!("this node takes clients again"),
+                }
+            }
         }
         let new = Published { view: members.view(), is_drained: members.is_drained(), has_left: members.has_left() };
         if *self.published.borrow() != new {
@@ -265,6 +275,10 @@ impl Task {
 
 fn log_changes(old: &View, new: &View) {
     for (id, node) in &new.nodes {
+        if old.nodes.get(id).is_some_and(|old| old.dead_after_us < node.dead_after_us) {
+            let dead_after_ms = node.dead_after_us / 1000;
+            tracing::warn!(dead_after_ms, "node {id} was taken for dead but lives, so the next verdict waits longer");
+        }
         if old.nodes.get(id).is_some_and(|old| (old.state, &old.profile) == (node.state, &node.profile)) {
             continue;
         }
@@ -275,6 +289,9 @@ fn log_changes(old: &View, new: &View) {
             NodeState::Drained => tracing::info!(%address, "node {id} is drained"),
             NodeState::Left => tracing::info!(%address, "node {id} has left"),
             NodeState::CutOff => tracing::warn!(%address, "node {id} cannot write to the bucket"),
+            NodeState::Isolated => {
+                tracing::warn!(%address, "node {id} lacks links to other nodes, and gives up its shards")
+            }
             NodeState::Dead => tracing::warn!(%address, "node {id} is dead: its beats and its puts have stopped"),
         }
     }

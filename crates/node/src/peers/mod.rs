@@ -11,4 +11,4 @@ mod membership;
 mod mesh;
 mod profile;
 
-pub use membership::Peers;
+pub use membership::{Peers, STRANDED};

@@ -76,6 +76,8 @@ impl Cost {
             | Command::Cancel { .. }
             | Command::Settle(_)
             | Command::Reserved { .. }
+            | Command::Pipeline
+            | Command::Barrier
             | Command::Survey(_) => Cost::Free,
         }
     }

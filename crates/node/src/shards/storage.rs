@@ -282,6 +282,7 @@ impl Storage {
             BackEnd::Memory(_) => 0,
             BackEnd::Local { .. } | BackEnd::Bucket { .. } => BUCKET_BYTES,
         };
+        let volatile_used = kernel::shard::SharedUsage::default();
         let config = |shard| ShardConfig {
             shard,
             storage_bytes,
@@ -301,8 +302,8 @@ impl Storage {
             // A merged segment must fit into the disk budget beside its sources.
             merged_bytes_max: if is_tiered { 4 * self.shard_tail_bytes_max() } else { MERGED_BYTES_MAX },
             lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
-            // Every shard can hold queues, so the shards split both budgets.
-            volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),
+            volatile_bytes_max: self.settings.volatile_bytes_max,
+            volatile_used: volatile_used.clone(),
             scratch_bytes_max: if self.disk().is_some() {
                 SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
             } else {

@@ -66,6 +66,8 @@ pub enum NodeWord {
     Drained,
     /// The node runs, but cannot write to the bucket.
     CutOff,
+    /// The node lacks links to the larger part of the cluster, and gives up its shards.
+    Isolated,
     /// The node fell silent.
     Dead,
     /// The node stopped in good order.

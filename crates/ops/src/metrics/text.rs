@@ -63,6 +63,7 @@ impl Scrape {
             NodeWord::Left => None,
             NodeWord::Dead => Some("dead"),
             NodeWord::CutOff => Some("cut_off"),
+            NodeWord::Isolated => Some("unreachable"),
             _ if !node.reachable => Some("unreachable"),
             NodeWord::Draining | NodeWord::Drained => Some("draining"),
             NodeWord::Active => Some("active"),
@@ -340,7 +341,7 @@ impl Scrape {
         for (name, of, help, figure) in levels {
             page.levels(name, of, help, per_shard(figure))?;
         }
-        let counts: [(&str, Measure, &str, ShardFigure); 24] = [
+        let counts: [(&str, Measure, &str, ShardFigure); 25] = [
             ("appended_batches", Measure::Count, "Batches appended", |f| f.appended_batches),
             ("appended_records", Measure::Count, "Records appended", |f| f.appended_records),
             ("appended", Measure::Bytes, "Size of batches appended", |f| f.appended_bytes),
@@ -374,6 +375,9 @@ impl Scrape {
             ("retention_removed", Measure::Bytes, "Stored bytes that retention has removed", |f| f.retention_bytes),
             ("parked_publishes", Measure::Count, "Publishes that had to wait for room in the tail", |f| {
                 f.parked_publishes
+            }),
+            ("paused_senders", Measure::Count, "Times that a shard made a connection stop reading", |f| {
+                f.paused_senders
             }),
             (
                 "duplicate_publishes",

@@ -46,6 +46,10 @@ impl Store {
         Ok(store)
     }
 
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub fn kill(&mut self) -> Outcome {
         self.child.kill()?;
         Ok(self.child.wait().map(drop)?)

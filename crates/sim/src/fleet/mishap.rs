@@ -99,6 +99,12 @@ impl Fleet {
         self.has_suffered |= kind != Kind::HandOver;
     }
 
+    /// Lets one mishap strike a node for `us`. A mishap between two nodes also hits the next node.
+    pub fn afflict(&mut self, kind: Kind, victim: usize, us: u64) {
+        self.strike(kind, (victim, (victim + 1) % self.slots.len()), ShardId::META, us);
+        self.has_suffered = true;
+    }
+
     fn strike(&mut self, kind: Kind, (victim, peer): (usize, usize), shard: ShardId, us: u64) {
         let (around, nodes) = (&mut self.around, 0..self.slots.len());
         let until_us = around.clock.us() + us;

@@ -15,6 +15,7 @@ mod options;
 mod role;
 
 pub use cell::QUIESCE_US_MAX;
+pub use mishap::Kind as Mishap;
 pub use options::{Layout, Options};
 
 use crate::broker::{Broker, Seat};
@@ -148,6 +149,11 @@ impl Fleet {
     /// The processes that accept clients.
     pub fn seats(&self) -> Vec<Seat> {
         self.nodes().filter(|node| node.is_ready()).map(|node| node.seat).collect()
+    }
+
+    /// The processes that report themselves as ready.
+    pub fn ready_seats(&self) -> Vec<Seat> {
+        self.nodes().filter(|node| node.can_serve()).map(|node| node.seat).collect()
     }
 
     /// The processes that believe that they own the shard.

@@ -88,6 +88,12 @@ impl Node {
         self.router.is_ready()
     }
 
+    /// Whether a load balancer would send clients to the process.
+    pub fn can_serve(&self) -> bool {
+        let is_blind = self.router.blind_from_us().is_some_and(|from_us| from_us <= self.time.now().mono_us);
+        self.is_ready() && !is_blind && !self.catalog.nodes().is_stranded()
+    }
+
     pub fn has_links_to_all(&self, around: &Surroundings) -> bool {
         let current = self.links.iter().filter(|(peer, link)| around.links.is_current(self.seat.node, **peer, **link));
         current.count() + 1 == around.options.clock_percents.len()
@@ -143,6 +149,8 @@ impl Node {
             }
         }
         if let Some(table) = self.tell(|members, _| members.table()).filter(|table| *table != **self.catalog.nodes()) {
+            self.router.set_stranded(now, table.is_stranded());
+            self.route(around);
             self.catalog = self.catalog.with_nodes(Arc::new(table));
         }
         let own = [self.time.earliest([self.role.poll_timeout(), self.router.poll_timeout()]), self.port.next_due_us()];
@@ -248,6 +256,7 @@ impl Node {
             End::Released => (Closed::Released, "shard released"),
             End::Lost if cell.shard().is_some() => (Closed::Lost, "living owner deposed"),
             End::Lost => (Closed::Lost, "claimant deposed"),
+            End::Lapsed => (Closed::Lost, "lease lapsed"),
             End::Overtaken { epoch, node } => (Closed::Overtaken { epoch, node: NodeId(node) }, "claim came too late"),
             End::Damaged(why) | End::Refused(why) => {
                 return around.fail(format!("an undamaged shard does not open: {why}"));

@@ -94,6 +94,21 @@ impl Environment {
         Environment { profiles: profiles(storage.odds.swarm, rng), storage }
     }
 
+    /// A small tail on a disk whose syncs take 20 ms, and a network without faults.
+    pub fn with_slow_disk(mut self) -> Environment {
+        let storage = &mut self.storage;
+        (storage.settings.tail_bytes_max, storage.storm_one_in) = (16 << 10, 0);
+        storage.knobs = crate::disk::Knobs { sync_latency_us: 20_000, stall_one_in: 0, ..crate::disk::Knobs::calm() };
+        self.profiles = vec![LinkProfile {
+            latency_us: 50,
+            jitter_bits: 6,
+            piece_bytes_max: 100_000,
+            bytes_per_ms: 0,
+            stall_one_in: 0,
+        }];
+        self
+    }
+
     /// Mixes faults with the actions of random clients.
     pub fn plan<A>(&self, rng: &mut Rng, clients: usize, action: impl Fn(&mut Rng) -> A) -> Vec<Planned<Step<A>>> {
         let operations = 0..rng.within(50..100);

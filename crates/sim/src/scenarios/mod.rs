@@ -19,6 +19,7 @@ pub mod rocketmq;
 pub mod rot;
 mod run;
 pub mod shards;
+pub mod streams;
 pub mod tiered;
 pub mod trouble;
 
@@ -44,6 +45,8 @@ pub const ALL: &[(&str, Run)] = &[
     ("bucket", nodes::bucket),
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),
+    ("overload", streams::overload),
+    ("cut", streams::cut),
     ("meta", meta::run),
 ];
 

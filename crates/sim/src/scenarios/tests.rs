@@ -102,6 +102,16 @@ fn clients_of_any_node_lose_nothing_and_the_cluster_comes_to_rest() {
 }
 
 #[test]
+fn overload_pauses_the_producers_of_every_protocol_on_every_node_and_keeps_their_order() {
+    clean("overload", 0..2 * streams::PROTOCOL_COUNT + 1, 1);
+}
+
+#[test]
+fn a_consumer_of_every_protocol_goes_on_while_its_node_is_cut_off() {
+    clean("cut", 0..streams::PROTOCOL_COUNT, 1);
+}
+
+#[test]
 fn damage_at_rest_is_found_or_harmless() {
     clean("rot", 1..21, 1);
     clean("rot", 61..81, 2);

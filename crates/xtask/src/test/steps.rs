@@ -172,7 +172,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "tiered" => [60, 60],
         "bucket" => [1000, 200],
         "cluster" => [1000, 50],
-        "meta" => [30, 30],
+        "meta" | "overload" | "cut" => [30, 30],
         _ => [80, 80],
     }
 }

@@ -207,19 +207,19 @@ fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_ses
 }
 
 #[test]
-fn a_slow_shard_pauses_the_local_and_remote_senders_to_its_queues() {
-    for node in [0, 2] {
-        let mut rig = Rig::new();
-        let (sender, bystander) = (rig.client(node), rig.client(node));
-        let route = Route::plain("".into(), vec!["q".into()], batch(0), Origin::of_head(2));
-        for number in 0..BYTES_MAX / NODES / batch(0).bytes().len() {
-            rig.submit(&sender, number as u64, (ShardId::META, Command::Route(Box::new(route.clone()))));
-        }
-        assert!(rig.routers[node].has_backlog() && rig.routers[node].must_pause(sender.ctx.holder));
-        assert!(!rig.routers[node].must_pause(bystander.ctx.holder));
-        rig.run();
-        assert!(!rig.routers[node].has_backlog());
-    }
+fn a_node_without_the_owner_of_the_users_turns_blind_and_a_stranded_node_waits_only_briefly() {
+    let mut rig = Rig::new();
+    let ([at, _], client) = (rig.topic(), rig.client(2));
+    assert_eq!(rig.routers[2].blind_from_us(), None);
+    rig.cut(0, 2);
+    assert_eq!(rig.routers[2].blind_from_us(), Some(rig.now.mono_us + 20_000_000));
+    rig.submit(&client, 1, read(at));
+    rig.pass_ms(1_000);
+    assert_eq!(rig.events(&client), []);
+    rig.at(2, |router, now| router.set_stranded(now, true));
+    assert_eq!(rig.events(&client).last(), Some(&Event::Lost(ShardId::META)));
+    rig.heal();
+    assert_eq!(rig.routers[2].blind_from_us(), None);
 }
 
 #[test]

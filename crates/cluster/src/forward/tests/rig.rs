@@ -49,11 +49,7 @@ pub struct Client {
 impl Rig {
     /// Node 0 owns shard 0, node 1 owns shard 1, and node 2 owns nothing.
     pub fn new() -> Rig {
-        let config = |node| Config {
-            bytes_max: BYTES_MAX,
-            routed_bytes_max: BYTES_MAX,
-            ..Config::new(NodeId(node as u32), SHARDS as u32)
-        };
+        let config = |node| Config { bytes_max: BYTES_MAX, ..Config::new(NodeId(node as u32), SHARDS as u32) };
         let mut rig = Rig {
             routers: (0..NODES).map(|node| Router::new(config(node), &[])).collect(),
             storage: (0..SHARDS).map(|_| (MemoryStorage::new(), ShardEpoch(0))).collect(),

@@ -86,6 +86,52 @@ fn a_node_without_the_store_loses_its_shards_and_gets_them_back_after_a_probatio
 }
 
 #[test]
+fn a_node_without_the_store_and_its_links_stops_naming_itself_once_its_shards_are_lost() {
+    let mut world = World::balanced(3, 3);
+    world.processes[0].faults = Faults { lacks_store: true, lacks_links: true, ..Faults::default() };
+    world.run(10_000);
+    assert!(!world.member(0).unwrap().table().is_stranded());
+    world.tell(0, |members, now_us| members.handle_closed(now_us, ShardId(0), Closed::Lost));
+    assert!(world.member(0).unwrap().table().is_stranded());
+}
+
+#[test]
+fn a_node_without_links_hands_its_shards_to_the_larger_side_and_gets_them_back() {
+    // On a tie, the side with shard 0 wins.
+    for (node_count, victim, counts) in
+        [(3, 0, vec![0, 3, 3]), (3, 2, vec![3, 3, 0]), (2, 1, vec![6, 0]), (2, 0, vec![6, 0])]
+    {
+        let mut world = World::balanced(node_count, 6);
+        world.processes[victim].faults.lacks_links = true;
+        world.rests_for(14_000);
+        world.within(6_000, |world| world.counts() == counts);
+        world.rests_for(20_000);
+        for (at, count) in counts.into_iter().enumerate() {
+            assert_eq!(world.member(at).unwrap().table().is_stranded(), count == 0);
+        }
+        world.processes[victim].faults.lacks_links = false;
+        world.within(40_000, World::is_balanced);
+        assert_eq!(world.seizure_count, 0);
+    }
+}
+
+#[test]
+fn a_verdict_of_death_that_proved_false_makes_the_next_verdict_slower() {
+    let mut world = World::balanced(2, 2);
+    let is_dead = |world: &World| world.member(0).unwrap().view().nodes[&NodeId(1)].state == NodeState::Dead;
+    for wait_ms in [2_000, 4_000, 8_000, 16_000, 16_000] {
+        world.processes[1].faults.is_paused = true;
+        world.run(wait_ms - 500);
+        assert!(!is_dead(&world), "dead before {wait_ms} ms");
+        world.within(2_000, is_dead);
+        world.processes[1].faults.is_paused = false;
+        world.run(5_000);
+    }
+    world.run(600_000);
+    assert_eq!(world.member(0).unwrap().view().nodes[&NodeId(1)].dead_after_us, 2_000_000);
+}
+
+#[test]
 fn a_rolling_restart_hands_every_shard_over_within_a_second() {
     let mut world = World::balanced(3, 12);
     for at in 0..3 {
@@ -197,8 +243,9 @@ proptest! {
         world.refuses = refuses;
         for (at, ms) in cuts {
             world.processes[at].faults.lacks_links ^= true;
-            world.rests_for(ms);
+            world.run(ms);
         }
+        prop_assert_eq!(world.seizure_count, 0);
     }
 
     #[test]

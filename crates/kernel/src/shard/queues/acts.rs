@@ -35,7 +35,7 @@ impl QueueOps<'_> {
     ) -> (Reply, Lsn) {
         let now = self.queues.clock.at(now);
         if self.journal.frame_room_bytes() < SPARE_BYTES {
-            return (Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }.reply(&command), Lsn(0));
+            return (Refusal::BUSY.reply(&command), Lsn(0));
         }
         let done = match command {
             Command::Route(route) => {

@@ -7,7 +7,7 @@
 //! Publishes to queues pass the same admission control (`backpressure/`) as log publishes and wait when the tail is
 //! full. A direct publish to one volatile queue never waits.
 
-use crate::backpressure::DELAY_MS_MAX;
+use crate::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::command::{Ctx, Origin};
 use crate::drops::DropReason;
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
@@ -140,7 +140,8 @@ impl QueueOps<'_> {
         }
         let queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
         if !self.can_reach(&queues) {
-            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+            self.journal.note_refusal(Refusal::Stalled);
+            return Err(QueueError::Overloaded { retry_after_ms: Some(STALLED_RETRY_MS) });
         }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
         Ok(Plan { queues, batch, origin, priority, chosen, is_expendable, held: None })

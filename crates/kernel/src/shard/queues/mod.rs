@@ -43,6 +43,7 @@ pub(super) use consume::Taker;
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Command, Ctx, Origin};
+use crate::config::{ShardConfig, UsagePart};
 use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::footprint::Footprint;
@@ -94,6 +95,7 @@ pub(super) struct Queues {
     volatile_next: u64,
     /// The memory of volatile queues beside `payloads`: their rows, and scratch files that are being written.
     volatile_bytes: u64,
+    volatile_part: UsagePart,
     payloads: Payloads,
     pub(super) fanouts: Fanouts,
     scratch: Scratch,
@@ -132,6 +134,10 @@ pub(super) struct QueueOps<'a> {
 }
 
 impl Queues {
+    pub(super) fn new(config: &ShardConfig) -> Queues {
+        Queues { volatile_part: config.volatile_used.part(), ..Queues::default() }
+    }
+
     pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal) -> QueueOps<'a> {
         QueueOps { queues: self, journal }
     }
@@ -151,9 +157,14 @@ impl Queues {
         (self.turns.len() + self.postponed.len() > 0 && can_deliver(journal)) || !self.fanouts.is_empty()
     }
 
-    /// The memory that counts against `ShardConfig::volatile_bytes_max`.
+    /// The memory that counts against `ShardConfig::volatile_bytes_max`, on all shards of the node.
     fn volatile_memory_bytes(&self) -> u64 {
-        self.volatile_bytes + self.payloads.bytes()
+        self.volatile_bytes + self.payloads.bytes() + self.volatile_part.bytes_beside()
+    }
+
+    /// Shows this shard's volatile records to the other shards.
+    pub(super) fn report_volatile_bytes(&mut self) {
+        self.volatile_part.report(self.volatile_bytes + self.payloads.bytes());
     }
 
     fn count(&self, state: &State) -> usize {
@@ -345,7 +356,7 @@ impl QueueOps<'_> {
         // An act cannot wait for a spill, so the act shares the extra room of its coordinator's notes.
         match self.journal.has_room() || (self.journal.is_in_group() && self.journal.has_room_for_notes()) {
             true => Ok(()),
-            false if self.journal.is_storage_full() => Err(QueueError::StorageFull),
+            false if self.journal.note_no_room() => Err(QueueError::StorageFull),
             false => Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) }),
         }
     }

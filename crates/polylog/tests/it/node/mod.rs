@@ -9,6 +9,7 @@ mod cluster_forwarding;
 pub mod cluster_members;
 mod fetch_memory;
 mod logins;
+mod message_sizes;
 mod owners;
 mod quotas;
 mod rights;

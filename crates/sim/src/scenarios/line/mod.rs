@@ -48,6 +48,7 @@ struct Run {
     /// The bytes of an incomplete answer line.
     partial: String,
     machine: head_line::Client,
+    flow: contract::Flow,
     clients: [Client; 2],
     published: u64,
     /// Every text that was acknowledged or delivered, by offset.
@@ -64,8 +65,8 @@ pub fn run(setup: &Setup) -> Outcome {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
         Planned { gap_us: rng.magnitude(18), step: options.odds.trouble(&mut rng).map_or(publish, Step::Trouble) }
     });
-    let (partial, clients, log) = Default::default();
-    let run = Run { world, service, link, partial, machine, clients, published: 0, log };
+    let (partial, flow, clients, log) = Default::default();
+    let run = Run { world, service, link, partial, machine, flow, clients, published: 0, log };
     drive::play(setup, &options, plan.collect(), run, |run, plan| {
         run.start()?;
         run.carry_out(plan)?;
@@ -143,9 +144,10 @@ impl Run {
     }
 
     fn act_on_machine(&mut self) -> Result<bool, String> {
-        let mut busy = service::drive(self.world.clock.now(), self.world.process(), &mut self.machine);
+        let mut busy = service::drive(self.world.clock.now(), self.world.process(), &mut self.machine, &mut self.flow);
         let client = &mut self.clients[MACHINE];
         if self.machine.wants_input()
+            && !self.flow.is_paused()
             && let Some(line) = client.unsent.pop_front()
         {
             let request = wire::parse(&line).ok_or("the scenario wrote a bad request")?;
@@ -184,8 +186,12 @@ impl Drive for Run {
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            if let Output::Reply { holder: MACHINE_HOLDER, .. } | Output::Wake { holder: MACHINE_HOLDER, .. } = output {
+            if let Output::Reply { holder: MACHINE_HOLDER, .. }
+            | Output::Wake { holder: MACHINE_HOLDER, .. }
+            | Output::Notice { holder: MACHINE_HOLDER, .. } = output
+            {
                 let (now, (_, event)) = (self.world.clock.now(), service::event(output));
+                self.flow.observe(&event);
                 self.machine.handle_event(now, self.world.process().catalog(), event);
             } else {
                 self.service.deliver(&mut self.world, vec![output]);
@@ -205,6 +211,7 @@ impl Drive for Run {
     fn died(&mut self, death: Death) {
         self.service.died(self.world.clock.us(), death);
         self.service.forget(&self.world, self.link, STREAM);
+        self.flow = contract::Flow::default();
         (self.link, self.machine) = (self.service.open(&self.world, STREAM), open_machine(&self.world));
         (self.partial, self.clients) = Default::default();
     }

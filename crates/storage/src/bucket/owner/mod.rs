@@ -48,6 +48,10 @@ const BLOB_BIT: u64 = 1 << 63;
 /// The claim's round trip is the first estimate of a put's time, unless the claim stalled for longer than this.
 const FIRST_PUT_US_MAX: u64 = 200_000;
 
+/// An open shard counts as lost after this long without a lease. Its clients must not wait for a node that other nodes
+/// may have replaced, and a shorter outage of the store should close no connection.
+pub const LAPSE_US: u64 = 10_000_000;
+
 /// The machine for one epoch of one shard. After any input, the driver drains the requests and then the events.
 pub struct Owner {
     config: OwnerConfig,
@@ -65,6 +69,8 @@ pub struct Owner {
     /// Every earlier owner's lease has expired by this time.
     answers_from_us: u64,
     is_releasing: bool,
+    /// The first step that found the open shard without a lease. A process that stood still thus gets to look first.
+    unleased_since_us: Option<u64>,
     events: VecDeque<Event>,
 }
 
@@ -102,6 +108,7 @@ impl Owner {
             claim_took_us: 0,
             answers_from_us: 0,
             is_releasing: false,
+            unleased_since_us: None,
             events: planted(Bug::CheckpointListedBeforeClaim).then_some(Event::Claimed).into_iter().collect(),
         }
     }
@@ -242,6 +249,17 @@ impl Owner {
             }
         }
         self.lease.step(now_us, &mut self.requests);
+        self.check_lapse(now_us)
+    }
+
+    /// The looks recur four times in a lease, so this check needs no timer.
+    fn check_lapse(&mut self, now_us: u64) -> Result<(), End> {
+        let is_open = matches!(&self.phase, Phase::Writing(writer) if writer.is_open());
+        if !is_open || self.is_releasing || now_us < self.answer_window().end {
+            self.unleased_since_us = None;
+        } else if now_us >= *self.unleased_since_us.get_or_insert(now_us) + LAPSE_US {
+            return Err(End::Lapsed);
+        }
         Ok(())
     }
 

@@ -82,6 +82,8 @@ pub enum End {
     Overtaken { epoch: ShardEpoch, node: u32 },
     /// A successor has claimed the shard.
     Lost,
+    /// The store has not renewed the lease for [`super::LAPSE_US`]. A successor may or may not exist.
+    Lapsed,
     /// An object is missing or unreadable, and no successor explains that. The text names the object.
     Damaged(String),
     /// A tiered node has the shard's log on its disk. This attempt has claimed nothing.

@@ -159,7 +159,9 @@ impl Contest {
                     self.promise(index, opened.next.0 as usize - 1);
                 }
                 Event::Wal(WalDone::Durable { through }) => self.promise(index, through.0 as usize),
-                Event::Ended(End::Released | End::Lost | End::Overtaken { .. }) => self.rivals[index].durable = None,
+                Event::Ended(End::Released | End::Lost | End::Lapsed | End::Overtaken { .. }) => {
+                    self.rivals[index].durable = None
+                }
                 Event::Wal(WalDone::Free | WalDone::SpillWanted) => {}
                 other => panic!("{other:?}"),
             }
