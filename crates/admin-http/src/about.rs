@@ -8,16 +8,21 @@ use kernel::auth::quotas::{Measure, Party};
 use kernel::shard::ShardFigures;
 use node::Node;
 use node::process::machine;
-use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
+use ops::api::shapes::{Identity, ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
 use ops::metrics::MachineLevels;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub fn identity(pages: &Pages) -> Identity {
+    Identity { node_id: pages.node_id.get().copied().unwrap_or(-1), cluster_id: pages.about.cluster_id.clone() }
+}
+
 /// Builds the response.
 pub async fn node(pages: &Pages) -> NodeAnswer {
     let about = &pages.about;
+    let Identity { node_id, cluster_id } = identity(pages);
     let phase = pages.health.phase();
     let node = pages.node.get();
     let figures = node.map(figures).unwrap_or_default();
@@ -25,8 +30,8 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
-        node_id: pages.node_id.get().copied().unwrap_or(-1),
-        cluster_id: about.cluster_id.clone(),
+        node_id,
+        cluster_id,
         started_at_ms: about.started_at_ms,
         uptime_ms: about.started.elapsed().as_millis() as u64,
         phase: match phase {

@@ -4,6 +4,7 @@
 //! - A browser names the calling page in `Origin` and `Sec-Fetch-Site`, so a change refuses foreign values.
 //! - An HTML form cannot send `application/json`, so a change accepts no other media type.
 //! - DNS rebinding makes a foreign page look local but keeps the foreign `Host`, which a loopback listener refuses.
+//!   Every listener refuses such a request the trust of loopback, and `guest`'s well-known password.
 //!
 //! Owns: these checks, which run before every handler. Must not know: users and rights.
 
@@ -42,6 +43,18 @@ pub fn is_foreign(headers: &HeaderMap) -> bool {
     };
     !text(headers, "origin").is_none_or(is_own)
         || !matches!(text(headers, "sec-fetch-site"), None | Some("same-origin" | "none"))
+}
+
+/// True if anybody can own the request's `Host` in the public DNS, and so can point a browser at the node.
+///
+/// An address, a name without a dot, and the private names of containers and clouds cannot be rebound.
+pub fn may_be_rebound(headers: &HeaderMap) -> bool {
+    let is_private = |authority: Authority| {
+        let name = authority.host().trim_matches(['[', ']']).to_ascii_lowercase();
+        let ending = name.rsplit_once('.').map(|(_, ending)| ending);
+        name.parse::<IpAddr>().is_ok() || matches!(ending, None | Some("localhost" | "local" | "internal" | "svc"))
+    };
+    text(headers, "host").is_some_and(|host| !host.parse().is_ok_and(is_private))
 }
 
 /// A header that is not ASCII reads as empty, which no check accepts.

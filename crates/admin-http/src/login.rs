@@ -4,10 +4,12 @@
 //! A request without the header never acts as `guest`, because any web page can make a browser send such a request.
 //! Must not know: rights, or how a secret is verified. Source: RFC 7617 (Basic), RFC 6750 (Bearer).
 
+use crate::guard;
 use crate::listener::Client;
 use axum::extract::ConnectInfo;
 use axum::http::header;
 use axum::http::request::Parts;
+use contract::users::GUEST;
 use kernel::refusal::Requester;
 use model::base64;
 use node::Node;
@@ -33,11 +35,11 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
             return Ok(Admin::operator(host, peer(head)));
         }
         _ if let Err(reason) = node.check_logins(peer(head), "http") => return Err(AdminError::unavailable(reason)),
-        ("bearer", token) => Ok(bearer(node, peer(head), token)),
+        ("bearer", token) => Ok(bearer(node, head, token)),
         ("basic", encoded) => {
             let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
             match login.split_once(':') {
-                Some((user, password)) => basic(node, peer(head), claimed.insert(user.to_owned()), password).await,
+                Some((user, password)) => basic(node, head, claimed.insert(user.to_owned()), password).await,
                 None => Ok(None),
             }
         }
@@ -63,13 +65,21 @@ pub fn peer(head: &Parts) -> IpAddr {
     head.extensions.get::<ConnectInfo<Client>>().map_or(Ipv4Addr::UNSPECIFIED.into(), |client| client.0.peer.ip())
 }
 
-fn bearer(node: &Node, peer: IpAddr, token: &str) -> Option<Arc<str>> {
-    let (user, _) = node.logins.check_token(&node.catalog.load().access, token, node.clock.now().wall_ms)?;
-    node.logins.admits(&user, peer).then_some(user)
+/// The client's address, for a decision that trusts loopback. A web page on the node's machine counts as remote.
+pub fn trusted_peer(head: &Parts) -> IpAddr {
+    if guard::may_be_rebound(&head.headers) { Ipv4Addr::UNSPECIFIED.into() } else { peer(head) }
 }
 
-async fn basic(node: &Arc<Node>, peer: IpAddr, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
-    let is_right =
-        node.logins.admits(user, peer) && password_check::check(node, peer, user, password.as_bytes()).await?;
+fn bearer(node: &Node, head: &Parts, token: &str) -> Option<Arc<str>> {
+    let (user, _) = node.logins.check_token(&node.catalog.load().access, token, node.clock.now().wall_ms)?;
+    node.logins.admits(&user, trusted_peer(head)).then_some(user)
+}
+
+async fn basic(node: &Arc<Node>, head: &Parts, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
+    // Every web page knows this password, wherever `guest` may log in from.
+    let may_be_page = (user, password) == (GUEST, GUEST) && guard::may_be_rebound(&head.headers);
+    let is_right = !may_be_page
+        && node.logins.admits(user, trusted_peer(head))
+        && password_check::check(node, peer(head), user, password.as_bytes()).await?;
     Ok(is_right.then(|| user.into()))
 }

@@ -11,6 +11,8 @@ pub enum CoordinatorNumber {
     KafkaConfigs = 2,
     RocketMq = 3,
     MqttSessions = 6,
+    /// Stores no note.
+    AmqpTraces = 7,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,

@@ -3,8 +3,10 @@
 
 use crate::connection::Connection;
 use crate::settings::{Declared, Settings};
+use crate::traces::Traces;
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
+use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The configured AMQP head.
@@ -33,6 +35,10 @@ impl Head for Amqp {
             heartbeat_s: Declared::from_values(values).heartbeat_ms.div_ceil(1000) as u16,
             ..Settings::default()
         }))
+    }
+
+    fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
+        vec![Box::new(Traces)]
     }
 
     fn open(&self, peer: &Peer) -> Connection {

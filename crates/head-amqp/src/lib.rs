@@ -16,6 +16,7 @@ mod random;
 pub mod session;
 mod settings;
 pub mod stored_policies;
+mod traces;
 mod verbs;
 pub mod wire;
 

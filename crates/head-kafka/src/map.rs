@@ -88,6 +88,7 @@ pub fn topic_named<'a>(
 
 /// Looks up a topic for a client whose right the caller checks.
 pub fn any_topic_named<'a>(catalog: &'a Catalog, who: &Ctx, name: &str) -> Result<&'a Arc<Topic>, ErrorCode> {
+    // Unchecked: the callers ask for their own action, which need not include describing.
     catalog.by_name(&who.as_system(), name).filter(|_| is_topic_name(name)).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
@@ -98,6 +99,7 @@ pub fn topic_with_id<'a>(
     action: Action,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
     let exists_here = |topic: &&Arc<Topic>| topic.namespace == who.namespace && is_topic_name(&topic.name);
+    // Unchecked: the lookup only finds the name, and the next line asks about that name.
     let topic = catalog.by_id(&who.as_system(), TopicId(id)).filter(exists_here).ok_or(ErrorCode::UnknownTopicId)?;
     if who.may_topic(&topic.name, action) { Ok(topic) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }

@@ -204,6 +204,7 @@ impl contract::Session for Session {
         let (shard, ticket, command, sender) = self.commands.pop_front()?;
         let ctx = match sender {
             verbs::Sender::Client => self.ctx.clone(),
+            // Unchecked: only verbs that have asked for a right on the cluster, or on each topic, send as the broker.
             verbs::Sender::Broker => Arc::new(self.ctx.as_system()),
         };
         Some(Submission { shard, ctx, ticket, command })

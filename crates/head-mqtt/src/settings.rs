@@ -10,6 +10,11 @@ pub(crate) const RECEIVED_MAX: u64 = 16_384;
 /// The smallest limit of a queue holds two of the largest packets.
 pub(crate) const QUEUE_BYTES_MIN: u64 = 16 * MIB;
 
+/// The values of `mqtt.client_ids`.
+const FIRST_USER: &str = "first-user";
+pub(crate) const USER_NAME: &str = "user-name";
+pub(crate) const SHARED: &str = "shared";
+
 contract::declare_settings! {
     pub struct Settings;
 
@@ -26,6 +31,9 @@ contract::declare_settings! {
         None, "An MQTT 5 client that asks for a longer keep alive gets this one. Older clients keep their own.";
     session_expiry_ms_max: u64 = "mqtt.session_expiry_ms_max", Kind::Time { min_ms: 0, max_ms: 36_500 * DAY }, "0",
         None, "Longest time that a session outlives its connection. 0 = no limit.";
+    client_ids: String = "mqtt.client_ids", Kind::Choice(&[FIRST_USER, USER_NAME, SHARED]), "first-user", None,
+        "Who may use a client id. first-user: only the user of its session. user-name: also, the id must be the \
+         user's name, or begin with that name and a slash. shared: any user, who takes the session over.";
     queue_messages_max: Option<u64> = "mqtt.queue_messages_max", Kind::CountOrAuto { min: 1_000, max: 1 << 40 }, "auto",
         None, "Messages that wait for one session or shared subscription. auto = one for each 128 bytes of \
                mqtt.queue_bytes_max.";

@@ -8,6 +8,7 @@
 //! The group's offset in `%DLQ%g` marks the dead letters that are dealt with.
 //! Invariant: that offset moves only after the copies are durable. A crash can repeat a copy but cannot lose a copy.
 
+use crate::copies;
 use crate::errors::Error;
 use crate::filter::Filter;
 use crate::message::Message;
@@ -46,6 +47,7 @@ impl Broker {
     /// The offsets of the dead letters that nobody has sent back. The right to describe the group suffices.
     pub async fn waiting_dead_letters(&self, group: &str) -> Result<Range<u64>, Error> {
         self.describe_group(group).await?;
+        // Unchecked: only counts leave this function, and they describe the group.
         let topic = match self.as_system().topic(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Describe) {
             Err(Error::NoTopic(_)) => return Ok(0..0),
             found => found?,
@@ -58,16 +60,21 @@ impl Broker {
 
     /// Sends the oldest waiting dead letters back, each with a fresh count of attempts.
     ///
-    /// Needs the right to read the group and the group's dead-letter topic.
+    /// Needs the right to read the group, the group's dead-letter topic, and each of those dead letters.
     pub async fn resend(&self, group: &str, count_max: u32) -> Result<Resent, Error> {
         let offset = self.waiting_dead_letters(group).await?.start;
-        let topic = &match self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}")) {
+        let mut topic = match self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}")) {
             Err(Error::NoTopic(_)) => return Ok(Resent::default()),
             found => found?,
         };
+        // The offset moves past every letter, so a hidden letter must refuse the call.
+        let (asker, topic) = (topic.asker.take(), &topic);
         let (filter, mut letters) = (&Filter::default(), Vec::new());
         let pull = Pull { topic, queue: 0, offset, count_max, bytes_max: BYTES_MAX, filter, until_us: 0 };
         let pulled = self.pull(pull, |_, view| letters.push(view.to_message())).await?;
+        if !letters.iter().all(|letter| copies::is_visible(asker.as_ref(), topic.name(), &letter.view(0))) {
+            return Err(Error::denied());
+        }
         let resent = self.copy_back(group, letters).await?;
         self.commit(group, topic, 0, pulled.next).await?;
         Ok(Resent {
@@ -80,6 +87,7 @@ impl Broker {
     /// The partition with the messages of `topic` that went back to a leasing group, if any ever did.
     pub fn resent_queue(&self, group: &str, topic: &Topic) -> Option<Placement> {
         let catalog = self.catalog();
+        // Unchecked: the lookup only finds a partition, and the callers ask about group and topic.
         catalog.by_name(&self.ctx.as_system(), &resent_topic(group, topic.name()))?.partitions.first().copied()
     }
 
@@ -99,6 +107,7 @@ impl Broker {
             }
         }
         for (destination, messages) in &copies {
+            self.check_attached(&destination.topic, Action::Write)?;
             let topic = self.own_topic(&destination.topic).await?;
             if destination.is_leased {
                 self.manage(group, &topic, &topic.stored.partitions, LedgerAction::Open(Start::First)).await?;
@@ -110,6 +119,7 @@ impl Broker {
 
     fn destination(&self, group: &str, Message { properties, .. }: &Message) -> Option<Destination> {
         let leased_from = properties.get(DLQ_ORIGIN_TOPIC);
+        // Unchecked: this only tests that the topic still exists.
         self.as_system().topic(leased_from.or(properties.get(RETRY_TOPIC))?, Action::Describe).ok()?;
         match leased_from {
             None => Some(Destination { topic: format!("{RETRY_PREFIX}{group}"), is_leased: false }),
@@ -121,6 +131,6 @@ impl Broker {
 }
 
 /// No group's name contains `+`, so the result cannot be another group's retry topic.
-fn resent_topic(group: &str, topic: &str) -> String {
+pub(crate) fn resent_topic(group: &str, topic: &str) -> String {
     format!("{RETRY_PREFIX}{group}+{topic}")
 }

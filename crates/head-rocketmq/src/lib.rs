@@ -7,6 +7,7 @@
 
 pub mod clients;
 pub mod coordinator;
+mod copies;
 pub mod dead_letters;
 mod errors;
 pub mod filter;

@@ -45,6 +45,7 @@ impl Broker {
                 *old = Position { consumed: consumed.max(old.consumed), delivered: delivered.max(old.delivered) };
             }
         };
+        // Unchecked: the lookup only finds names, and `note` asks about each name.
         let (catalog, system) = (self.catalog(), self.ctx.as_system());
         for one in offsets {
             if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
@@ -83,6 +84,7 @@ impl Broker {
     /// The offset at which a pulling consumer of the group continues.
     pub async fn resume_offset(&self, group: &str, topic: &Topic, queue: u32) -> Result<Option<u64>, Error> {
         let (at, committed) = (topic.queue(queue)?, self.committed(group, topic, queue).await?);
+        // Unchecked: `committed` has asked about the group, and the caller about the topic.
         let ledgers = self.as_system().manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?;
         Ok(committed.max(ledgers.first().map(|ledger| ledger.floor.0)))
     }

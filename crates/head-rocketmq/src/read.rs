@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Reads messages without a lease: pulls at an offset, positions of a queue, and searches by id or key.
 
+use crate::copies;
 use crate::errors::Error;
 use crate::filter::Filter;
 use crate::ids::{self, Locator};
@@ -14,10 +15,11 @@ use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::error::ReadError;
 use kernel::find::{Find, FindError, TermKind};
 use kernel::origin::Origin;
-use kernel::{Command, Reply};
+use kernel::{Command, Ctx, Reply};
 use model::Offset;
 use model::batch::{self, Header, Record, Records};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// A pull that has filtered out this many reads in a row returns, so that the client's offset advances.
 const FILTERED_READS_MAX: u32 = 64;
@@ -77,7 +79,7 @@ impl Broker {
     /// Calls `deliver` with the offset of each matching message.
     pub async fn pull(&self, pull: Pull<'_>, mut deliver: impl FnMut(u64, &View<'_>) + Send) -> Result<Pulled, Error> {
         let at = pull.topic.queue(pull.queue)?;
-        let mut reader = self.acting_as(pull.topic.ctx.clone());
+        let (mut reader, mut asker) = (self.acting_as(pull.topic.ctx.clone()), pull.topic.asker.clone());
         let mut pulled = Pulled { next: pull.offset, ..Pulled::default() };
         let (mut filtered_reads, mut has_waited) = (0, false);
         loop {
@@ -96,7 +98,7 @@ impl Broker {
                 _ => return Err(Error::unexpected()),
             };
             (pulled.min, pulled.max) = (read.start.0, read.stable.0);
-            scan(read.pieces, &pull, &mut pulled, &mut deliver);
+            scan(read.pieces, &pull, asker.as_ref(), &mut pulled, &mut deliver);
             let has_advanced = pulled.next > from.0;
             if pulled.count > 0 || filtered_reads == FILTERED_READS_MAX {
                 return Ok(pulled);
@@ -110,7 +112,8 @@ impl Broker {
                 return Ok(pulled);
             }
             has_waited = true;
-            reader.ctx = self.renewed().ok_or_else(Error::denied)?.topic(pull.topic.name(), Action::Read)?.ctx;
+            let renewed = self.renewed().ok_or_else(Error::denied)?.topic(pull.topic.name(), Action::Read)?;
+            (reader.ctx, asker) = (renewed.ctx, renewed.asker);
         }
     }
 
@@ -126,7 +129,8 @@ impl Broker {
 
     /// The store time of the first message at or after `offset`. The right to describe the topic suffices.
     pub async fn store_ms(&self, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Error> {
-        let (topic, mut store_ms) = (Topic { ctx: self.ctx.as_system().into(), ..topic.clone() }, None);
+        // Unchecked: only a time leaves this function.
+        let (topic, mut store_ms) = (Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() }, None);
         self.first_message(&topic, queue, offset, |_, view| store_ms = Some(view.store_ms)).await?;
         Ok(store_ms)
     }
@@ -160,7 +164,11 @@ impl Broker {
                 let found = found.map_err(|error| search_error(error, topic))?;
                 for one in &found.records {
                     let record = Record::of(&one.record, one.timestamp_ms).ok_or_else(Error::unexpected)?;
-                    let (message, store_ms) = (View::of(record, one.origin).to_message(), one.timestamp_ms);
+                    let view = View::of(record, one.origin);
+                    if !copies::is_visible(topic.asker.as_ref(), topic.name(), &view) {
+                        continue;
+                    }
+                    let (message, store_ms) = (view.to_message(), one.timestamp_ms);
                     matches.push(Stored { topic: topic.clone(), queue, offset: one.offset.0, store_ms, message });
                     bytes += one.record.len();
                 }
@@ -192,6 +200,7 @@ impl Broker {
     }
 
     fn owner_of(&self, partition: u64, likely: &[&str]) -> Result<(Topic, u32), Error> {
+        // Unchecked: the lookup only finds a name, and `topic` then asks about that name.
         let (catalog, system) = (self.catalog(), self.ctx.as_system());
         let queue_in = |topic: &catalog::Topic| {
             topic.partitions.iter().position(|at| ids::partition_number(at.partition) == partition)
@@ -203,7 +212,13 @@ impl Broker {
 }
 
 /// Delivers the matching messages of whole batches, and moves `pulled.next` past everything examined.
-fn scan(pieces: Vec<Bytes>, pull: &Pull<'_>, pulled: &mut Pulled, deliver: &mut impl FnMut(u64, &View<'_>)) {
+fn scan(
+    pieces: Vec<Bytes>,
+    pull: &Pull<'_>,
+    asker: Option<&Arc<Ctx>>,
+    pulled: &mut Pulled,
+    deliver: &mut impl FnMut(u64, &View<'_>),
+) {
     for mut piece in pieces {
         while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
             // The broker stores compressed batches unchecked. A batch that does not inflate must not block the queue.
@@ -222,7 +237,9 @@ fn scan(pieces: Vec<Bytes>, pull: &Pull<'_>, pulled: &mut Pulled, deliver: &mut 
                     return;
                 }
                 let view = View::of(record, Origin::of_stored(&header));
-                if pull.filter.is_all() || pull.filter.matches(&view) {
+                if copies::is_visible(asker, pull.topic.name(), &view)
+                    && (pull.filter.is_all() || pull.filter.matches(&view))
+                {
                     deliver(offset, &view);
                     (pulled.count, pulled.bytes) = (pulled.count + 1, bytes);
                 }

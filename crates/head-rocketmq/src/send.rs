@@ -17,10 +17,10 @@ use kernel::auth::Action;
 use kernel::command::Publish;
 use kernel::error::PublishError;
 use kernel::queue::{Attributes, Recall, Route};
-use kernel::{Command, Reply};
-use model::PartitionId;
+use kernel::{Command, Ctx, Reply};
 use model::batch::Builder;
 use model::planted::{Bug, planted};
+use model::{PartitionId, base64};
 
 /// The kernel's limit on the id of a delayed record.
 const ID_BYTES_MAX: usize = 255;
@@ -114,6 +114,7 @@ impl Broker {
     /// Stores one message. A half message needs the properties `UNIQ_KEY` and `PGROUP`.
     pub async fn send(&self, topic: &Topic, queue: u32, message: Message) -> Result<Sent, Error> {
         let partition = topic.queue(queue)?.partition;
+        check_labels(topic, &message)?;
         match Timing::of(&message, &self.settings, self.now().wall_ms)? {
             Timing::Now => {
                 let offset = self.append(topic, queue, &[message]).await?;
@@ -139,6 +140,7 @@ impl Broker {
         let (at, store_ms) = (topic.queue(queue)?, self.now().wall_ms);
         let (mut writer, mut builder, mut has_keys) = (Writer::default(), Builder::default(), true);
         for message in messages {
+            check_labels(topic, message)?;
             has_keys &= writer.push(&mut builder, message, store_ms);
         }
         let reply = self.acting_as(topic.ctx.clone()).ask(at.shard, publish(at.partition, builder, has_keys)).await;
@@ -176,8 +178,9 @@ impl Broker {
 
     /// Stores a copy in the group's retry topic after a delay. The caller has checked the rights on the group.
     pub async fn retry(&self, group: &str, message: Message, delay_ms: u64) -> Result<Sent, Error> {
-        let topic = self.own_topic(&format!("{}{group}", topics::RETRY_PREFIX)).await?;
-        self.delay(&topic, 0, message, delay_ms).await
+        let name = format!("{}{group}", topics::RETRY_PREFIX);
+        self.check_attached(&name, Action::Write)?;
+        self.delay(&self.own_topic(&name).await?, 0, message, delay_ms).await
     }
 
     /// The group's dead-letter topic. The caller has checked the rights on the group.
@@ -187,6 +190,7 @@ impl Broker {
 
     /// Stores a copy in the group's dead-letter topic. The caller has checked the rights on the group.
     pub async fn dead_letter(&self, group: &str, mut message: Message) -> Result<Sent, Error> {
+        self.check_attached(&format!("{}{group}", topics::DEAD_LETTER_PREFIX), Action::Write)?;
         clear_timing(&mut message.properties);
         // This property marks the end of a lease. A resend would go to a queue that no pulling consumer reads.
         message.properties.remove(properties::DLQ_ORIGIN_TOPIC);
@@ -207,7 +211,8 @@ impl Broker {
         let route = route(topic.name(), queue, &message, due_ms);
         check_storable(topic, &message, route.batch.bytes().len())?;
         let delay_ms = if planted(Bug::TimerRoundedDown) { delay_ms / 1000 * 1000 } else { delay_ms };
-        let route = Route { delay_ms: Some(delay_ms), insists_on_delay: true, id, ..route };
+        let sender = topic.sender(&message).map(Box::new);
+        let route = Route { delay_ms: Some(delay_ms), insists_on_delay: true, id, sender, ..route };
         match self.acting_as(topic.ctx.clone()).ask(self.cell(), Command::Route(Box::new(route))).await {
             Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),
             Reply::Routed(Ok(_)) => {
@@ -233,6 +238,7 @@ impl Broker {
             producer_group: required(properties::PRODUCER_GROUP)?,
             stored_ms: self.now().wall_ms,
             immunity_ms: immunity_s.map(|seconds| u64::from(seconds) * 1000),
+            sender: topic.sender(&message).map(|sender| base64::write(&sender.encode())),
         };
         message.properties.set(properties::TRANSACTION_ID, &half.id);
         let batch = message.to_batch(half.stored_ms);
@@ -246,6 +252,10 @@ impl Broker {
     fn count_sent(&self, count: usize) {
         self.settings.traffic.lock().sent.add(self.now().wall_ms, count as u64);
     }
+}
+
+fn check_labels(topic: &Topic, message: &Message) -> Result<(), Error> {
+    if topic.takes(message, Ctx::may) { Ok(()) } else { Err(Error::denied()) }
 }
 
 /// A tool that resends a dead letter must not start the message's delay or transaction again.

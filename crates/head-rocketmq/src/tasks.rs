@@ -93,6 +93,7 @@ impl Broker {
 
     /// The same task without permission checks, for objects that the head keeps on a client's behalf.
     pub fn as_system(&self) -> Broker {
+        // Unchecked: each caller gives its own reason.
         self.with(self.task.as_system())
     }
 

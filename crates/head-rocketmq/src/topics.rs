@@ -4,6 +4,7 @@
 //! A message queue is a partition. RocketMQ's own settings stand in `TopicSettings::stored` under `rocketmq.`.
 //! The kernel never removes a partition, so a lower queue count only hides the last partitions.
 
+use crate::copies;
 use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::Broker;
@@ -41,8 +42,10 @@ const OVERHEAD_BYTES: usize = 1024 * 1024;
 #[derive(Clone, Debug)]
 pub struct Topic {
     pub stored: Arc<catalog::Topic>,
-    /// The identity for commands on this topic. The rights on a group cover the group's retry topic.
+    /// The identity for commands on this topic. The identity is unchecked where `copies.rs` asks in the kernel's place.
     pub ctx: Arc<Ctx>,
+    /// The caller, if the topic mixes messages of several topics and each message needs its own question.
+    pub asker: Option<Arc<Ctx>>,
     pub shape: Shape,
 }
 
@@ -64,9 +67,12 @@ impl Shape {
 impl Topic {
     /// Looks a topic up, and checks the user's rights and the topic's own permission.
     pub fn find(catalog: &Catalog, ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Topic, Error> {
-        let ctx = authorize(ctx, name, action)?;
+        if !copies::is_open(ctx, name, action, Ctx::may) {
+            return Err(Error::denied());
+        }
+        // Unchecked: `is_open` has asked, and a group's right needs no grant on the name.
         let stored = catalog.by_name(&ctx.as_system(), name).ok_or_else(|| Error::NoTopic(name.to_owned()))?;
-        let topic = Topic::of(stored.clone(), ctx);
+        let topic = Topic::of(stored.clone(), ctx, action);
         let forbidden = |verb| Err(Error::Denied(format!("the topic[{name}] {verb} message is forbidden")));
         match action {
             Action::Read if topic.shape.perm & PERM_READ == 0 => forbidden("pulling"),
@@ -75,7 +81,8 @@ impl Topic {
         }
     }
 
-    fn of(stored: Arc<catalog::Topic>, ctx: Arc<Ctx>) -> Topic {
+    fn of(stored: Arc<catalog::Topic>, ctx: &Arc<Ctx>, action: Action) -> Topic {
+        let (ctx, asker) = copies::identities(ctx, &stored.name, action);
         let count = stored.partitions.len() as u32;
         let mut shape = Shape::of_queues(count);
         for (name, value) in stored.settings.stored.iter() {
@@ -87,7 +94,7 @@ impl Topic {
                 _ => {}
             }
         }
-        Topic { stored, ctx, shape }
+        Topic { stored, ctx, asker, shape }
     }
 
     pub fn name(&self) -> &str {
@@ -150,12 +157,11 @@ impl Broker {
 
     /// The topics that the caller may describe and that RocketMQ can spell.
     pub fn topics(&self) -> Vec<Topic> {
+        // Unchecked: `is_open` filters the list.
         let (catalog, system) = (self.catalog(), self.ctx.as_system());
         let spelled = catalog.topics(&system).filter(|topic| is_spelled_right(&topic.name));
-        let visible = |topic: &Arc<catalog::Topic>| {
-            authorize(&self.ctx, &topic.name, Action::Describe).ok().map(|ctx| Topic::of(topic.clone(), ctx))
-        };
-        spelled.filter_map(visible).collect()
+        let visible = spelled.filter(|topic| copies::is_open(&self.ctx, &topic.name, Action::Describe, Ctx::allows));
+        visible.map(|topic| Topic::of(topic.clone(), &self.ctx, Action::Describe)).collect()
     }
 
     /// Creates a missing topic with at most `queues_max` queues, if the settings and the user's rights allow that.
@@ -181,9 +187,11 @@ impl Broker {
 
     /// Finds or creates a topic of one queue that the broker fills itself. Checks no rights.
     pub async fn own_topic(&self, name: &str) -> Result<Topic, Error> {
+        // Unchecked: the broker fills this topic itself, and the callers have asked about its group.
         let system = self.as_system();
         if system.topic(name, Action::Describe).is_err() {
             // The two topics that all clients share count against the namespace alone.
+            // Unchecked: a group's right suffices for creating the group's topics.
             let owner = if matches!(name, TRACE | UNDECIDED) { self.ctx.as_system() } else { self.ctx.unchecked() };
             self.acting_as(owner.into()).declare(name, 1, initial_settings(&self.settings)).await?;
         }
@@ -200,6 +208,7 @@ impl Broker {
             return Err(Error::Invalid("a topic needs at least one queue, and a perm from 0 to 15".to_owned()));
         }
         let count = shape.read_queues.max(shape.write_queues);
+        // Unchecked: the lookup only chooses the command, and the kernel checks that command.
         let Some(old) = self.catalog().by_name(&self.ctx.as_system(), name).cloned() else {
             let settings = changed(initial_settings(&self.settings), shape, count, attributes)?;
             return self.declare(name, count, settings).await;
@@ -236,20 +245,6 @@ impl Broker {
             Reply::Declared(Err(error)) => Err(error.into()),
             _ => Err(Error::unexpected()),
         }
-    }
-}
-
-fn authorize(ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Arc<Ctx>, Error> {
-    // A consumer writes to its retry topic when sending a message back fails.
-    let on_group = if action == Action::Write { Action::Read } else { action };
-    match name.strip_prefix(RETRY_PREFIX) {
-        // `%RETRY%g+T` holds resent messages of the topic `T`.
-        Some(rest) if rest.split_once('+').is_some_and(|(_, topic)| !ctx.may_topic(topic, action)) => {
-            Err(Error::denied())
-        }
-        Some(group) if ctx.may_group(group, on_group) => Ok(Arc::new(ctx.as_system())),
-        None if ctx.may_topic(name, action) => Ok(ctx.clone()),
-        _ => Err(Error::denied()),
     }
 }
 

@@ -89,11 +89,13 @@ impl Ctx {
 
     /// Like [`Ctx::as_system`], but declared objects still count against the user's quotas.
     pub fn unchecked(&self) -> Ctx {
+        // Unchecked: each caller gives its own reason.
         Ctx { principal: self.principal.clone().unchecked(), ..*self }
     }
 
     /// Returns the same holder without any check, for a head that has already asked on the client's behalf.
     pub fn as_system(&self) -> Ctx {
+        // Unchecked: each caller gives its own reason.
         Ctx { principal: Principal::System, namespace: self.namespace, holder: self.holder }
     }
 }

@@ -68,6 +68,9 @@ pub trait Coordinator: Any + Send {
     fn held_bytes(&self) -> u64 {
         0
     }
+    /// Gives the newest users and rules, for a decision about a user other than the caller. The first call may come
+    /// after the first timeout.
+    fn set_access(&mut self, _access: &Arc<Access>) {}
     /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
     fn set_storage_bytes(&mut self, _bytes: u64) {}
     /// Tells that a queue has dropped records, possibly during an act. The queue's maker returns the deciding setting.

@@ -59,7 +59,7 @@ reasons! {
     Cycle "cycle" "dead-letter-exchange",
     /// A compacted topic refused a routed record without a key.
     NoKey "no_key" "cleanup.policy",
-    /// The consumer, or the owner of a dead letter, lacks a right.
+    /// The consumer, the owner of a dead letter, or the sender of a waiting record lacks a right.
     Denied "denied" "permissions",
     /// The record exceeds the size that the consumer accepts.
     TooLarge "too_large" "the consumer's size limit",

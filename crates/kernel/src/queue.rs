@@ -11,7 +11,7 @@
 //! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
 //! or deleted.
 
-use crate::auth::Principal;
+use crate::auth::{Principal, Sender};
 use crate::drops::DropReason;
 use crate::error::Full;
 use crate::origin::Origin;
@@ -211,6 +211,9 @@ pub struct Route {
     pub partition: Option<u32>,
     /// Names delayed records for a [`Recall`].
     pub id: Option<Bytes>,
+    /// The client that asked for this publish, if the command runs under another identity. That client's denials apply
+    /// when the records are routed. Delayed records without a sender take the command's user.
+    pub sender: Option<Box<Sender>>,
     /// The publisher was promised nothing. Such records displace no others in a queue that has a [`Shedding`] rule.
     pub is_expendable: bool,
 }
@@ -240,6 +243,7 @@ impl Route {
             partition: None,
             id: None,
             is_expendable: false,
+            sender: None,
         }
     }
 }

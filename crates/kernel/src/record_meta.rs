@@ -12,13 +12,15 @@
 //! 0):
 //! ```text
 //! arrival ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
-//! | flags u8 | [1: due ms varint | topic text | ttl ms varint, optional | [2: partition u32] | [4: id bytes]]
+//! | flags u8 | [1: due ms varint | topic text | ttl ms varint, optional | [2: partition u32] | [4: id bytes]
+//!               | [16: sender (`auth/sender.rs`)]]
 //! | [8: source topic text]
 //! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
 //!                               | u8 0, or 1 and the route to that queue: sent }]
 //! sent: topic text | keys varint, each { bytes }
 //! ```
 
+use crate::auth::Sender;
 use crate::format::v1::fields::{Fields, put_text};
 use crate::origin::Origin;
 use crate::queue::{DeadLetterRoute, Death, Deaths};
@@ -35,6 +37,7 @@ const IS_DELAYED: u8 = 1;
 const HAS_PARTITION: u8 = 2;
 const HAS_ID: u8 = 4;
 const HAS_TOPIC: u8 = 8;
+const HAS_SENDER: u8 = 16;
 
 /// Maximum rows in a dead-letter history. The oldest row is dropped first.
 const ROWS_MAX: usize = 64;
@@ -66,11 +69,15 @@ pub struct DelayedRoute {
     pub ttl_ms: Option<u64>,
     pub partition: Option<u32>,
     pub id: Option<Bytes>,
+    pub sender: Option<Box<Sender>>,
 }
 
 impl DelayedRoute {
     fn flags(&self) -> u8 {
-        IS_DELAYED | self.partition.map_or(0, |_| HAS_PARTITION) | self.id.as_ref().map_or(0, |_| HAS_ID)
+        IS_DELAYED
+            | self.partition.map_or(0, |_| HAS_PARTITION)
+            | self.id.as_ref().map_or(0, |_| HAS_ID)
+            | self.sender.as_ref().map_or(0, |_| HAS_SENDER)
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -83,6 +90,9 @@ impl DelayedRoute {
         if let Some(id) = &self.id {
             put_key(out, id);
         }
+        if let Some(sender) = &self.sender {
+            sender.put(out);
+        }
     }
 
     fn read(fields: &mut Fields<'_>, flags: u8) -> DelayedRoute {
@@ -92,6 +102,7 @@ impl DelayedRoute {
             ttl_ms: fields.varint().checked_sub(1),
             partition: (flags & HAS_PARTITION != 0).then(|| fields.u32()),
             id: (flags & HAS_ID != 0).then(|| read_key(fields)),
+            sender: (flags & HAS_SENDER != 0).then(|| Box::new(Sender::read(fields))),
         }
     }
 }
@@ -311,7 +322,9 @@ mod tests {
             ..RecordMeta::default()
         };
         let record_meta = record_meta.dead_lettered(death("q", SettleReason::Expired, 9), sent("dead"));
+        let ann = crate::auth::Principal::with_rules("ann", []).with_address([10, 0, 0, 1].into()).with_client_id("c");
         let later = Some(DelayedRoute {
+            sender: Sender::of(&ann).map(Box::new),
             due_ms: 1 << 40,
             topic: "later".into(),
             ttl_ms: Some(0),

@@ -23,7 +23,7 @@ use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::api::document;
-use ops::api::shapes::{Document, NodeAnswer};
+use ops::api::shapes::{Document, Identity, NodeAnswer};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
@@ -33,209 +33,211 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Returns the metrics in the text format of Prometheus.
     metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call.pages).await));
     /// Returns this document.
-    openapi: GET "/v1/openapi.json", Required, [] -> Document =
+    openapi: GET "/v1/openapi.json", Manage, [] -> Document =
         Ok(Document(document(VERSION, call.pages.operations.iter().copied())));
+    /// Names the node and its cluster.
+    identity: GET "/v1/identity", Manage, [] -> Identity = Ok(about::identity(call.pages));
     /// Describes the node: identity, listeners, disk and memory.
-    node: GET "/v1/node", Required, [] -> NodeAnswer = Ok(about::node(call.pages).await);
+    node: GET "/v1/node", Monitor, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
-    totals: GET "/v1/totals", Required, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
+    totals: GET "/v1/totals", Manage, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
 
     /// Lists the nodes of the cluster.
-    nodes: GET "/v1/nodes", Required, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
+    nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Moves all shards off a node, and answers when other nodes serve the shards.
-    drain_node: POST "/v1/nodes/{id}/drain", Required, [] = call.admin()?.drain_node(call.name()).await;
+    drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
     /// Lists the shards with their owners.
-    shards: GET "/v1/shards", Required, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
+    shards: GET "/v1/shards", Monitor, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
     /// Hands a shard to another node, and answers when that node serves the shard.
-    move_shard: POST "/v1/shards/{id}/move", Required, [] (change: ShardMove) =
+    move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
 
     /// Lists topics.
-    topics: GET "/v1/topics", Required, [NAMESPACE, LIST] -> Page<TopicSummary> =
+    topics: GET "/v1/topics", Manage, [NAMESPACE, LIST] -> Page<TopicSummary> =
         call.admin()?.topics(call.namespace(), &call.query()?).await;
     /// Describes a topic with one page of its partitions.
-    topic: GET "/v1/topics/{name}", Required, [NAMESPACE, PARTITIONS] -> TopicAnswer =
+    topic: GET "/v1/topics/{name}", Manage, [NAMESPACE, PARTITIONS] -> TopicAnswer =
         call.admin()?.topic(call.namespace(), call.name(), call.parsed("after")?, call.limit()?).await;
     /// Creates a topic, or answers 409 if the topic exists.
-    create_topic: PUT "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) =
+    create_topic: PUT "/v1/topics/{name}", Manage, [NAMESPACE] (change: TopicChange) =
         call.admin()?.create_topic(call.namespace(), call.name(), change).await;
     /// Changes a topic's settings or adds partitions.
-    alter_topic: PATCH "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) =
+    alter_topic: PATCH "/v1/topics/{name}", Manage, [NAMESPACE] (change: TopicChange) =
         call.admin()?.alter_topic(call.namespace(), call.name(), change).await;
     /// Deletes a topic with its records.
-    delete_topic: DELETE "/v1/topics/{name}", Required, [NAMESPACE] =
+    delete_topic: DELETE "/v1/topics/{name}", Manage, [NAMESPACE] =
         call.admin()?.delete_topic(call.namespace(), call.name()).await;
     /// Deletes the oldest records of a topic.
-    trim_topic: POST "/v1/topics/{name}/trim", Required, [NAMESPACE] (trim: Trim) -> Moves =
+    trim_topic: POST "/v1/topics/{name}/trim", Manage, [NAMESPACE] (trim: Trim) -> Moves =
         call.admin()?.trim_topic(call.namespace(), call.name(), trim).await;
     /// Reads records of one partition.
-    records: GET "/v1/topics/{name}/records", Required, [NAMESPACE, RECORDS] -> Records = {
+    records: GET "/v1/topics/{name}/records", Manage, [NAMESPACE, RECORDS] -> Records = {
         let (partition, offset) = (call.parsed("partition")?.unwrap_or(0), call.parsed("offset")?);
         call.admin()?.records(call.namespace(), call.name(), partition, offset, call.limit()?).await
     };
 
     /// Lists consumer groups.
-    groups: GET "/v1/groups", Required, [NAMESPACE, PROTOCOL, LIST] -> Page<GroupSummary> =
+    groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST] -> Page<GroupSummary> =
         call.admin()?.groups(call.namespace(), call.text("protocol"), &call.query()?).await;
     /// Describes a group with its members, committed offsets, lag, leases and dead letters.
-    group: GET "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] -> GroupAnswer =
+    group: GET "/v1/groups/{id}", Manage, [NAMESPACE, PROTOCOL] -> GroupAnswer =
         call.admin()?.group(call.namespace(), call.group()).await;
     /// Deletes a group without members.
-    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] =
+    delete_group: DELETE "/v1/groups/{id}", Manage, [NAMESPACE, PROTOCOL] =
         call.admin()?.delete_group(call.namespace(), call.group()).await;
     /// Sets the committed offsets of a group without members.
-    reset_group: POST "/v1/groups/{id}/reset", Required, [NAMESPACE, PROTOCOL] (reset: Reset) -> Moves =
+    reset_group: POST "/v1/groups/{id}/reset", Manage, [NAMESPACE, PROTOCOL] (reset: Reset) -> Moves =
         call.admin()?.reset_group(call.namespace(), call.group(), reset).await;
     /// Sends a group's dead letters back to that group.
-    resend: POST "/v1/groups/{id}/resend", Required, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
+    resend: POST "/v1/groups/{id}/resend", Manage, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
         call.admin()?.resend(call.namespace(), call.group(), resend).await;
 
     /// Lists queues and streams.
-    queues: GET "/v1/queues", Required, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =
+    queues: GET "/v1/queues", Manage, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =
         call.admin()?.queues(call.any_namespace(), &call.query()?).await;
     /// Describes a queue or a stream.
-    queue: GET "/v1/queues/{name}", Required, [NAMESPACE] -> Queue =
+    queue: GET "/v1/queues/{name}", Manage, [NAMESPACE] -> Queue =
         call.admin()?.queue(call.namespace(), call.name()).await;
     /// Declares a queue or a stream.
-    declare_queue: PUT "/v1/queues/{name}", Required, [NAMESPACE] (queue: NewQueue) -> Saved =
+    declare_queue: PUT "/v1/queues/{name}", Manage, [NAMESPACE] (queue: NewQueue) -> Saved =
         call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await;
     /// Deletes a queue or a stream with its messages.
-    delete_queue: DELETE "/v1/queues/{name}", Required, [NAMESPACE, IF_UNUSED, IF_EMPTY] = {
+    delete_queue: DELETE "/v1/queues/{name}", Manage, [NAMESPACE, IF_UNUSED, IF_EMPTY] = {
         let (if_unused, if_empty) = (call.flag("if_unused")?, call.flag("if_empty")?);
         call.admin()?.delete_queue(call.namespace(), call.name(), if_unused, if_empty).await
     };
     /// Deletes the ready messages of a queue.
-    purge_queue: DELETE "/v1/queues/{name}/messages", Required, [NAMESPACE] =
+    purge_queue: DELETE "/v1/queues/{name}/messages", Manage, [NAMESPACE] =
         call.admin()?.purge_queue(call.namespace(), call.name()).await;
     /// Takes messages from a queue, and by default returns them to the queue.
-    take: POST "/v1/queues/{name}/take", Required, [NAMESPACE] (take: Take) -> Messages =
+    take: POST "/v1/queues/{name}/take", Manage, [NAMESPACE] (take: Take) -> Messages =
         call.admin()?.take(call.namespace(), call.name(), &take).await;
     /// Publishes one message.
-    publish: POST "/v1/messages", Required, [NAMESPACE] (message: NewMessage) -> Published =
+    publish: POST "/v1/messages", Manage, [NAMESPACE] (message: NewMessage) -> Published =
         call.admin()?.publish(call.namespace(), message).await;
 
     /// Lists exchanges.
-    exchanges: GET "/v1/exchanges", Required, [ANY_NAMESPACE, LIST] -> Page<Exchange> =
+    exchanges: GET "/v1/exchanges", Manage, [ANY_NAMESPACE, LIST] -> Page<Exchange> =
         call.admin()?.exchanges(call.any_namespace(), &call.query()?).await;
     /// Describes an exchange.
-    exchange: GET "/v1/exchanges/{name}", Required, [NAMESPACE] -> Exchange =
+    exchange: GET "/v1/exchanges/{name}", Manage, [NAMESPACE] -> Exchange =
         call.admin()?.exchange(call.namespace(), call.name()).await;
     /// Declares an exchange.
-    declare_exchange: PUT "/v1/exchanges/{name}", Required, [NAMESPACE] (exchange: NewExchange) -> Saved =
+    declare_exchange: PUT "/v1/exchanges/{name}", Manage, [NAMESPACE] (exchange: NewExchange) -> Saved =
         call.admin()?.declare_exchange(call.namespace(), call.name(), &exchange).await;
     /// Deletes an exchange with its bindings.
-    delete_exchange: DELETE "/v1/exchanges/{name}", Required, [NAMESPACE, IF_UNUSED] =
+    delete_exchange: DELETE "/v1/exchanges/{name}", Manage, [NAMESPACE, IF_UNUSED] =
         call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
     /// Lists bindings. The name filters test the source.
-    bindings: GET "/v1/bindings", Required, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
+    bindings: GET "/v1/bindings", Manage, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
         call.admin()?.bindings(call.any_namespace(), call.ends()?, &call.query()?).await;
     /// Binds a queue or an exchange to this exchange.
-    bind: POST "/v1/exchanges/{name}/bindings", Required, [NAMESPACE] (binding: NewBinding) -> Binding =
+    bind: POST "/v1/exchanges/{name}/bindings", Manage, [NAMESPACE] (binding: NewBinding) -> Binding =
         call.admin()?.bind(call.namespace(), call.name(), &binding).await;
     /// Removes a binding.
-    unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Required, [NAMESPACE] = {
+    unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Manage, [NAMESPACE] = {
         let ends = Ends { source: Some(call.name()), destination: None };
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };
 
     /// Lists the client connections of the answering node.
-    connections: GET "/v1/connections", Required, [ANY_NAMESPACE, PROTOCOL, LIST] -> Page<Connection> =
+    connections: GET "/v1/connections", Manage, [ANY_NAMESPACE, PROTOCOL, LIST] -> Page<Connection> =
         call.admin()?.connections(call.any_namespace(), call.text("protocol"), &call.query()?).await;
     /// Describes a connection with its channels.
-    connection: GET "/v1/connections/{id}", Required, [] -> Connection =
+    connection: GET "/v1/connections/{id}", Manage, [] -> Connection =
         call.admin()?.connection(call.connection_id()?).await;
     /// Closes a connection.
-    close_connection: DELETE "/v1/connections/{id}", Required, [REASON] = {
+    close_connection: DELETE "/v1/connections/{id}", Manage, [REASON] = {
         let reason = call.text("reason").unwrap_or("closed by an operator");
         call.admin()?.close_connection(call.connection_id()?, reason).await
     };
     /// Lists the consumers of queues. The name filters test the queue.
-    consumers: GET "/v1/consumers", Required, [ANY_NAMESPACE, QUEUE, LIST] -> Page<Consumer> =
+    consumers: GET "/v1/consumers", Manage, [ANY_NAMESPACE, QUEUE, LIST] -> Page<Consumer> =
         call.admin()?.consumers(call.any_namespace(), call.text("queue"), &call.query()?).await;
 
     /// Describes the calling user.
-    whoami: GET "/v1/whoami", Required, [] -> User = call.admin()?.whoami();
+    whoami: GET "/v1/whoami", Manage, [] -> User = call.admin()?.whoami();
     /// Lists users.
-    users: GET "/v1/users", Required, [LIST] -> Page<User> = call.admin()?.users(&call.query()?);
+    users: GET "/v1/users", Administer, [LIST] -> Page<User> = call.admin()?.users(&call.query()?);
     /// Describes a user.
-    user: GET "/v1/users/{name}", Required, [] -> User = call.admin()?.user(call.name());
+    user: GET "/v1/users/{name}", Administer, [] -> User = call.admin()?.user(call.name());
     /// Creates or changes a user.
-    save_user: PUT "/v1/users/{name}", Required, [] (change: UserChange) -> Saved =
+    save_user: PUT "/v1/users/{name}", Administer, [] (change: UserChange) -> Saved =
         call.admin()?.change_user(call.name(), change).await;
     /// Creates or replaces an access key.
-    create_key: PUT "/v1/users/{name}/keys/{key}", Required, [] (new: NewAccessKey) -> Issued =
+    create_key: PUT "/v1/users/{name}/keys/{key}", Administer, [] (new: NewAccessKey) -> Issued =
         call.admin()?.create_access_key(call.name(), &call.names[1], new).await;
     /// Creates or replaces a bearer token.
-    create_token: PUT "/v1/users/{name}/tokens/{key}", Required, [] (new: NewToken) -> Issued =
+    create_token: PUT "/v1/users/{name}/tokens/{key}", Administer, [] (new: NewToken) -> Issued =
         call.admin()?.create_token(call.name(), &call.names[1], new).await;
     /// Revokes an access key or a token.
-    delete_key: DELETE "/v1/users/{name}/keys/{key}", Required, [] =
+    delete_key: DELETE "/v1/users/{name}/keys/{key}", Administer, [] =
         call.admin()?.delete_key(call.name(), &call.names[1]).await;
     /// Deletes a user with the user's permissions.
-    delete_user: DELETE "/v1/users/{name}", Required, [] = call.admin()?.delete_user(call.name()).await;
+    delete_user: DELETE "/v1/users/{name}", Administer, [] = call.admin()?.delete_user(call.name()).await;
     /// Replaces the limits of a user.
-    limit_user: PUT "/v1/users/{name}/limits", Required, [] (limits: NewLimits) =
+    limit_user: PUT "/v1/users/{name}/limits", Administer, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::User(call.name()), &limits).await;
 
     /// Lists namespaces.
-    namespaces: GET "/v1/namespaces", Required, [LIST] -> Page<Namespace> = call.admin()?.namespaces(&call.query()?);
+    namespaces: GET "/v1/namespaces", Manage, [LIST] -> Page<Namespace> = call.admin()?.namespaces(&call.query()?);
     /// Describes a namespace.
-    namespace: GET "/v1/namespaces/{name}", Required, [] -> Namespace = call.admin()?.namespace(call.name());
+    namespace: GET "/v1/namespaces/{name}", Manage, [] -> Namespace = call.admin()?.namespace(call.name());
     /// Creates or changes a namespace. The creator gets every permission in a new namespace.
-    save_namespace: PUT "/v1/namespaces/{name}", Required, [] (change: NamespaceChange) -> Saved =
+    save_namespace: PUT "/v1/namespaces/{name}", Administer, [] (change: NamespaceChange) -> Saved =
         call.admin()?.save_namespace(call.name(), &change).await;
     /// Deletes a namespace with all its contents.
-    delete_namespace: DELETE "/v1/namespaces/{name}", Required, [] =
+    delete_namespace: DELETE "/v1/namespaces/{name}", Administer, [] =
         call.admin()?.delete_namespace(call.name()).await;
     /// Replaces the limits of a namespace.
-    limit_namespace: PUT "/v1/namespaces/{name}/limits", Required, [] (limits: NewLimits) =
+    limit_namespace: PUT "/v1/namespaces/{name}/limits", Administer, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
 
     /// Lists the quotas of users, client ids, namespaces and addresses.
-    quotas: GET "/v1/quotas", Required, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?).await;
+    quotas: GET "/v1/quotas", Administer, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?).await;
     /// Sets or removes limits of one subject.
-    change_quota: POST "/v1/quotas", Required, [] (change: QuotaChange) =
+    change_quota: POST "/v1/quotas", Administer, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
 
     /// Lists permissions. The name filters test the user.
-    permissions: GET "/v1/permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<Permission> =
+    permissions: GET "/v1/permissions", Administer, [ANY_NAMESPACE, USER, LIST] -> Page<Permission> =
         call.admin()?.permissions(call.any_namespace(), call.text("user"), &call.query()?);
     /// Sets a user's permission in a namespace.
-    set_permission: PUT "/v1/permissions/{user}", Required, [NAMESPACE] (new: NewPermission) -> Saved =
+    set_permission: PUT "/v1/permissions/{user}", Administer, [NAMESPACE] (new: NewPermission) -> Saved =
         call.admin()?.set_permission(call.namespace(), call.name(), &new).await;
     /// Withdraws a user's permission in a namespace.
-    clear_permission: DELETE "/v1/permissions/{user}", Required, [NAMESPACE] =
+    clear_permission: DELETE "/v1/permissions/{user}", Administer, [NAMESPACE] =
         call.admin()?.clear_permission(call.namespace(), call.name()).await;
     /// Lists key permissions. The name filters test the user.
-    key_permissions: GET "/v1/key-permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<KeyPermission> =
+    key_permissions: GET "/v1/key-permissions", Administer, [ANY_NAMESPACE, USER, LIST] -> Page<KeyPermission> =
         call.admin()?.key_permissions(call.any_namespace(), call.text("user"), &call.query()?);
     /// Restricts a user to some routing keys of one exchange.
-    set_key_permission: PUT "/v1/key-permissions/{user}", Required, [NAMESPACE] (new: NewKeyPermission) -> Saved =
+    set_key_permission: PUT "/v1/key-permissions/{user}", Administer, [NAMESPACE] (new: NewKeyPermission) -> Saved =
         call.admin()?.set_key_permission(call.namespace(), call.name(), &new).await;
     /// Removes all key permissions of a user in a namespace.
-    clear_key_permissions: DELETE "/v1/key-permissions/{user}", Required, [NAMESPACE] =
+    clear_key_permissions: DELETE "/v1/key-permissions/{user}", Administer, [NAMESPACE] =
         call.admin()?.clear_key_permissions(call.namespace(), call.name()).await;
 
     /// Lists rules, and permissions in the words of rules. The name filters test the user.
-    rules: GET "/v1/rules", Required, [ANY_NAMESPACE, USER, LIST] -> Page<Rule> =
+    rules: GET "/v1/rules", Administer, [ANY_NAMESPACE, USER, LIST] -> Page<Rule> =
         call.admin()?.rules(call.any_namespace(), call.text("user"), &call.query()?);
     /// Adds a rule to a namespace.
-    add_rule: POST "/v1/rules", Required, [NAMESPACE] (rule: NewRule) -> Saved =
+    add_rule: POST "/v1/rules", Administer, [NAMESPACE] (rule: NewRule) -> Saved =
         call.admin()?.add_rule(call.namespace(), &rule).await;
     /// Removes exactly this rule from a namespace.
-    remove_rule: POST "/v1/rules/remove", Required, [NAMESPACE] (rule: NewRule) =
+    remove_rule: POST "/v1/rules/remove", Administer, [NAMESPACE] (rule: NewRule) =
         call.admin()?.remove_rule(call.namespace(), &rule).await;
 
     /// Lists policies.
-    policies: GET "/v1/policies", Required, [ANY_NAMESPACE, OPERATOR, LIST] -> Page<Policy> =
+    policies: GET "/v1/policies", Manage, [ANY_NAMESPACE, OPERATOR, LIST] -> Page<Policy> =
         call.admin()?.policies(call.any_namespace(), call.policy_kind()?, &call.query()?);
     /// Describes a policy.
-    policy: GET "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] -> Policy =
+    policy: GET "/v1/policies/{name}", Manage, [NAMESPACE, OPERATOR] -> Policy =
         call.admin()?.policy(call.namespace(), call.policy_kind()?, call.name());
     /// Sets a policy and applies the policy to existing objects.
-    set_policy: PUT "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] (policy: NewPolicy) -> Saved =
+    set_policy: PUT "/v1/policies/{name}", SetPolicies, [NAMESPACE, OPERATOR] (policy: NewPolicy) -> Saved =
         call.admin()?.set_policy(call.namespace(), call.policy_kind()?, call.name(), policy).await;
     /// Deletes a policy and updates existing objects.
-    delete_policy: DELETE "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] =
+    delete_policy: DELETE "/v1/policies/{name}", SetPolicies, [NAMESPACE, OPERATOR] =
         call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await;
 };

@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists exchanges in the field `routes`.
-    routes: GET "/v1/routes", Required, [ANY_NAMESPACE, LIST] -> Value = {
+    routes: GET "/v1/routes", Manage, [ANY_NAMESPACE, LIST] -> Value = {
         let Page { total, matched, rows, next_after } =
             call.admin()?.exchanges(call.any_namespace(), &call.query()?).await?;
         Ok(json!({ "total": total, "matched": matched, "routes": rows, "next_after": next_after }))
     };
     /// Describes an exchange.
-    route: GET "/v1/routes/{name}", Required, [NAMESPACE] -> Exchange =
+    route: GET "/v1/routes/{name}", Manage, [NAMESPACE] -> Exchange =
         call.admin()?.exchange(call.namespace(), call.name()).await;
     /// Declares an exchange.
-    declare_route: PUT "/v1/routes/{name}", Required, [NAMESPACE] (exchange: NewExchange) -> Saved =
+    declare_route: PUT "/v1/routes/{name}", Manage, [NAMESPACE] (exchange: NewExchange) -> Saved =
         call.admin()?.declare_exchange(call.namespace(), call.name(), &exchange).await;
     /// Deletes an exchange with its bindings.
-    delete_route: DELETE "/v1/routes/{name}", Required, [NAMESPACE, IF_UNUSED] =
+    delete_route: DELETE "/v1/routes/{name}", Manage, [NAMESPACE, IF_UNUSED] =
         call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
     /// Binds a queue or an exchange. The answer calls an exchange a `route`.
-    bind_route: POST "/v1/routes/{name}/bindings", Required, [NAMESPACE] (new: NewBinding) -> Value = {
+    bind_route: POST "/v1/routes/{name}/bindings", Manage, [NAMESPACE] (new: NewBinding) -> Value = {
         let binding = call.admin()?.bind(call.namespace(), call.name(), &new).await?;
         let mut answer = json!(binding);
         if binding.destination_type == DestinationKind::Exchange {
@@ -36,7 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         Ok(answer)
     };
     /// Removes a binding.
-    unbind_route: DELETE "/v1/routes/{name}/bindings/{id}", Required, [NAMESPACE] = {
+    unbind_route: DELETE "/v1/routes/{name}/bindings/{id}", Manage, [NAMESPACE] = {
         let ends = Ends { source: Some(call.name()), destination: None };
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };

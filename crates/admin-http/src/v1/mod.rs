@@ -4,7 +4,7 @@
 //! `endpoints.rs` is the node's table of operations, and a head's plug may bring another table. `call.rs` reads the
 //! parameters of an operation. This file finds and runs one row.
 //!
-//! Must not know: rights, or how an operation works. Both belong to `ops::admin`.
+//! Must not know: the meaning of a right, or how an operation works. Both belong to `ops::admin`.
 
 pub mod call;
 mod endpoints;
@@ -65,15 +65,15 @@ async fn serve(pages: &Pages, at_path: &[&Endpoint], request: Request) -> Respon
 async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Response> {
     let operation = &endpoint.operation;
     let (head, body) = request.into_parts();
-    if operation.login == Login::Remote && !login::peer(&head).to_canonical().is_loopback() {
+    if operation.login == Login::Remote && !login::trusted_peer(&head).to_canonical().is_loopback() {
         pages.log_in(&head).await?.require(Right::Monitor)?;
     }
-    if operation.login != Login::Required {
+    let Login::Needs(right) = operation.login else {
         return (endpoint.run)(&Call::bare(pages)).await;
-    }
+    };
     let admin = pages.log_in(&head).await?;
-    // The operation checks its own right later. This check keeps users without a tag from filling memory with bodies.
-    admin.require(Right::Manage)?;
+    // The check precedes the body, so that a user without the right cannot fill memory.
+    admin.require(right)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
         Content::Text | Content::Json(_) => body::read(&pages.memory_of(&admin, &head), body).await?,

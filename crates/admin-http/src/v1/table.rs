@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The form of a table of endpoints. The router and the OpenAPI document both come from such tables.
 //!
-//! A row reads `id: METHOD path, login, [query parameters] (body) -> answer = handler;`. A row without an answer
+//! A row reads `id: METHOD path, right, [query parameters] (body) -> answer = handler;`. A row without an answer
 //! responds with 204. The compiler checks the handler against the body and answer types that the document publishes.
+//! The right is an [`ops::admin::Right`], which the router checks before the handler runs, or `Ignored` or `Remote`.
 //!
 //! Must not know: which endpoints exist.
 
@@ -50,6 +51,9 @@ impl Answer for Text {
 
 /// Builds a `&[Endpoint]` from rows.
 macro_rules! endpoints {
+    (@login Ignored) => { ops::api::operation::Login::Ignored };
+    (@login Remote) => { ops::api::operation::Login::Remote };
+    (@login $right:ident) => { ops::api::operation::Login::Needs(ops::admin::Right::$right) };
     (@request) => { ops::api::operation::Content::Empty };
     (@request $request:ty) => { ops::api::operation::Content::of::<$request>() };
     (@answer) => { ops::api::operation::Content::Empty };
@@ -69,7 +73,7 @@ macro_rules! endpoints {
                 summary: $summary,
                 method: stringify!($method),
                 path: $path,
-                login: ops::api::operation::Login::$login,
+                login: endpoints!(@login $login),
                 parameters: &[$($group),*],
                 request: endpoints!(@request $($request)?),
                 answer: endpoints!(@answer $($answer)?),

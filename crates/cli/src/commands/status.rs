@@ -57,10 +57,10 @@ impl Status {
 impl Report {
     /// Stops at the first refusal. The parts that need the fewest rights come first.
     fn add_details(&mut self, api: &Api) -> Result<(), CommandError> {
-        self.node = Some(parse(api.call("node", "GET", "node", None)?)?);
         // The totals need every namespace's shard, so their failure must not hide the list of shards.
         let totals = api.call("totals", "GET", "totals", None).and_then(parse);
         let totals = totals.map(|totals| self.totals = Some(totals));
+        self.node = Some(parse(api.call("node", "GET", "node", None)?)?);
         self.nodes = Some(api.rows("nodes", "")?);
         self.shards = Some(api.rows("shards", "")?);
         totals

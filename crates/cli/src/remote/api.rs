@@ -11,7 +11,7 @@ use super::{HEADING, read_timeout};
 use crate::outcome::{CommandError, NOT_FOUND, UNREACHABLE};
 use crate::terminal::output::{Column, Output, Table, plain};
 use clap::Args;
-use ops::api::shapes::NodeAnswer;
+use ops::api::shapes::Identity;
 use ops::text::query::encoded;
 use secrets::operator_token;
 use serde::Serialize;
@@ -90,7 +90,7 @@ impl NodeFlags {
             expected = Some((server, metadata.cluster_id.unwrap_or_default()));
             api.api.get_or_insert(format!("{host}:{DEFAULT_PORT}"));
         }
-        let node: NodeAnswer = parse(api.call("node", "GET", "node", None)?)?;
+        let node: Identity = parse(api.call("node", "GET", "identity", None)?)?;
         match expected {
             Some((server, cluster_id)) if cluster_id.as_str() != node.cluster_id => Err(CommandError::usage(format!(
                 "{server} and {} are different brokers: pass the HTTP address of {server} with --api",

@@ -137,6 +137,7 @@ impl Gateway {
             lane.failed.remove(&holder);
             if lane.streams.contains_key(&holder) {
                 // The owner passes `Gone` on with the context of the holder's last command.
+                // Unchecked: `Gone` needs no right.
                 let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder });
                 lane.submit(now, port, Submitted { ctx, ticket: Ticket(0), command: Command::Gone, is_last: true });
             }

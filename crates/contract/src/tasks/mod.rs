@@ -329,6 +329,7 @@ impl Task {
 
     /// The same task without permission checks, for objects that the head keeps on a client's behalf.
     pub fn as_system(&self) -> Task {
+        // Unchecked: each caller gives its own reason.
         self.acting_as(Arc::new(self.ctx.as_system()))
     }
 

@@ -125,6 +125,7 @@ impl contract::Session for Connection {
             self.return_credit();
         }
         let (shard, ticket, command) = self.commands.pop_front()?;
+        // Unchecked: direct reply-to needs no permission in RabbitMQ, and the queue is exclusive to its connection.
         let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.unchecked()) } else { self.ctx.clone() };
         Some(Submission { shard, ctx, ticket, command })
     }

@@ -5,7 +5,8 @@
 //! Must not know: which queues receive a trace message.
 //!
 //! Clients cannot publish to the trace exchange, so the broker publishes in its own name. A reader needs the read
-//! permission on that exchange. Tracing is at most once: beyond `BYTES_MAX` in flight, trace messages are dropped.
+//! permission on that exchange, and no limit on any other name (`traces.rs`). Tracing is at most once: beyond
+//! `BYTES_MAX` in flight, trace messages are dropped.
 //!
 //! Source: RabbitMQ's "Firehose Tracer" guide. The headers `connection` and `routed_queues` are absent here.
 
@@ -13,6 +14,7 @@ use super::{Connection, PendingReply};
 use crate::Settings;
 use crate::map::record::Writer;
 use crate::session::{ChannelKey, Content, Delivery, Publish, PublishTicket};
+use crate::traces::EXCHANGE;
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Properties, ShortString, Table, TableWriter, Value, frame};
 use contract::Submission;
@@ -22,7 +24,6 @@ use model::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const EXCHANGE: &str = "amq.rabbitmq.trace";
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -83,6 +84,7 @@ impl Connection {
         self.tracer.bytes += bytes;
         self.tracer.ready.push_back(Submission {
             shard: self.cell,
+            // Unchecked: no client may write the trace exchange, and `traces.rs` guards its readers.
             ctx: Arc::new(Ctx { principal: Principal::System, ..*self.ctx }),
             ticket: self.asked.put((PendingReply::Trace(bytes), now.mono_us)),
             command: Command::Route(Box::new(route)),

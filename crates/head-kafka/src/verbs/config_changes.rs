@@ -319,6 +319,7 @@ impl Running {
 
     /// Applies the changed defaults to the next topics.
     fn propagation(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+        // Unchecked: the caller may change the broker's defaults, which every topic follows.
         let broker = cx.who.as_system();
         while self.propagation.in_flight < PROPAGATION_WINDOW {
             let Some(topic) = cx.catalog.topics_after(&broker, &self.propagation.behind).next() else { break };
@@ -348,6 +349,7 @@ impl Running {
             // A deleted topic needs no update.
             Ok(_) | Err(AlterError::NotFound) => {}
             Err(AlterError::Changed) if may_try => {
+                // Unchecked: this repeats a step of `propagation`.
                 let topic = cx.catalog.by_id(&cx.who.as_system(), id);
                 let config = topic.map(|topic| TopicConfig::stored(&topic.settings.stored).under(&self.defaults));
                 let command =

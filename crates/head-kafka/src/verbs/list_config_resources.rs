@@ -39,6 +39,7 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Started<Ru
     for kind in KNOWN.into_iter().filter(|kind| types.contains(kind)) {
         match kind {
             TOPIC => {
+                // Unchecked: the right on the cluster covers all names here, as in Kafka.
                 let broker = cx.who.as_system();
                 let topics = map::topics(cx.catalog, &broker);
                 resources.extend(topics.map(|topic| resource(Text::from(&*topic.name), TOPIC)));

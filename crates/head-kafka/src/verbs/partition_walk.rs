@@ -47,6 +47,7 @@ impl Walk {
 
     /// Adds all partitions of all topics.
     pub fn add_all(&mut self, cx: &Cx<'_>) {
+        // Unchecked: the right on the cluster covers all topics here, as in Kafka.
         for topic in map::topics(cx.catalog, &cx.who.as_system()) {
             let indexes = 0..topic.partitions.len() as i32;
             let partitions = indexes.map(|index| (index, Err(ErrorCode::UnknownTopicOrPartition))).collect();

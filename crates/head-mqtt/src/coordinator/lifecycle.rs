@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - A session has at most one connection. A successor starts after the kernel has returned the old leases.
+//! - A session belongs to its user while that user and the session's queue exist. Another user changes nothing.
 //! - The old connection's will is routed before the successor gets its CONNACK.
 //!
 //! Source: MQTT 5.0, sections 3.1.2.4, 3.1.2.5, 3.1.2.11.2, 3.1.4 and 4.1.
@@ -18,9 +19,10 @@ use crate::topic::{DOLLAR_EXCHANGE, EXCHANGE, LOG};
 use crate::wire::properties::WILL_DELAY;
 use crate::wire::{Reader, Reason};
 use crate::{errors, record};
+use kernel::auth::Sender;
 use kernel::coordinator::{Acted, PaidBy};
 use kernel::payer::Payer;
-use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
+use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, Route, RoutedTopicSettings};
 use kernel::routing::{Arguments, Kind};
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
@@ -57,6 +59,36 @@ impl Sessions {
 
     pub(super) fn arrive(&mut self, request: Request, queue: &str) {
         let session = Key::session(request.ctx.namespace, queue);
+        if !self.is_foreign(&session, &request.ctx) {
+            return self.line_up(request, session);
+        }
+        // An operator ends a session by deleting its queue, and that frees the client id.
+        let look = DeclareQueue { name: session.queue(), settings: None, by_policy: false };
+        let act = self.act(session.namespace(), Command::DeclareQueue(look));
+        self.sequels.push(Sequel::Contested { request, session, act });
+    }
+
+    /// True if the session belongs to another user, who still exists.
+    fn is_foreign(&self, session: &Key, ctx: &Ctx) -> bool {
+        let is_other = |user: &str| ctx.user().is_none_or(|own| **own != *user) && self.access.user(user).is_some();
+        !self.shares_client_ids && self.session_note(session).is_some_and(|note| is_other(&note.user))
+    }
+
+    /// `reply` tells whether the queue of another user's session exists.
+    pub(super) fn contested(&mut self, request: Request, session: Key, reply: &Reply) {
+        match reply {
+            Reply::Queue(Err(QueueError::NoQueue)) => self.line_up(request, session),
+            Reply::Queue(Ok(_)) => {
+                let outcome = "the connection closes: the session of this client id belongs to another user";
+                request.ctx.refused(format_args!("queue {}", session.queue()), "mqtt.client_ids", outcome);
+                self.answer(&request, Reason::NOT_AUTHORIZED, &[]);
+            }
+            _ => self.answer(&request, errors::of_reply(reply), &[]),
+        }
+    }
+
+    /// Makes the request the session's next connection, and asks the present connection to leave.
+    fn line_up(&mut self, request: Request, session: Key) {
         let is_new = self.session_note(&session).is_none();
         let note_count = usize::from(is_new) + usize::from(request.open().is_some_and(|open| open.will.is_some()));
         if !self.reserve(note_count * (NOTE_BYTES + request.input.len())) {
@@ -102,8 +134,8 @@ impl Sessions {
         if online.drops_will || (planted(Bug::WillLostAtTakeOver) && self.arrivals.contains_key(&session)) {
             self.remove(Table::Durable, session.sibling(WILL, &[]));
         }
-        if let Some(expiry_s) = online.expiry_s {
-            let note = SessionNote { due_ms: IN_USE, expiry_s };
+        if let Some((expiry_s, note)) = online.expiry_s.zip(self.session_note(&session)) {
+            let note = SessionNote { due_ms: IN_USE, expiry_s, ..note };
             self.put(self.store.table_of(&session), session.clone(), note.encode());
         }
         if self.decision.notes.is_empty() { self.step(&session) } else { self.store.wake(session) }
@@ -115,9 +147,9 @@ impl Sessions {
             return;
         }
         let now_ms = self.now.wall_ms;
-        let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(note), ..note });
+        let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(&note), ..note });
         let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
-        let is_over = starts_clean || note.is_none_or(|note| note.due_ms <= now_ms);
+        let is_over = starts_clean || note.as_ref().is_none_or(|note| note.due_ms <= now_ms);
         if self.will(session).is_some_and(|will| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored)) {
             self.route_will(session);
         } else if is_over && note.is_some() {
@@ -134,10 +166,10 @@ impl Sessions {
     }
 
     /// An interval that has not started yet starts now.
-    fn end_ms(&self, note: SessionNote) -> u64 {
-        match note {
-            SessionNote { due_ms: IN_USE, expiry_s: u32::MAX } => NEVER,
-            SessionNote { due_ms: IN_USE, expiry_s } => self.now.wall_ms + u64::from(expiry_s) * 1000,
+    fn end_ms(&self, note: &SessionNote) -> u64 {
+        match *note {
+            SessionNote { due_ms: IN_USE, expiry_s: u32::MAX, .. } => NEVER,
+            SessionNote { due_ms: IN_USE, expiry_s, .. } => self.now.wall_ms + u64::from(expiry_s) * 1000,
             SessionNote { due_ms, .. } => due_ms,
         }
     }
@@ -161,7 +193,8 @@ impl Sessions {
 
     fn route_will(&mut self, session: &Key) {
         let Some(will) = self.will(session) else { return };
-        let route = record::route(self.now.wall_ms, &will.message, 0);
+        let sender = Sender::decode(will.sender).map(Box::new);
+        let route = Route { sender, ..record::route(self.now.wall_ms, &will.message, 0) };
         self.decision_bytes += route.batch.bytes().len();
         let act = self.act(session.namespace(), Command::Route(Box::new(route)));
         self.sequels.push(Sequel::WillRouted { session: session.clone(), act });
@@ -172,7 +205,8 @@ impl Sessions {
             self.refuse_arrival(&session, errors::of_reply(reply));
             return self.store.wake_at(self.now.wall_ms + WILL_RETRY_MS, session);
         }
-        let stored = self.will(&session).filter(|will| will.message.retain).map(MessageNote::encode);
+        let is_denied = matches!(reply, Reply::Routed(Err(QueueError::Denied { .. })));
+        let stored = self.will(&session).filter(|will| will.message.retain && !is_denied).map(MessageNote::encode);
         if let Some(MessageNote { message, .. }) = stored.as_deref().and_then(MessageNote::decode) {
             self.retain_will(session.sibling(WILL, &[]), &message);
         }
@@ -245,9 +279,14 @@ impl Sessions {
             Opened { is_durable: is_stored || open.expiry_s > 0, ..Opened::default() }
         };
         let table = if opened.is_durable { Table::Durable } else { Table::Volatile };
-        self.put(table, session.clone(), SessionNote { due_ms: IN_USE, expiry_s: open.expiry_s }.encode());
-        match open.will.map(|message| MessageNote { due_ms: IN_USE, message }) {
-            Some(will) => self.put(Table::Durable, session.sibling(WILL, &[]), will.encode()),
+        let user = request.ctx.user().map_or("", |user| user).into();
+        self.put(table, session.clone(), SessionNote { due_ms: IN_USE, expiry_s: open.expiry_s, user }.encode());
+        match open.will {
+            Some(message) => {
+                let sender = &Sender::of(&request.ctx.principal).as_ref().map_or_else(Vec::new, Sender::encode);
+                let will = MessageNote { due_ms: IN_USE, sender, message };
+                self.put(Table::Durable, session.sibling(WILL, &[]), will.encode());
+            }
             None => self.remove(Table::Durable, session.sibling(WILL, &[])),
         }
         // After a take-over, this decision has no caller.
@@ -288,6 +327,7 @@ impl Sessions {
 
     pub(super) fn declare_queue(&mut self, owner: &Ctx, name: Arc<str>, table: Table) -> usize {
         let settings = Some(self.queue_settings[table as usize].clone());
+        // Unchecked: every user may have a session, whose queue counts against that user's quotas.
         self.act_as(owner.unchecked(), Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
     }
 

@@ -27,7 +27,7 @@ use crate::wire::Reason;
 use crate::{Settings, topic};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use kernel::auth::{OriginalOf, Principal};
+use kernel::auth::{Access, OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
 use kernel::drops::DropReason;
 use kernel::queue::{QueueSettings, Shedding};
@@ -61,6 +61,7 @@ struct Request {
 #[derive(Debug)]
 enum Sequel {
     Opened { request: Request, acts: Range<usize> },
+    Contested { request: Request, session: Key, act: usize },
     WillRouted { session: Key, act: usize },
     Published { request: Request, receipt: Option<Key>, act: usize },
     Bound { request: Request, session: Key, bindings: Vec<subscribing::Binding> },
@@ -76,6 +77,8 @@ pub struct Sessions {
     /// The session of each holder in `online` or `arrivals`.
     holders: BTreeMap<HolderId, Key>,
     figures: BTreeMap<NamespaceId, system::Figures>,
+    access: Arc<Access>,
+    shares_client_ids: bool,
 
     decision: Decision,
     decision_bytes: usize,
@@ -101,6 +104,8 @@ impl Sessions {
             arrivals: BTreeMap::new(),
             holders: BTreeMap::new(),
             figures: BTreeMap::new(),
+            access: Arc::default(),
+            shares_client_ids: settings.client_ids == crate::settings::SHARED,
             decision: Decision::default(),
             decision_bytes: 0,
             sequels: Vec::new(),
@@ -151,6 +156,7 @@ impl Sessions {
     fn follow(&mut self, sequel: Sequel, results: &[Acted]) {
         match sequel {
             Sequel::Opened { request, acts } => self.opened(&request, &results[acts]),
+            Sequel::Contested { request, session, act } => self.contested(request, session, &results[act].reply),
             Sequel::WillRouted { session, act } => self.will_routed(session, &results[act].reply),
             Sequel::Published { request, receipt, act } => self.published(&request, receipt, &results[act].reply),
             Sequel::Bound { request, session, bindings } => self.bound(request, session, bindings, results),
@@ -213,6 +219,7 @@ impl Sessions {
 
     /// Adds an act of the broker itself, and returns its index.
     fn act(&mut self, namespace: NamespaceId, command: Command) -> usize {
+        // Unchecked: these acts keep the head's own queues and exchanges, and a will's route names its sender.
         self.act_as(Ctx { principal: Principal::System, namespace, holder: HolderId(0) }, command)
     }
 
@@ -243,6 +250,10 @@ impl Coordinator for Sessions {
 
     fn original_of(&self) -> Option<OriginalOf> {
         Some(crate::topic::original_of)
+    }
+
+    fn set_access(&mut self, access: &Arc<Access>) {
+        self.access = access.clone();
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! key: kind u8 | namespace u64 | name                  value
-//! 1 session         queue string                       due ms u64 | expiry interval s u32
-//! 2 will            queue string                       due ms u64 | message (`message.rs`)
+//! 1 session         queue string                       due ms u64 | expiry interval s u32 | user, or nothing
+//! 2 will            queue string                       due ms u64 | [255 u8 | sender binary] | message (`message.rs`)
 //! 3 subscription    queue string | filter              options u8 | id u32 | is replaying u8 | next retained topic
 //! 4 received        queue string | packet id u16       empty
 //! 5 retained        topic                              due ms u64 | message
@@ -36,6 +36,8 @@ pub const IN_USE: u64 = 0;
 pub const NEVER: u64 = u64::MAX;
 
 const NAME_AT: usize = 9;
+/// Precedes the sender of a will. A message begins with its QoS, which never has this value.
+const HAS_SENDER: u8 = 255;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(pub Bytes);
@@ -91,20 +93,23 @@ impl Key {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SessionNote {
     pub due_ms: u64,
     pub expiry_s: u32,
+    /// Empty for an anonymous client, and in a note of the first release.
+    pub user: Box<str>,
 }
 
 impl SessionNote {
     pub fn encode(self) -> Vec<u8> {
-        [&self.due_ms.to_be_bytes()[..], &self.expiry_s.to_be_bytes()].concat()
+        [&self.due_ms.to_be_bytes()[..], &self.expiry_s.to_be_bytes(), self.user.as_bytes()].concat()
     }
 
     pub fn decode(value: &[u8]) -> Option<SessionNote> {
         let mut reader = Reader(value);
-        Some(SessionNote { due_ms: reader.u64().ok()?, expiry_s: reader.u32().ok()? })
+        let (due_ms, expiry_s) = (reader.u64().ok()?, reader.u32().ok()?);
+        Some(SessionNote { due_ms, expiry_s, user: str::from_utf8(reader.rest()).ok()?.into() })
     }
 }
 
@@ -112,19 +117,30 @@ impl SessionNote {
 #[derive(Clone, Copy, Debug)]
 pub struct MessageNote<'a> {
     pub due_ms: u64,
+    /// The encoded [`kernel::auth::Sender`] of a will, or empty.
+    pub sender: &'a [u8],
     pub message: Message<'a>,
 }
 
 impl MessageNote<'_> {
     pub fn encode(self) -> Vec<u8> {
         let mut out = self.due_ms.to_be_bytes().to_vec();
+        if !self.sender.is_empty() {
+            out.put_u8(HAS_SENDER);
+            out.put_binary(self.sender);
+        }
         self.message.put(&mut out);
         out
     }
 
     pub fn decode(value: &[u8]) -> Option<MessageNote<'_>> {
         let mut reader = Reader(value);
-        Some(MessageNote { due_ms: reader.u64().ok()?, message: Message::read(&mut reader).ok()? })
+        let (due_ms, mut sender) = (reader.u64().ok()?, &[][..]);
+        if let Some(rest) = reader.0.strip_prefix(&[HAS_SENDER]) {
+            reader = Reader(rest);
+            sender = reader.binary().ok()?;
+        }
+        Some(MessageNote { due_ms, sender, message: Message::read(&mut reader).ok()? })
     }
 }
 

@@ -94,7 +94,7 @@ impl Sessions {
 
     /// Replaces the retained message of a topic. An empty payload removes the retained message.
     fn retain(&mut self, namespace: NamespaceId, message: &Message<'_>) {
-        let note = MessageNote { due_ms: message.expires_ms().unwrap_or(NEVER), message: *message };
+        let note = MessageNote { due_ms: message.expires_ms().unwrap_or(NEVER), sender: &[], message: *message };
         let value = (!message.payload.is_empty()).then(|| note.encode());
         self.write(Table::Durable, Key::new(RETAINED, namespace, message.topic.as_bytes()), value);
     }

@@ -127,7 +127,7 @@ impl Sessions {
                 (key, value) = notes.next().filter(|(key, _)| is_topic(key))?;
             }
             if topic::matches(filter, key.name())
-                && let Some(MessageNote { due_ms, message }) = MessageNote::decode(value)
+                && let Some(MessageNote { due_ms, message, .. }) = MessageNote::decode(value)
                 && due_ms > self.now.wall_ms
                 && topic::may(ctx, message.topic, Action::Read)
             {

@@ -58,6 +58,7 @@ impl Sessions {
             self.declare_queue(ctx, queue.clone(), Table::Durable);
         }
         let (own, foreign) = binds(queue, subscription.pattern());
+        // Unchecked: a filter may be wider than the user's rights, because the session asks about each delivery.
         let owner = ctx.unchecked();
         let last = self.act_as(owner.clone(), Command::Bind(own));
         if let Some(bind) = foreign

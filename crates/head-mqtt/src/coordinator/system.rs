@@ -70,7 +70,7 @@ impl Sessions {
                 payload: value.as_bytes(),
             };
             let key = Key::new(RETAINED, namespace, message.topic.as_bytes());
-            let note = MessageNote { due_ms: NEVER, message }.encode();
+            let note = MessageNote { due_ms: NEVER, sender: &[], message }.encode();
             if self.store.get(Table::Volatile, &key) != Some(&note) {
                 self.decision.payers.insert(key.0.clone(), PaidBy::Payer(Payer { namespace, user: None }));
                 self.put(Table::Volatile, key, note);

@@ -12,6 +12,7 @@ use super::{Connection, ControlKind, Pending, Phase, WATCH};
 use crate::coordinator::WHICH;
 use crate::coordinator::verb::{Open, Opened, Verb};
 use crate::message::Message;
+use crate::settings::USER_NAME;
 use crate::wire::decode::Connect;
 use crate::wire::properties::{self, *};
 use crate::wire::{Fault, Reason, Version};
@@ -34,6 +35,7 @@ pub struct Login {
     pub awaits_verdict: bool,
     pub has_certificate: bool,
     has_password: bool,
+    has_own_id: bool,
     seed: u64,
     /// The encoded [`Verb::Open`].
     open: Bytes,
@@ -74,6 +76,7 @@ impl Connection {
         login.open = Verb::Open(open).encode();
         self.reserve(self.grown_bytes() + login.open.len())?;
         let proof = self.proof(connect, login.has_certificate)?;
+        login.has_own_id = !connect.client_id.is_empty();
         login.has_password = matches!(proof, Proof::Password { .. });
         login.ask(Question::Login(proof));
         self.login = Some(login);
@@ -172,10 +175,14 @@ impl Connection {
                 Ok(())
             }
             Verdict::Granted(ctx) => {
-                let open = login.open.clone();
+                let (open, has_own_id) = (login.open.clone(), login.has_own_id);
                 self.cell = catalog.cell(ctx.namespace);
+                // Unchecked: each use of this context gives its own reason.
                 self.system = Some(Arc::new(ctx.as_system()));
                 self.set_ctx(ctx);
+                if has_own_id && self.settings.client_ids == USER_NAME {
+                    self.check_id_names_user()?;
+                }
                 Reason::NOT_AUTHORIZED
                     .because("the user may not publish to the will topic")
                     .unless(self.may_have_will())?;
@@ -200,6 +207,16 @@ impl Connection {
         let principal = ctx.principal.clone().with_client_id(&self.client_id);
         // A user without rules ignores the client identifier, and can share the driver's context.
         self.ctx = if principal == ctx.principal { ctx } else { Arc::new(Ctx { principal, ..*ctx }) };
+    }
+
+    fn check_id_names_user(&self) -> Result<(), Fault> {
+        let rest = self.ctx.user().and_then(|user| self.client_id.strip_prefix(&**user));
+        if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+            return Ok(());
+        }
+        let why = "the client id must be the user's name, or begin with that name and a slash";
+        self.ctx.refused(format_args!("client id {}", self.client_id), "mqtt.client_ids", why);
+        Err(Reason::NOT_AUTHORIZED.because(why))
     }
 
     fn may_have_will(&self) -> bool {

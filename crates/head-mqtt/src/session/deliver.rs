@@ -98,6 +98,7 @@ impl Connection {
             pool: None,
             room_bytes: ROOM_BYTES,
         };
+        // Unchecked: the queue is the session's own, and `select` asks about each delivery.
         self.ask_as_system(Command::Consume(consume), Pending::Required);
     }
 
@@ -112,6 +113,7 @@ impl Connection {
             pool: None,
             room_bytes: SHARE_ROOM_BYTES,
         };
+        // Unchecked: the user may read the whole filter, and `select` asks about each delivery.
         self.ask_as_system(Command::Consume(consume), Pending::Share(consumer));
     }
 
@@ -334,6 +336,7 @@ impl Connection {
             self.outbound.is_paused = true;
             let routes = vec![pass.transfers.address(&topic::session_queue(&self.client_id))];
             let settles = vec![Settle { leases: pass.transferred, how: SettleAction::Ack }];
+            // Unchecked: permitted messages move into the session's own queue.
             self.ask_as_system(Command::Atomic(Box::new(Atomic { routes, settles })), Pending::Transfer);
         }
     }

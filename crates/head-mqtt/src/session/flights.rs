@@ -133,6 +133,7 @@ impl Connection {
     pub(super) fn ask_for_flights(&mut self) {
         self.outbound.is_paused = true;
         let list = Handshake { queue: topic::session_queue(&self.client_id), lists: true, ..Handshake::default() };
+        // Unchecked: the queue is the session's own.
         self.ask_as_system(Command::Handshake(Box::new(list)), Pending::Resume);
     }
 
@@ -157,6 +158,7 @@ impl Connection {
             if planted(Bug::PubrelBeforeDurable) {
                 packet_ids.drain(..).for_each(|id| self.send_pubrel(id));
             }
+            // Unchecked: the queue is the session's own.
             self.ask_as_system(Command::Handshake(handshake), Pending::Received(packet_ids));
         }
     }

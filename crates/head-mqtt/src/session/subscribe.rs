@@ -212,6 +212,7 @@ impl Connection {
 
     fn cancel(&mut self, consumer: u16) {
         if consumer != 0 && consumer != SUSPENDED {
+            // Unchecked: a user who has lost a right must still leave the share.
             self.ask_as_system(Command::Cancel { consumer: ConsumerId(consumer.into()) }, Pending::Required);
         }
     }
@@ -240,6 +241,7 @@ impl Connection {
         if self.replay.due_us() <= now.mono_us {
             self.replay = Replay::Asking { has_delivered: false };
             let look = DeclareQueue { name: topic::session_queue(&self.client_id), settings: None, by_policy: false };
+            // Unchecked: the queue is the session's own, and only its length is read.
             self.ask_as_system(Command::DeclareQueue(look), Pending::Backlog);
         }
     }

@@ -8,6 +8,8 @@
 //! ```
 //! Invariant: a publish and the removal of its note share one frame, so a crash neither loses nor doubles a message.
 //!
+//! The kernel refuses both publishes while a rule denies the producer, and the message is then removed.
+//!
 //! A check counts only if a producer was there to ask. The counts are volatile, so a restart grants more checks.
 
 use super::members::Role;
@@ -20,13 +22,14 @@ use crate::message::Message;
 use crate::tunables::Tunable;
 use crate::{properties, send, topics};
 use bytes::Bytes;
-use kernel::auth::{Action, Principal};
+use kernel::auth::{Action, Principal, Sender};
 use kernel::coordinator::{Act, Acted, Note};
 use kernel::drops::{DropReason, Dropped};
+use kernel::queue::Route;
 use kernel::room::Bound;
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
-use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
+use model::{HolderId, NamespaceId, Now, Ticket, TopicId, base64};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An older half message is given up even if no producer was ever asked. Apache keeps its log this long.
@@ -140,25 +143,28 @@ impl Registry {
             return Ok(());
         }
         let message = self.half_message(namespace, number).ok_or_else(Error::unexpected)?;
-        let command = Command::Route(Box::new(send::route(&half.topic, half.queue, &message, by.now.wall_ms)));
+        let route = send::route(&half.topic, half.queue, &message, by.now.wall_ms);
+        let command = Command::Route(Box::new(Route { sender: sender_of(half), ..route }));
         self.out.acts.push(Act { ctx: by.ctx.clone(), ticket: Ticket(number), command });
         self.out.moves_messages = true;
         self.halves.committer = Some((by.ctx.holder, by.ticket));
         Ok(())
     }
 
-    /// A half message survives a refused publish, and the next check repeats the decision.
+    /// A half message survives a publish that may succeed later, and the next check repeats the decision.
     pub(super) fn published(&mut self, Acted { ticket: Ticket(number), reply, .. }: Acted) {
         let outcome = match reply {
             Reply::Routed(routed) => routed.map(drop).map_err(Error::from),
             _ => Err(Error::unexpected()),
         };
-        if let (Ok(()) | Err(Error::NoTopic(_)), Some(entry)) = (&outcome, self.halves.by_number.get(&number))
+        if let (Ok(()) | Err(Error::NoTopic(_) | Error::Denied(_)), Some(entry)) =
+            (&outcome, self.halves.by_number.get(&number))
             && !planted(Bug::CommittedHalfKept)
         {
             let (namespace, topic) = (entry.namespace, entry.half.topic.as_str().into());
             match (&self.halves.committer, &outcome) {
-                (Some(_), Ok(())) => {}
+                // The kernel has counted a denied message.
+                (Some(_), Ok(())) | (_, Err(Error::Denied(_))) => {}
                 (Some(_), Err(_)) => self.halves.drops.push(Dropped { namespace, topic, reason: DropReason::Deleted }),
                 (None, _) => self.halves.drops.push(Dropped { namespace, topic, reason: DropReason::Undecided }),
             }
@@ -193,7 +199,9 @@ impl Registry {
         let Half { topic, queue, id, producer_group, stored_ms, .. } = entry.half.clone();
         // Anybody can name a producer group, but only the topic's writers may see the message.
         let members = self.members.named(entry.namespace, Role::Producer, &producer_group);
-        let writers: Vec<_> = members.filter(|(_, member)| member.ctx.allows_topic(&topic, Action::Write)).collect();
+        let writers: Vec<_> = members
+            .filter(|(_, member)| self.renewed(&member.ctx).is_some_and(|ctx| ctx.allows_topic(&topic, Action::Write)))
+            .collect();
         let turn = (stored_ms + entry.check_count).checked_rem(writers.len() as u64)?;
         let to = writers[turn as usize].0.clone();
         let mut message = self.half_message(entry.namespace, number)?;
@@ -206,8 +214,14 @@ impl Registry {
         let Some(mut message) = self.half_message(entry.namespace, number) else { return };
         message.properties.set(properties::REAL_TOPIC, &entry.half.topic);
         message.properties.set(properties::REAL_QUEUE_ID, &entry.half.queue.to_string());
+        // Unchecked: the broker owns this topic, and the route's sender brings the producer's denials.
         let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, holder: HolderId::default() };
-        let command = Command::Route(Box::new(send::route(topics::UNDECIDED, 0, &message, now.wall_ms)));
+        let mut sender = sender_of(&entry.half);
+        if let Some(sender) = &mut sender {
+            sender.original.get_or_insert_with(|| entry.half.topic.as_str().into());
+        }
+        let route = send::route(topics::UNDECIDED, 0, &message, now.wall_ms);
+        let command = Command::Route(Box::new(Route { sender, ..route }));
         self.out.acts.push(Act { ctx, ticket: Ticket(number), command });
         self.out.moves_messages = true;
     }
@@ -222,6 +236,10 @@ impl Registry {
 fn is_repeat((old, new): (Message, Message)) -> bool {
     let is_same = |name| old.properties.get(name) == new.properties.get(name);
     old.body == new.body && is_same(properties::TAGS) && is_same(properties::KEYS)
+}
+
+fn sender_of(half: &Half) -> Option<Box<Sender>> {
+    Sender::decode(&base64::read(half.sender.as_deref()?)?).map(Box::new)
 }
 
 fn key(namespace: NamespaceId, number: u64) -> Key {

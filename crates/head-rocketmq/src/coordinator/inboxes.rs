@@ -5,9 +5,11 @@
 
 use super::members::ClientKey;
 use super::notes::{Key, Volatile};
-use super::{Caller, Registry, verbs};
+use super::{Caller, Registry, allowed, verbs};
 use crate::clients::{Inquiry, Push};
+use crate::copies;
 use crate::errors::Error;
+use crate::message::Message;
 use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::room::Bound;
@@ -111,6 +113,10 @@ impl Registry {
         by.needs_group(&group, Action::Read)?;
         let offline = || Error::Offline(format!("The Consumer <{group}> <{client_id}>"));
         let to = self.members.consumer(by.ctx.namespace, &group, &client_id).ok_or_else(offline)?;
+        if let Inquiry::Consume { topic, .. } = &inquiry {
+            let message = Message::from_batch(batch).ok_or_else(Error::unexpected)?;
+            allowed(self.recipient(&to).is_some_and(|ctx| copies::may_read(ctx, topic, &message.view(0))))?;
+        }
         self.check_push(&to, batch)?;
         self.reserve(ENTRY_BYTES)?;
         self.inboxes.last_call += 1;

@@ -62,6 +62,10 @@ impl Members {
         self.held_bytes
     }
 
+    pub fn ctx_of(&self, client: &ClientKey) -> Option<&Ctx> {
+        self.clients.get(client).map(|member| &member.ctx)
+    }
+
     pub fn named(
         &self,
         namespace: NamespaceId,

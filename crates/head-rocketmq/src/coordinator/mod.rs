@@ -28,7 +28,7 @@ use crate::errors::Error;
 use crate::settings::Declared;
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::auth::{Action, OriginalOf};
+use kernel::auth::{Access, Action, OriginalOf, Resource};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
 use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
@@ -36,6 +36,7 @@ use kernel::room::Room;
 use model::{HolderId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The interval between looks for silent clients, expired locks and unanswered calls.
 const SWEEP_MS: u64 = 5_000;
@@ -43,6 +44,7 @@ const SWEEP_MS: u64 = 5_000;
 /// The coordinator.
 pub struct Registry {
     declared: Declared,
+    access: Arc<Access>,
     notes: notes::Notes,
     halves: halves::Halves,
     members: members::Members,
@@ -76,6 +78,7 @@ impl Registry {
     pub fn new(declared: Declared) -> Registry {
         Registry {
             declared,
+            access: Arc::default(),
             notes: notes::Notes::default(),
             halves: halves::Halves::default(),
             members: members::Members::default(),
@@ -129,6 +132,9 @@ impl Registry {
             Verb::Reply { client_id, topic, producer_group } => {
                 allowed(by.ctx.may_topic(&topic, Action::Write))?;
                 let to = self.members.with_id(by.ctx.namespace, &client_id).ok_or(Error::Offline(client_id))?;
+                // A requester needs no grant on the reply topic, as in Apache.
+                let reply_topic = Resource::Attached { namespace: by.ctx.namespace, name: &topic };
+                allowed(self.recipient(&to).is_some_and(|ctx| ctx.may(reply_topic, Action::Read)))?;
                 self.check_push(&to, &attachment)?;
                 now(self.push(&to, &Push::Reply { topic, producer_group }, &attachment))
             }
@@ -144,6 +150,16 @@ impl Registry {
             Verb::PutValue { table, key, value } => now(self.put_value(by, &table, &key, value)),
             Verb::Purge => self.start_purge(by).map(|()| None),
         }
+    }
+
+    /// A registered client with its user's present rights, which may have changed since the last heartbeat.
+    fn renewed(&self, ctx: &Ctx) -> Option<Ctx> {
+        Some(Ctx { principal: self.access.renewed(ctx.namespace, &ctx.principal)?, ..*ctx })
+    }
+
+    /// The identity of a client that is about to get a message.
+    fn recipient(&self, client: &members::ClientKey) -> Option<Ctx> {
+        self.renewed(self.members.ctx_of(client)?)
     }
 
     /// Takes memory from the room that the shard granted for this request.
@@ -192,7 +208,11 @@ impl Coordinator for Registry {
     }
 
     fn original_of(&self) -> Option<OriginalOf> {
-        Some(crate::lease::lite::original_of)
+        Some(crate::copies::original_of)
+    }
+
+    fn set_access(&mut self, access: &Arc<Access>) {
+        self.access = access.clone();
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

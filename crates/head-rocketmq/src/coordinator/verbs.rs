@@ -159,6 +159,8 @@ pub struct Half {
     pub stored_ms: u64,
     /// The producer's own choice of the age at the first check.
     pub immunity_ms: Option<u64>,
+    /// The producer's [`kernel::auth::Sender`] in Base64. The first release stored no sender.
+    pub sender: Option<String>,
 }
 
 /// Marks a verb that changes nothing, and whose answer may be large.

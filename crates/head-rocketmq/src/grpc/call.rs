@@ -5,9 +5,10 @@
 //! authorization: MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX
 //! ```
 //! The signature covers only the date, which several clients write in local time without a zone.
-//! The broker therefore cannot detect a replay, and only TLS keeps a signature secret.
+//! The broker therefore accepts a signature for a day around its date, and only TLS prevents a replay within that time.
 
 use bytes::Bytes;
+use chrono::{DateTime, NaiveDateTime};
 use contract::grpc;
 use contract::login::{Proof, Secret};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 const PATH_PREFIX: &str = "/apache.rocketmq.v2.MessagingService/";
 /// A longer header counts as missing, which bounds the memory of an open call.
 const HEADER_BYTES_MAX: usize = 512;
+/// Local times differ from UTC by at most 14 hours. The remainder allows for a wrong clock.
+const DATE_SKEW_MS_MAX: u64 = 24 * 3_600_000;
 
 macro_rules! methods {
     ($($name:ident)+) => {
@@ -68,6 +71,16 @@ impl Metadata {
             timeout_ms: header("grpc-timeout").and_then(grpc::timeout_ms),
         })
     }
+}
+
+/// True if the signed text is a date near `now_ms`. Any other text may come from a recorded Remoting request.
+pub(super) fn is_recent(signed: &[Secret], now_ms: u64) -> bool {
+    let [Secret(date)] = signed else { return false };
+    let date = str::from_utf8(date).unwrap_or_default();
+    let usual = NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ").map(|time| time.and_utc());
+    // Apache's Rust client writes RFC 3339.
+    let time = usual.or_else(|_| DateTime::parse_from_rfc3339(date).map(|time| time.to_utc()));
+    time.is_ok_and(|time| time.timestamp_millis().abs_diff(now_ms as i64) <= DATE_SKEW_MS_MAX)
 }
 
 fn proof(authorization: &str, date: Option<&str>) -> Option<Proof> {

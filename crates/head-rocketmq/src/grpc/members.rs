@@ -148,6 +148,7 @@ pub async fn upkeep(broker: Broker, members: Shared<Members>) {
         for (id, member) in members.by_id.iter_mut().filter(|(_, member)| member.renewal_us <= now.mono_us) {
             member.renewal_us = now.mono_us_after_ms(RENEWAL_INTERVAL_MS);
             member.leases.retain(|_, lease| now.mono_us < lease.since_us + RENEWED_US_MAX);
+            // Unchecked: the member got these leases with its own rights, and a renewal shows no message.
             let system = broker.acting_as(member.ctx.clone()).as_system();
             for (shard, resolve) in extensions(&member.leases, RENEWED_LEASE_MS) {
                 asks.push((id.clone(), resolve.receipts.clone(), system.ask(shard, Command::Resolve(resolve))));
@@ -174,6 +175,7 @@ pub fn give_back(broker: &Broker, ctx: &Ctx, leases: &Leases) {
 }
 
 fn parting(ctx: &Ctx, leases: &Leases) -> impl Iterator<Item = Submission> + use<> {
+    // Unchecked: a consumer that has lost its rights must still return its leases.
     let ctx = Arc::new(ctx.as_system());
     extensions(leases, PARTING_LEASE_MS).into_iter().map(move |(shard, resolve)| Submission {
         shard,

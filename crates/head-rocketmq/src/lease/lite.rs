@@ -2,7 +2,7 @@
 //! Lite topics: ordered channels inside a parent topic, which appear on first use and expire when idle.
 //!
 //! A lite topic is a topic of one partition, named `%LMQ%$parent$name` as in Apache. A message stands in both topics.
-//! The rights on the parent cover its lite topics.
+//! The rights on the parent cover its lite topics, unless a rule denies their full names.
 //!
 //! The parent's attribute `lite.topic.expiration` becomes the retention of each new lite topic. Each creation also
 //! examines a few other lite topics and deletes the expired ones, so idle lite topics cannot pile up.
@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::properties::LITE_TOPIC;
 use crate::tasks::Broker;
 use crate::topics::Topic;
-use kernel::auth::{Action, Original};
+use kernel::auth::Action;
 use kernel::catalog::{self, Placement};
 use kernel::command::{AlterTopic, LocateBy, TopicSettings};
 use kernel::lease::{LedgerAction, Start};
@@ -42,14 +42,14 @@ pub fn is_valid(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-/// A denial of the parent also covers the lite topics, which clients can address by their full names.
-pub(crate) fn original_of(full_name: &str) -> Option<Original<'_>> {
-    full_name.strip_prefix("%LMQ%$")?.rsplit_once('$').map(|(parent, _)| Original::Topic(parent))
+pub(crate) fn parent_of(full_name: &str) -> Option<&str> {
+    full_name.strip_prefix("%LMQ%$")?.rsplit_once('$').map(|(parent, _)| parent)
 }
 
 impl Broker {
     /// Finds a lite topic. The caller has checked the rights on `parent`.
     pub fn lite_topic(&self, parent: &Topic, name: &str) -> Result<Topic, Error> {
+        // Unchecked: the rights on the parent cover its lite topics.
         self.as_system().topic(&full_name(parent, name), Action::Describe)
     }
 
@@ -58,6 +58,7 @@ impl Broker {
         for run in messages.chunk_by(|left, right| left.properties.get(LITE_TOPIC) == right.properties.get(LITE_TOPIC))
         {
             if let Some(name) = run[0].properties.get(LITE_TOPIC) {
+                self.check_attached(&full_name(parent, name), Action::Write)?;
                 match self.append_batch(&self.open_lite(parent, name).await?, 0, run).await {
                     Err(Error::TooLarge { bytes_max: 0 } | Error::NoTopic(_)) => return Err(Error::Busy),
                     appended => appended?,
@@ -71,6 +72,7 @@ impl Broker {
     pub async fn lite_queues(&self, parent: &Topic, names: &[Arc<str>]) -> Result<Vec<Placement>, Error> {
         let mut queues = Vec::with_capacity(names.len());
         for name in names {
+            self.check_attached(&full_name(parent, name), Action::Read)?;
             queues.push(self.open_lite(parent, name).await?.queue(0)?);
         }
         Ok(queues)
@@ -78,6 +80,7 @@ impl Broker {
 
     /// Moves a group within a lite topic. The caller has checked the rights on the group and on `parent`.
     pub async fn seek_lite(&self, group: &str, parent: &Topic, name: &str, to: Position) -> Result<(), Error> {
+        self.check_attached(&full_name(parent, name), Action::Read)?;
         let topic = self.open_lite(parent, name).await?;
         let offset = match to {
             Position::Offset(offset) => offset,
@@ -124,12 +127,14 @@ impl Broker {
             stored: Arc::from([(CREATED_MS.into(), self.now().wall_ms.to_string().into())]),
             ..TopicSettings::default()
         };
+        // Unchecked: a user of the parent needs no right to create, but still pays for the lite topic.
         self.acting_as(self.ctx.unchecked().into()).declare(&full_name(parent, name), 1, settings).await?;
         self.lite_topic(parent, name)
     }
 
     /// The next few lite topics by name. The list wraps around, so that ascending names find the oldest lite topics.
     fn lite_topics_after(&self, parent: &Topic, name: &str) -> Vec<Arc<catalog::Topic>> {
+        // Unchecked: the names serve only the broker's own expiry.
         let (catalog, system, prefix) = (self.catalog(), self.ctx.as_system(), full_name(parent, ""));
         let (middle, is_sibling) =
             (full_name(parent, name), |topic: &&Arc<catalog::Topic>| topic.name.starts_with(&prefix));
@@ -139,6 +144,7 @@ impl Broker {
     }
 
     async fn expire(&self, parent: &Topic, full_name: &str) -> Result<(), Error> {
+        // Unchecked: the parent's attribute decides about expiry, not the caller.
         let topic = self.as_system().topic(full_name, Action::Describe)?;
         let created = topic.stored.settings.stored.iter().find(|(name, _)| &**name == CREATED_MS);
         let age_ms = created.and_then(|(_, ms)| self.now().wall_ms.checked_sub(ms.parse().ok()?));
@@ -170,6 +176,7 @@ impl Broker {
             partition_count: 1,
             validate_only: false,
         };
+        // Unchecked: the seal is the broker's own step of an expiry.
         match self.as_system().ask(self.cell(), Command::AlterTopic(alter)).await {
             Reply::Altered(altered) => Ok(altered.map(drop)?),
             _ => Err(Error::unexpected()),
@@ -177,6 +184,7 @@ impl Broker {
     }
 
     async fn delete_lite(&self, topic: &catalog::Topic) -> Result<(), Error> {
+        // Unchecked: the lite topic has expired, or the caller may delete its parent.
         match self.as_system().ask(self.cell(), Command::DeleteTopic { topic: topic.id }).await {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),

@@ -11,21 +11,24 @@ pub mod lite;
 mod poll;
 
 use crate::coordinator::Verb;
-use crate::dead_letters::RESENT_QUEUE;
+use crate::copies;
+use crate::dead_letters::{RESENT_QUEUE, resent_topic};
 use crate::errors::Error;
 use crate::filter::Filter;
 use crate::groups::{Committed, GroupSettings};
+use crate::message::View;
 use crate::properties::DLQ_ORIGIN_TOPIC;
 use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use bytes::Bytes;
-use kernel::auth::Action;
+use kernel::auth::{Action, Resource};
 use kernel::catalog::Placement;
 use kernel::lease::{
     Acquire, Acquired, DeadLetters, LedgerAction, LedgerFigures, Manage, Order, Receipt, ReceiptError, Resolution,
     Resolve, Resolved, Start,
 };
 use kernel::{Command, Reply};
+use model::batch::Record;
 use model::planted::{Bug, planted};
 use model::{Offset, ShardId};
 use std::sync::Arc;
@@ -77,16 +80,20 @@ impl Broker {
         let rules = rules(receive, &group, self.existing_dead_letters(receive.group, &topic));
         let mut rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
         let mut sources = self.sources(receive, &topic).await?;
-        let resent = self.resent_queue(receive.group, &topic).filter(|_| receive.lite.is_none());
+        let resent = self.resent_queue(receive.group, &topic).filter(|_| {
+            let name = &resent_topic(receive.group, topic.name());
+            receive.lite.is_none()
+                && self.ctx.allows(Resource::Attached { namespace: self.ctx.namespace, name }, Action::Read)
+        });
         sources.extend(resent);
         if sources.is_empty() {
             self.until(until_us, interrupt).await;
             return Ok(Acquired::default());
         }
-        // The rights on a topic cover its lite topics and its resent messages, which only the head knows.
+        // Unchecked: each round asks about group and topic, which cover lite topics and resent messages.
         let system = self.acting_as(self.ctx.unchecked().into());
         loop {
-            self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?;
+            let asker = self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?.asker;
             let mut acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
             if rules.dead_letters.is_none()
                 && system.send_first_dead_letters(receive, &group, &topic, &sources, &mut acquired).await
@@ -95,6 +102,13 @@ impl Broker {
                 if acquired.records.is_empty() {
                     continue;
                 }
+            }
+            if asker.is_some() {
+                // A hidden message keeps its lease, and then returns for the group's other members.
+                acquired.records.retain(|leased| {
+                    let view = Record::of(&leased.record, leased.timestamp_ms).map(|one| View::of(one, leased.origin));
+                    view.is_some_and(|view| copies::is_visible(asker.as_ref(), topic.name(), &view))
+                });
             }
             for leased in &mut acquired.records {
                 if resent.is_some_and(|at| at.partition == leased.receipt.partition) {
@@ -139,6 +153,7 @@ impl Broker {
         if !self.ctx.may_group(group, Action::Read) || !topic.ctx.may_topic(topic.name(), Action::Read) {
             return Err(Error::denied());
         }
+        // Unchecked: the rights on group and topic also cover the leases on resent messages.
         let reader = self.as_system();
         let submit = |run: &[Receipt]| {
             let resolve = Box::new(Resolve { group: group.into(), receipts: run.to_vec(), how: how.clone() });

@@ -12,7 +12,7 @@ use super::facts::{Account, Fact, FactKey, Grant, Namespace};
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
-use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Verdict};
+use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender, Verdict};
 use crate::trail::Trail;
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
@@ -140,14 +140,34 @@ impl Access {
     /// A principal with every right on topics, except for the denials that name the user. `None` without such denials.
     pub(crate) fn under_denials(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<Principal> {
         let denials = self.denials.get(&(namespace, name.clone()))?;
-        Some(Principal::User(Arc::new(User {
+        Some(self.under_rules(name, vec![denials.clone()], Client::default()))
+    }
+
+    /// A principal with every right on topics, except for the denials that the sender would meet on a connection now.
+    /// `None` if no rule concerns the sender. The user need not exist any longer.
+    pub(crate) fn of_sender(&self, namespace: NamespaceId, sender: &Sender) -> Option<Principal> {
+        let rules = self.rule_sets(namespace, &sender.user);
+        (!rules.is_empty()).then(|| self.under_rules(&sender.user, rules, sender.client()))
+    }
+
+    /// The user's own rules and the rules for everyone.
+    fn rule_sets(&self, namespace: NamespaceId, user: &str) -> Vec<Arc<RuleSet>> {
+        if self.rules.is_empty() {
+            return Vec::new();
+        }
+        [user, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect()
+    }
+
+    fn under_rules(&self, name: &Arc<str>, rules: Vec<Arc<RuleSet>>, client: Client) -> Principal {
+        Principal::User(Arc::new(User {
             name: name.clone(),
             is_superuser: self.user(name).is_some_and(|account| is_superuser(account)),
             expressions: Arc::new(Expressions::everything()),
-            rules: vec![denials.clone()],
+            rules,
             originals: self.originals.clone(),
+            client,
             ..User::default()
-        })))
+        }))
     }
 
     /// The namespaces in which [`Access::under_denials`] may have become stricter.
@@ -174,7 +194,7 @@ impl Access {
             is_superuser: is_superuser(account),
             is_unchecked: false,
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
-            rules: [&**name, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect(),
+            rules: self.rule_sets(namespace, name),
             originals: self.originals.clone(),
             client,
         };

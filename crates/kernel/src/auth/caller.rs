@@ -41,6 +41,7 @@ impl Caller {
                 let principal = access.admit(namespace, name, client.clone()).unwrap_or_else(|| {
                     Principal::User(Arc::new(User { name: name.clone(), client: client.clone(), ..User::default() }))
                 });
+                // Unchecked: the sending node's head has lifted the checks, and nodes trust each other.
                 if *is_unchecked { principal.unchecked() } else { principal }
             }
         }

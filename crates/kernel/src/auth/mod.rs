@@ -20,6 +20,7 @@ pub mod registry;
 mod rights;
 mod rule;
 mod rule_set;
+mod sender;
 pub mod views;
 
 pub use access::Access;
@@ -28,6 +29,7 @@ pub use network::Network;
 pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
+pub use sender::Sender;
 
 use crate::refusal::Requester;
 use core::net::IpAddr;
@@ -57,6 +59,7 @@ impl Principal {
 
     /// Creates a user who passes every check, for a caller whose rights were checked elsewhere. Audit lines show `name`.
     pub fn trusted(name: &str) -> Principal {
+        // Unchecked: each caller gives its own reason.
         Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()
     }
 

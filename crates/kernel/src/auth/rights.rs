@@ -62,6 +62,25 @@ pub enum Resource<'a> {
         topic: &'a str,
         filter: &'a [u8],
     },
+    /// A topic that the broker keeps for a group or for another topic. The caller has asked about that owner, so the
+    /// name needs no grant, but a denial of the name wins. Under [`Original::Labelled`] the caller must still ask about
+    /// each record's [`Resource::Copy`].
+    Attached {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// At least one record of a name of [`Original::Labelled`]. The caller must still ask about each record's
+    /// [`Resource::Copy`].
+    SomeCopy {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// One record of `original` under another name. Either name must be granted, and neither may be denied.
+    Copy {
+        namespace: NamespaceId,
+        name: &'a str,
+        original: &'a str,
+    },
     /// At least one topic of the caller's namespace.
     SomeTopic,
     Group {
@@ -85,13 +104,20 @@ pub enum Original<'a> {
     Topic(&'a str),
     /// A queue holds records of any topic and key, and its head asks about each delivery.
     Unfiltered,
+    /// A topic holds records of any topic, and each record names that topic in a way that only its head can read.
+    Labelled,
+    /// The records show or describe the traffic of any topic. Writing such a record reaches no other topic.
+    Traced,
 }
+
+/// A user with limits cannot use a copy of a copy at a greater depth.
+const COPY_DEPTH_MAX: usize = 4;
 
 /// Returns the source of a topic or queue that holds copies, and `None` for every other name.
 pub type OriginalOf = fn(&str) -> Option<Original<'_>>;
 
 impl<'a> Resource<'a> {
-    /// The name of the topic or queue.
+    /// The name of the topic or queue, unless the caller asks about single copies.
     fn topic(self) -> Option<&'a str> {
         use Resource::{EveryKey, Key, Queue, QueueByKey, Route, SomeKey, Topic};
         match self {
@@ -110,6 +136,9 @@ impl<'a> Resource<'a> {
             | Resource::Key { namespace, .. }
             | Resource::EveryKey { namespace, .. }
             | Resource::SomeKey { namespace, .. }
+            | Resource::Attached { namespace, .. }
+            | Resource::SomeCopy { namespace, .. }
+            | Resource::Copy { namespace, .. }
             | Resource::Group { namespace, .. }
             | Resource::Transaction { namespace, .. } => Some(namespace),
             Resource::SomeTopic | Resource::Namespace | Resource::Node => None,
@@ -120,7 +149,10 @@ impl<'a> Resource<'a> {
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Resource::Topic { name, .. } => write!(out, "topic {name}"),
+            Resource::Topic { name, .. } | Resource::Attached { name, .. } | Resource::SomeCopy { name, .. } => {
+                write!(out, "topic {name}")
+            }
+            Resource::Copy { name, original, .. } => write!(out, "a message of topic {original} in topic {name}"),
             Resource::Route { name: "", .. } => write!(out, "the default exchange"),
             Resource::Route { name, .. } => write!(out, "exchange {name}"),
             Resource::Queue { name, .. } | Resource::QueueByKey { name, .. } => write!(out, "queue {name}"),
@@ -264,6 +296,14 @@ impl User {
             Resource::Key { topic, key, .. } => self.may_use_keys(topic, Wanted::Key(key), action),
             Resource::EveryKey { topic, filter, .. } => self.may_use_keys(topic, Wanted::Every(filter), action),
             Resource::SomeKey { topic, filter, .. } => self.may_use_keys(topic, Wanted::Some(filter), action),
+            Resource::Attached { name, .. } => self.may_filter(name, action),
+            Resource::SomeCopy { name, .. } => self.may_filter(name, action) && self.may_use_topic(name, action),
+            Resource::Copy { name, original, .. } => {
+                self.may_filter(name, action)
+                    && !self.is_limited_on(original, action)
+                    && !self.is_closed_copy(original, action)
+                    && (self.may_use_topic(original, action) || self.may_use_topic(name, action))
+            }
             Resource::SomeTopic => self.may_use_some_topic(action),
             Resource::Group { name, .. } => self.may_use(Kind::Group, name, action),
             Resource::Transaction { name, .. } => self.may_use(Kind::Transaction, name, action),
@@ -285,21 +325,41 @@ impl User {
         self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == Verdict::Allow)
     }
 
-    fn is_closed_copy(&self, name: &str, action: Action) -> bool {
-        let original = self.originals.iter().find_map(|original_of| original_of(name));
-        match original.filter(|_| matches!(action, Action::Read | Action::Write)) {
-            None => false,
-            Some(Original::Topic(topic)) => self.is_limited_on(topic, action),
-            Some(Original::Unfiltered) => {
-                let limits = |rule: &Rule| match (rule.verdict, &rule.names) {
-                    (Verdict::Deny, _) => true,
-                    (Verdict::Allow, Names::Keys { topic, .. }) => !self.may_use_topic(topic, action),
-                    (Verdict::Allow, _) => false,
-                };
-                self.topic_rules(action).any(limits)
-                    || self.expressions.keys.iter().any(|keys| self.is_limited_on(&keys.topic, action))
+    fn original_of<'a>(&self, name: &'a str) -> Option<Original<'a>> {
+        self.originals.iter().find_map(|original_of| original_of(name))
+    }
+
+    /// True if the name may hold a record that the user's limits withhold under the record's first name.
+    fn is_closed_copy(&self, mut name: &str, action: Action) -> bool {
+        if !matches!(action, Action::Read | Action::Write) {
+            return false;
+        }
+        for _ in 0..COPY_DEPTH_MAX {
+            match self.original_of(name) {
+                None => return false,
+                Some(Original::Topic(topic)) if self.is_limited_on(topic, action) => return true,
+                Some(Original::Topic(topic)) => name = topic,
+                Some(Original::Traced) if action == Action::Write => return false,
+                Some(Original::Unfiltered | Original::Labelled | Original::Traced) => break,
             }
         }
+        self.is_limited_anywhere(action)
+    }
+
+    /// True if no limit closes the name to a head that asks about each labelled record.
+    fn may_filter(&self, name: &str, action: Action) -> bool {
+        !self.is_limited_on(name, action)
+            && (self.original_of(name) == Some(Original::Labelled) || !self.is_closed_copy(name, action))
+    }
+
+    fn is_limited_anywhere(&self, action: Action) -> bool {
+        let limits = |rule: &Rule| match (rule.verdict, &rule.names) {
+            (Verdict::Deny, _) => true,
+            (Verdict::Allow, Names::Keys { topic, .. }) => !self.may_use_topic(topic, action),
+            (Verdict::Allow, _) => false,
+        };
+        self.topic_rules(action).any(limits)
+            || self.expressions.keys.iter().any(|keys| self.is_limited_on(&keys.topic, action))
     }
 
     /// True if a denial or a key expression withholds any record of the topic.

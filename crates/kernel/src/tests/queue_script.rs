@@ -95,6 +95,7 @@ impl Script {
             ttl_ms: line.number("ttl"),
             delay_ms: line.number("delay"),
             insists_on_delay: false,
+            sender: None,
             partition: None,
             id: None,
             is_expendable: false,

@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
+    // Unchecked: only the node's own upkeep calls this function, never a client's request.
     change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
 }
 

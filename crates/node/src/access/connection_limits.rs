@@ -123,6 +123,12 @@ impl ConnectionLimits {
     }
 }
 
+impl ConnectionPermit {
+    pub fn is_for(&self, user: &str, vhost: &str) -> bool {
+        *self.parties.user == *user && *self.parties.vhost == *vhost
+    }
+}
+
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.connection_limits.counts.lock();

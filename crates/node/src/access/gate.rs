@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers the login questions of one client, whatever its protocol. `contract::login` defines the dialogue.
 //!
-//! Owns: the client's proven identity, the choice of its namespace, its slot under the connection limits, and
+//! Owns: the client's proven identity, the choice of its namespace, its slots under the connection limits, and
 //! the owner of its memory.
 //! Must not know: any wire format.
 //! Invariants:
 //! - Only a verified proof sets the user, and a connection's user never changes.
+//! - A connection counts once for each identity that the connection has used, even for a single request.
 //! - Every wrong proof gets its refusal after the same delay.
 
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
@@ -30,6 +31,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 const REFUSED: Verdict = Verdict::Refused(Refusal::Credentials);
+/// A proxy may sign for many users on one connection. Beyond this many identities, the oldest further slot is freed.
+const SLOTS_MAX: usize = 64;
 
 /// [`Access::principal`] or [`Access::visitor`].
 type Admit = fn(&Access, NamespaceId, &str) -> Option<Principal>;
@@ -48,6 +51,7 @@ pub struct Gate {
     checking: Option<Box<(Identity, Purpose)>>,
     has_granted: bool,
     entered: Option<Entered>,
+    slots: Vec<ConnectionPermit>,
 }
 
 /// The outcome of [`Gate::ask`].
@@ -74,7 +78,6 @@ struct Entered {
     ctx: Arc<Ctx>,
     /// The users and grants that the session last heard of.
     access: Arc<Access>,
-    _slot: Box<ConnectionPermit>,
 }
 
 impl Identity {
@@ -105,6 +108,7 @@ impl Gate {
             checking: None,
             has_granted: false,
             entered: None,
+            slots: Vec::new(),
         }
     }
 
@@ -163,11 +167,11 @@ impl Gate {
     }
 
     /// Takes the result of [`Step::Later`].
-    pub fn checked(&mut self, access: &Access, checked: Checked) -> Verdict {
+    pub fn checked(&mut self, node: &Node, access: &Access, checked: Checked) -> Verdict {
         self.is_busy = false;
         match (checked, self.checking.take().map(|claim| *claim)) {
             (Checked::RightPassword, Some((identity, purpose))) => {
-                self.accept(access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
+                self.accept(node, access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
             }
             (Checked::Edited(result), _) => Verdict::Edited(result),
             (Checked::RightPassword | Checked::Refused, _) => REFUSED,
@@ -234,7 +238,7 @@ impl Gate {
             }
             Proof::Sasl { mechanism: Mechanism::OauthBearer, message } => bearer(node, access, &message)?,
         };
-        self.accept(access, self.admitted(node, identity)?, purpose, Secret::default()).map(Step::Done)
+        self.accept(node, access, self.admitted(node, identity)?, purpose, Secret::default()).map(Step::Done)
     }
 
     fn check_password(
@@ -248,7 +252,7 @@ impl Gate {
         let identity = self.admitted(node, Identity::parse(access, name))?;
         let (node, peer, user) = (node.clone(), self.peer, identity.user.clone());
         if access.user(&user).is_some_and(|account| node.logins.is_known(&user, account, &password.0)) {
-            return self.accept(access, identity, purpose, Secret::default()).map(Step::Done);
+            return self.accept(&node, access, identity, purpose, Secret::default()).map(Step::Done);
         }
         self.checking = Some(Box::new((identity, purpose)));
         let protocol = Some(self.endpoint.protocol.name);
@@ -277,7 +281,7 @@ impl Gate {
         let identity = self.admitted(node, Identity::parse(access, scram.user.clone()))?;
         // The second lookup makes a password change between the two steps fail the login.
         let signature = scram.finish(&message.0, &verifier(node, access, &identity.user, scram.mechanism))?;
-        self.accept(access, identity, Purpose::Login, signature)
+        self.accept(node, access, identity, Purpose::Login, signature)
     }
 
     fn admitted(&self, node: &Node, identity: Identity) -> Option<Identity> {
@@ -285,7 +289,14 @@ impl Gate {
     }
 
     /// Every verified proof ends here.
-    fn accept(&mut self, access: &Access, identity: Identity, purpose: Purpose, message: Secret) -> Option<Verdict> {
+    fn accept(
+        &mut self,
+        node: &Node,
+        access: &Access,
+        identity: Identity,
+        purpose: Purpose,
+        message: Secret,
+    ) -> Option<Verdict> {
         access.user(&identity.user)?;
         match purpose {
             Purpose::Login if self.user().is_some_and(|user| *user != identity.user) => None,
@@ -293,8 +304,16 @@ impl Gate {
                 Some(Verdict::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
             }
             Purpose::Request { namespace } => {
-                let namespace = namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access));
-                let ctx = self.context(access, &identity.user, namespace, Access::principal);
+                let (user, namespace) = (
+                    &identity.user,
+                    namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access)),
+                );
+                let ctx = self.context(access, user, namespace, Access::principal);
+                let admitted = ctx.and_then(|ctx| Ok((ctx, self.new_slot(node, access, user, namespace)?)));
+                let ctx = admitted.map(|(ctx, slot)| {
+                    self.keep(slot);
+                    ctx
+                });
                 Some(self.verdict(ctx))
             }
         }
@@ -331,25 +350,42 @@ impl Gate {
             // A repeated login keeps its namespace and its slot.
             return if entered.ctx.namespace == ctx.namespace { Ok(ctx) } else { Err(Refusal::NoAccess) };
         }
-        let slot = Box::new(self.take_slot(node, access, user, namespace)?);
-        self.entered = Some(Entered { ctx: ctx.clone(), access: access.clone(), _slot: slot });
+        let slot = self.new_slot(node, access, user, namespace)?;
+        if self.memory.try_assign(Owner::User { name: user.clone(), vhost: namespace.into() }).is_err() {
+            node.metrics.connections_refused.add(1);
+            return Err(Refusal::NodeFull);
+        }
+        self.keep(slot);
+        self.entered = Some(Entered { ctx: ctx.clone(), access: access.clone() });
         Ok(ctx)
     }
 
-    /// Counts the connection and its memory against `user` and `namespace`.
-    fn take_slot(
+    fn keep(&mut self, slot: Option<ConnectionPermit>) {
+        let Some(slot) = slot else { return };
+        if self.slots.len() == SLOTS_MAX {
+            self.slots.remove(1);
+        }
+        self.slots.reserve_exact(1);
+        self.slots.push(slot);
+    }
+
+    /// Counts the connection against `user` and `namespace`. `None` if the connection has their slot already.
+    fn new_slot(
         &self,
         node: &Node,
         access: &Access,
         user: &Arc<str>,
         namespace: &str,
-    ) -> Result<ConnectionPermit, Refusal> {
+    ) -> Result<Option<ConnectionPermit>, Refusal> {
+        if self.slots.iter().any(|slot| slot.is_for(user, namespace)) {
+            return Ok(None);
+        }
         let namespace_limit = access.quotas.limit(Party::Namespace, namespace, Measure::Connections);
         let user_limit = access.quotas.limit(Party::User, user, Measure::Connections);
         let (vhost, protocol) = (Arc::<str>::from(namespace), self.endpoint.protocol.name);
         // `peer` no longer names the address of a foreign web page.
         let network = memory::network(self.memory.address());
-        let parties = Parties { vhost: vhost.clone(), user: user.clone(), network, protocol };
+        let parties = Parties { vhost, user: user.clone(), network, protocol };
         let slot = node.connection_limits.enter(parties, namespace_limit, user_limit).map_err(|full| {
             let (refusal, setting, party) = match full {
                 LimitReached::Vhost { limit } => (Refusal::NamespaceFull { limit }, "quota connections_max", "vhost"),
@@ -366,10 +402,8 @@ impl Gate {
             requester.refused("a connection", setting, format_args!("refused: the {party} has too many connections"));
             refusal
         });
-        let owner = Owner::User { name: user.clone(), vhost };
-        let slot = slot.and_then(|slot| self.memory.try_assign(owner).map(|()| slot).map_err(|_| Refusal::NodeFull));
         node.metrics.connections_refused.add(u64::from(matches!(slot, Err(Refusal::NodeFull))));
-        slot
+        slot.map(Some)
     }
 }
 

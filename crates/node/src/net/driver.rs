@@ -135,7 +135,7 @@ impl<S: Session> Driver<S> {
             ConnectionMail::Lost(shard) => Event::ShardLost(shard),
             ConnectionMail::Checked(checked) => {
                 self.check = None;
-                Event::Verdict(self.gate.checked(&catalog.access, checked))
+                Event::Verdict(self.gate.checked(&self.node, &catalog.access, checked))
             }
             ConnectionMail::Close(reason) => Event::Disconnect(reason),
             ConnectionMail::Access | ConnectionMail::Reserved(_) => return,

@@ -32,6 +32,11 @@ pub struct Offer {
 }
 
 impl Offer {
+    /// True if the listener also serves clients that start no handshake.
+    pub fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext
+    }
+
     /// `None` means plaintext only. A listener for gRPC always offers TLS, because most gRPC clients start with TLS.
     ///
     /// # Errors

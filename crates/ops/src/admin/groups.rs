@@ -246,6 +246,7 @@ impl Admin {
     /// Counts the lag of every group of the log dialect, and asks each partition only once.
     pub async fn lags(&self, namespace: &str) -> Result<Lags> {
         let scope = self.enter(namespace)?;
+        // Unchecked: the list of groups and `named` keep only what the caller may describe.
         let system = scope.acting_as(Principal::System);
         let (mut lags, mut found) = (Lags::default(), Vec::new());
         let protocol = Some(self.host.log_dialect().protocol());

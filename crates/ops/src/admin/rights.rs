@@ -72,7 +72,8 @@ impl Admin {
         })
     }
 
-    pub(super) fn has(&self, right: Right) -> bool {
+    /// True if the caller has `right`, for an answer that shows less without the right.
+    pub fn has(&self, right: Right) -> bool {
         let catalog = self.host.catalog();
         let mut tags = catalog.access.user(&self.user).into_iter().flat_map(|account| &account.tags);
         self.is_operator() || tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag))

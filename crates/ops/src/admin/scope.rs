@@ -36,6 +36,7 @@ impl Scope {
             None if name == DEFAULT_NAMESPACE => Arc::default(),
             None => return Err(AdminError::not_found("namespace", name)),
         };
+        // Unchecked: `rights.rs` replaces this principal, or has checked the caller's tags.
         let ctx = Ctx { principal: Principal::System, namespace: namespace.id, holder: HolderId(0) };
         Ok(Scope { name: name.into(), namespace, ctx, host: host.clone() })
     }

@@ -207,6 +207,7 @@ async fn settings_after(
     current: Option<&TopicSettings>,
     changes: &SettingChanges,
 ) -> Result<TopicSettings> {
+    // Unchecked: this only reads the broker's defaults, and the kernel checks the change itself.
     scope.host.log_dialect().topic_settings(&scope.acting_as(Principal::System), current, changes).await
 }
 

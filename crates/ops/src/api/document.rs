@@ -65,7 +65,7 @@ fn describe(operation: &Operation, requests: &mut Schemas, answers: &mut Schemas
         "security": match operation.login {
             Login::Ignored => json!([]),
             Login::Remote => json!([{}, { "basic": [] }, { "bearer": [] }]),
-            Login::Required => json!([{ "basic": [] }, { "bearer": [] }]),
+            Login::Needs(_) => json!([{ "basic": [] }, { "bearer": [] }]),
         },
     });
     if let Some(content) = media(operation.request, requests) {

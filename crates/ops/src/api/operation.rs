@@ -3,6 +3,7 @@
 //!
 //! The node builds its router and its OpenAPI document from the same descriptions, so the two cannot differ.
 
+use crate::admin::Right;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 /// Returns a schema, or a reference to a definition that the function has added to the generator.
@@ -30,7 +31,8 @@ pub enum Login {
     Ignored,
     /// A client on loopback needs no login. Any other client needs the right to monitor.
     Remote,
-    Required,
+    /// The caller needs this right. The operation may ask for more, depending on its object.
+    Needs(Right),
 }
 
 #[derive(Clone, Copy, Debug)]

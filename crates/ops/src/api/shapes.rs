@@ -20,6 +20,15 @@ pub enum PhaseWord {
     Failed,
 }
 
+/// The names by which a client tells one node from another.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Identity {
+    /// The broker id that Kafka clients see.
+    pub node_id: i32,
+    /// The cluster id: 22 characters, fixed for the life of the data directory.
+    pub cluster_id: String,
+}
+
 /// A node's identity, listeners, disk use and memory use.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeAnswer {

@@ -114,6 +114,19 @@ fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<
             }
         }
     }
-    let endpoints = sockets.iter().map(|bound| bound.endpoint.clone()).collect();
+    let endpoints: Vec<_> = sockets.iter().map(|bound| bound.endpoint.clone()).collect();
+    endpoints.iter().for_each(|endpoint| warn_of_clear_text(endpoint));
     Ok((Listening { protocol, endpoints, skipped }, sockets))
+}
+
+fn warn_of_clear_text(endpoint: &Endpoint) {
+    let is_loopback = endpoint.address.ip().to_canonical().is_loopback();
+    if !is_loopback && endpoint.tls.as_ref().is_none_or(|tls| tls.allows_plaintext()) {
+        tracing::warn!(
+            listener = %endpoint.name,
+            address = %endpoint.address,
+            "{} accepts clients without TLS beyond loopback: secrets and messages cross the network in clear text",
+            endpoint.protocol.title,
+        );
+    }
 }

@@ -18,6 +18,7 @@ mod reasons;
 mod source;
 mod spdx;
 mod text;
+mod unchecked;
 mod unused;
 
 pub use text::{Findings, Text};
@@ -35,6 +36,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("import circles", |_, texts| Ok(circles::check(texts))),
     ("clippy fences", |_, texts| Ok(fence::clippy_files(texts))),
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
+    ("a reason for each lifted right", |_, texts| Ok(unchecked::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
     ("plain English", |_, texts| Ok(prose::check(texts))),

@@ -28,10 +28,10 @@ pub const PLUG: Plug = Plug {
 
 const ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Exports the definitions in RabbitMQ's format. The export of one namespace has no users.
-    export_definitions: GET "/v1/definitions", Required, [ANY_NAMESPACE] -> Document =
+    export_definitions: GET "/v1/definitions", Manage, [ANY_NAMESPACE] -> Document =
         definitions::export(call.admin()?, call.any_namespace()).await.map(Document);
     /// Imports definitions in RabbitMQ's format.
-    import_definitions: POST "/v1/definitions", Required, [ANY_NAMESPACE] (document: Document) -> Imported =
+    import_definitions: POST "/v1/definitions", Administer, [ANY_NAMESPACE] (document: Document) -> Imported =
         definitions::import(call.admin()?, call.any_namespace(), &document.0).await;
 };
 

@@ -35,6 +35,7 @@ impl CensusExporter {
 
     /// Counts the default namespace, and derives the rates from the previous census.
     async fn census(&self, host: &dyn Host, series_max: usize) -> Option<Census> {
+        // Unchecked: the metrics cover all groups, and `/metrics` has asked for its own right.
         let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
         let counting = self.runner.run(host, &ctx, move |broker| count(broker, series_max));
         let mut census = timeout(COUNT_TIME_MAX, counting).await.ok()?.ok()?;

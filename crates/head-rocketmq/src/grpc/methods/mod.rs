@@ -15,7 +15,7 @@ mod telemetry;
 
 pub use pushes::next_command;
 
-use super::call::{Metadata, Method};
+use super::call::{self, Metadata, Method};
 use super::codec::{Response, decode, decode_send, decode_telemetry};
 use super::members::Members;
 use super::messages::{QueueName, Resource, Status, Time};
@@ -25,11 +25,12 @@ use crate::groups;
 use crate::tasks::Broker;
 use crate::topics::{self, Topic};
 use bytes::Bytes;
-use contract::login::{Question, Refusal, Verdict};
+use contract::login::{Proof, Question, Refusal, Verdict};
 use contract::tasks::Shared;
 use contract::{CallId, grpc};
 use core::net::SocketAddr;
 use kernel::auth::Action;
+use kernel::refusal::Requester;
 use model::Now;
 use std::pin::Pin;
 
@@ -80,6 +81,14 @@ impl Caller {
 
     pub async fn authenticate(&mut self, must_enter: bool) -> Outcome<()> {
         let proof = self.metadata.proof.take().ok_or(Refusal::Credentials)?;
+        if let Proof::Signature { user, signed, .. } = &proof
+            && !call::is_recent(signed, self.broker.now().wall_ms)
+        {
+            let why = "x-mq-date-time must have the form yyyyMMddTHHmmssZ, and lie within a day of the broker's clock";
+            let (user, address, protocol) = (Some(&**user), Some(self.address.ip()), Some("rocketmq"));
+            Requester { user, address, protocol, vhost: None }.refused("a signature", "x-mq-date-time", why);
+            return Err(Code::Unauthorized.because(why));
+        }
         let login = must_enter.then(|| Question::Login(proof.clone()));
         self.broker.ctx = match self.broker.question(Question::Request { proof, namespace: None }).await {
             Verdict::Granted(ctx) => ctx,

@@ -13,7 +13,8 @@ use crate::grpc::messages::{
 };
 use crate::grpc::status::Code;
 use crate::lease::INVISIBLE_MS_MAX;
-use crate::topics::Topic;
+use crate::topics::{DEAD_LETTER_PREFIX, Topic};
+use kernel::auth::Action;
 use kernel::lease::{ReceiptError, Resolution};
 
 impl Caller {
@@ -52,6 +53,7 @@ impl Caller {
     pub(super) async fn forward(&self, request: ForwardMessageToDeadLetterQueueRequest) -> Outcome {
         let (group, topic) = (&request.group.name, self.consumed_topic(&request.group, &request.topic)?);
         let handle = Handle::read(&request.receipt_handle, group)?;
+        self.broker.check_attached(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Write)?;
         self.broker.describe_group(group).await?;
         let reject = Resolution::Reject(Some(self.broker.dead_letters(group, &topic).await?));
         Ok(Response::status(Status::of_entries(self.resolve(group, &topic, &[handle], reject).await.iter())))

@@ -82,6 +82,7 @@ pub(super) async fn set_request_mode(call: Call) -> Response {
 }
 
 async fn put_one(call: &Call, GroupConfig { group_name, mut settings }: GroupConfig) -> Result<(), Error> {
+    // Unchecked: the old attributes never reach the client, and `put_group` asks for the right.
     let old = match call.broker.as_system().describe_group(&group_name).await {
         Err(Error::NoGroup(_)) => GroupSettings::default(),
         found => found?,

@@ -17,6 +17,7 @@ use crate::topics::{self, Topic};
 use bytes::Bytes;
 use contract::memory::ClientMemory;
 use core::net::SocketAddr;
+use kernel::Ctx;
 use kernel::auth::Action;
 use model::Now;
 
@@ -170,13 +171,11 @@ pub(super) async fn send_back(call: Call) -> Response {
     }
     let (physical_offset, retry_topic) = (call.number("offset")?, format!("{}{group}", topics::RETRY_PREFIX));
     let likely = [call.get("originTopic").unwrap_or_default(), &retry_topic];
-    let Stored { topic, mut message, .. } = broker.message_at(physical_offset, &likely).await?;
+    let mut message = broker.labelled(group, broker.message_at(physical_offset, &likely).await?);
     let id = ids::offset_message_id(broker.settings.store_host, physical_offset);
-    let origin =
-        [(properties::RETRY_TOPIC, topic.name()), (properties::ORIGIN_MESSAGE_ID, &id), (properties::UNIQUE_KEY, &id)];
-    for (name, value) in origin {
+    for name in [properties::ORIGIN_MESSAGE_ID, properties::UNIQUE_KEY] {
         if message.properties.get(name).is_none() {
-            message.properties.push(name, value);
+            message.properties.push(name, &id);
         }
     }
     let times = u64::from(message.reconsume_times);
@@ -225,11 +224,35 @@ async fn send_one(
 ) -> Result<Sent, Error> {
     if let Some(group) = topic.name().strip_prefix(topics::RETRY_PREFIX) {
         let usual_max = broker.group(group).await?.retry_max_times;
-        if i64::from(message.reconsume_times) > times_max.unwrap_or(usual_max.into()) {
+        let is_exhausted = i64::from(message.reconsume_times) > times_max.unwrap_or(usual_max.into());
+        if !topic.takes(&message, Ctx::allows) {
+            return Box::pin(give_back(broker, topic, group, message, is_exhausted)).await;
+        }
+        if is_exhausted {
             return broker.dead_letter(group, message).await;
         }
     }
     broker.send(topic, queue, message).await
+}
+
+/// Serves a consumer that may not write the message's topic. The broker copies the stored message in its place.
+async fn give_back(
+    broker: &Broker,
+    topic: &Topic,
+    group: &str,
+    copy: Message,
+    is_exhausted: bool,
+) -> Result<Sent, Error> {
+    let Some(stored) = broker.stored_original(&copy).await? else {
+        // The send fails, and logs the missing right.
+        return broker.send(topic, 0, copy).await;
+    };
+    let message = Message { reconsume_times: copy.reconsume_times, ..broker.labelled(group, stored) };
+    match Timing::of(&copy, &broker.settings, broker.now().wall_ms)? {
+        _ if is_exhausted => broker.dead_letter(group, message).await,
+        Timing::After { delay_ms } => broker.retry(group, message, delay_ms).await,
+        Timing::Now | Timing::AtCommit => broker.retry(group, message, 0).await,
+    }
 }
 
 /// A reply goes straight to the requester's connection and is not stored.

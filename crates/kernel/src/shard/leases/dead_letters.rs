@@ -96,13 +96,17 @@ fn publish(to: &DeadLetters, batch: Batch) -> Publish {
     Publish { partition: to.partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true }
 }
 
-/// Copies a record with its origin and adds the group's headers.
+/// Copies a record with its origin and adds the group's headers. A publisher's header of the same name is removed.
 fn dead_letter(stored: &StoredRecord, to: &DeadLetters, now_ms: u64) -> Option<Batch> {
     let record = Record::of(&stored.record, stored.timestamp_ms)?;
-    let mut headers = record.headers.to_vec();
-    to.headers.iter().for_each(|(name, value)| batch::write_header(&mut headers, name, Some(value)));
+    let own = record.headers().filter(|(name, _)| to.headers.iter().all(|(added, _)| added != name));
+    let (mut headers, mut count) = (Vec::with_capacity(record.headers.len()), 0);
+    for (name, value) in own.chain(to.headers.iter().map(|(name, value)| (&name[..], Some(&value[..])))) {
+        batch::write_header(&mut headers, name, value);
+        count += 1;
+    }
     let mut builder = Builder::default();
     // Retention counts from the timestamp, so the record's own timestamp could expire the dead letter at once.
-    builder.push(now_ms as i64, record.key, record.value, (record.header_count + to.headers.len() as i32, &headers));
+    builder.push(now_ms as i64, record.key, record.value, (count, &headers));
     Some(builder.finish(stored.origin.numbering()))
 }

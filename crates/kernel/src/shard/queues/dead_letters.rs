@@ -95,7 +95,7 @@ impl Letter {
 /// The result of routing a discarded record.
 enum Disposition {
     Goes(Letter),
-    /// The destination has no space, so the record stays and is retried.
+    /// The destination has no space, or the denials are not known yet. The record stays and is retried.
     Stays,
     Dropped(DropReason),
     /// A delayed record is dropped. The drop belongs to the record's topic, because nobody sees the internal queue.
@@ -196,11 +196,17 @@ impl QueueOps<'_> {
             Some(DelayedRoute { due_ms, .. }) if delays::is_interval_queue(&queue) => {
                 self.move_between_intervals(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
+            Some(DelayedRoute { sender: Some(_), .. }) if self.awaits_access() => Some(Disposition::Stays),
+            None if queue.owner.is_some() && self.awaits_access() => Some(Disposition::Stays),
             Some(later) => {
                 let (namespace, topic) = (delays::twin_namespace(namespace), later.topic.clone());
                 let undeliverable = |reason| Disposition::Undeliverable(Dropped { namespace, topic, reason });
                 if self.is_recalled(namespace, &later, record_meta.arrival_ms) {
                     return Some(undeliverable(DropReason::Recalled));
+                }
+                let is_denied = |sender| self.check_sender(namespace, sender, &later.topic, &record_meta.keys).is_err();
+                if later.sender.as_deref().is_some_and(is_denied) {
+                    return Some(undeliverable(DropReason::Denied));
                 }
                 let asked = (later, record_meta.keys, record_meta.priority);
                 match self.route_due_record(now, namespace, &record, found.origin, asked) {

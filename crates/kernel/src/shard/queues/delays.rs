@@ -27,7 +27,8 @@
 //!   soon it is due.
 //! - Due records leave `held` in arrival order. Strict due order would cause random disk reads.
 //!
-//! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`).
+//! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`). So is a record whose
+//! sender a rule denies by then (`denials.rs`).
 //!
 //! An unreadable interval queue keeps its records and blocks no other queue.
 //!
@@ -35,7 +36,7 @@
 //! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
 //! interval queues.
 
-use crate::auth::Action;
+use crate::auth::{Action, Sender};
 use crate::command::Ctx;
 use crate::coordinator::Note;
 use crate::format::v1::entry::Entry;
@@ -153,10 +154,11 @@ impl QueueOps<'_> {
     pub(super) fn plan_delay(
         &mut self,
         now: Now,
-        namespace: NamespaceId,
+        ctx: &Ctx,
         route: &Route,
     ) -> Result<Option<(DelayTarget, Batch)>, QueueError> {
         let Some(delay_ms) = route.delay_ms.filter(|delay_ms| *delay_ms > 0) else { return Ok(None) };
+        let namespace = ctx.namespace;
         let topic = self.journal.state().routes.named(namespace, &route.topic);
         if !route.insists_on_delay && !topic.is_some_and(|topic| topic.settings.delays) {
             return Ok(None);
@@ -172,7 +174,9 @@ impl QueueOps<'_> {
         route.id.as_deref().map_or(Ok(()), check_id)?;
         let due_ms = now.wall_ms.saturating_add(delay_ms);
         let Route { ttl_ms, partition, .. } = *route;
-        let later = DelayedRoute { due_ms, topic: route.topic.clone(), ttl_ms, partition, id: route.id.clone() };
+        let sender = route.sender.clone().or_else(|| Sender::of(&ctx.principal).map(Box::new));
+        let later =
+            DelayedRoute { due_ms, topic: route.topic.clone(), ttl_ms, partition, id: route.id.clone(), sender };
         // Store the arrival time by the queue clock, because the publisher's clock may differ.
         let (arrival_ms, keys) = (Some(now.wall_ms), route.keys.clone());
         let record_meta =

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Stops the records that a shard moves for an absent user, once a rule denies that user the path.
 //!
-//! Owns: the effect of a denial on existing bindings and dead-letter targets. Must not know: the precedence of rules.
+//! Owns: the effect of a denial on bindings, dead-letter targets, and publishes that wait for their time.
+//! Must not know: the precedence of rules.
 //!
-//! Only a denial that names the user counts. A withdrawn grant or a deleted user changes nothing, because deployment
-//! tools and rotating credentials declare routes that other users rely on.
+//! A withdrawn grant or a deleted user changes nothing, because deployment tools and rotating credentials declare
+//! routes that other users rely on. For the same reason only a denial that names the user ends a route. A waiting
+//! publish is the user's own message, so every denial that would refuse the publish now stops it.
 
-use crate::auth::{Access, Action, Principal, Resource};
+use crate::auth::{Access, Action, Principal, Resource, Sender};
 use crate::command::Ctx;
-use crate::queue::{DeadLetter, Queue, VOLATILE_FROM};
+use crate::queue::{DeadLetter, Denied, Queue, QueueError, VOLATILE_FROM};
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
 use crate::state::routes::RouteChange;
@@ -35,6 +37,37 @@ impl QueueOps<'_> {
         }
     }
 
+    /// True from a start until the access tables arrive. Nothing may move for a user meanwhile.
+    pub(super) fn awaits_access(&self) -> bool {
+        self.journal.state().published_access.is_empty()
+    }
+
+    /// Asks the sender's present denials about a publish that the sender asked for earlier.
+    ///
+    /// # Errors
+    /// `Denied` means that the caller must drop the record. `Overloaded` asks for another attempt.
+    pub(super) fn check_sender(
+        &self,
+        namespace: NamespaceId,
+        sender: &Sender,
+        topic: &Arc<str>,
+        keys: &[Bytes],
+    ) -> Result<(), QueueError> {
+        if self.awaits_access() {
+            return Err(QueueError::Overloaded { retry_after_ms: None });
+        }
+        let Some(principal) = self.journal.state().published_access.of_sender(namespace, sender) else { return Ok(()) };
+        let ctx = absent(principal, namespace);
+        let is_allowed = match &sender.original {
+            Some(original) => ctx.may(Resource::Copy { namespace, name: topic, original }, Action::Write),
+            None => self.may_publish(&ctx, topic, keys).is_ok(),
+        };
+        if is_allowed {
+            return Ok(());
+        }
+        Err(QueueError::Denied { what: Denied::Topic { name: topic.clone(), action: Action::Write } })
+    }
+
     /// Drops the destinations of a dead letter that the queue's owner must not reach.
     pub(super) fn keep_permitted(
         &self,
@@ -43,7 +76,11 @@ impl QueueOps<'_> {
         destinations: &mut Vec<PartitionId>,
     ) {
         let owner = self.under_denials(namespace, queue.owner.as_ref());
-        if owner.is_some_and(|owner| self.may_publish(&owner, &target.topic, keys).is_err()) {
+        let is_denied = |owner: Ctx| {
+            !owner.may(Resource::Queue { namespace, name: &queue.name }, Action::Read)
+                || self.may_publish(&owner, &target.topic, keys).is_err()
+        };
+        if owner.is_some_and(is_denied) {
             destinations.clear();
         } else if target.topic.is_empty() && target.key.is_none() {
             // The publisher chose these names, and nobody checked the publisher's right to write their logs.

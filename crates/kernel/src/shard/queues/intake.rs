@@ -126,7 +126,7 @@ impl QueueOps<'_> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
         let Route { origin, priority, is_expendable, .. } = *route;
         let chosen = self.chosen_partition(ctx.namespace, route)?;
-        if let Some((held, batch)) = self.plan_delay(now, ctx.namespace, route)? {
+        if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
             let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
             return Ok(Plan {
                 queues,
@@ -137,6 +137,14 @@ impl QueueOps<'_> {
                 is_expendable: false,
                 held: Some(held),
             });
+        }
+        if let Some(sender) = &route.sender {
+            let checked = self.check_sender(ctx.namespace, sender, &route.topic, &route.keys);
+            if let Err(QueueError::Denied { .. }) = checked {
+                let topic = sender.original.as_ref().unwrap_or(&route.topic);
+                self.journal.count_topic_drop(ctx.namespace, topic, DropReason::Denied, 1);
+            }
+            checked?;
         }
         let queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
         if !self.can_reach(&queues) {

@@ -205,6 +205,8 @@ impl QueueOps<'_> {
         let destination = match &bind.destination {
             BindTo::Queue(name) => Destination::Queue(match self.find_queue(ctx, name, Action::Write) {
                 Err(QueueError::NoQueue) => self.find_log(ctx, name)?,
+                // The topic of the same name gets the queue's records too, whatever their keys.
+                Ok(queue) if self.log_id(ctx.namespace, name).is_some() => self.find_log(ctx, name).map(|_| queue)?,
                 found => found?,
             }),
             BindTo::Topic(name) => {

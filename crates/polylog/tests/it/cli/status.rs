@@ -30,7 +30,7 @@ fn a_user_with_few_rights_gets_the_verdict_and_fewer_details() {
     let cli = Cli::new();
     cli.run_with("user create ann --tag management", "secret\n").ok();
     let report = cli.run("status --json --login ann:secret").json();
-    assert!(report["well"] == true && report["node"].is_object() && report["shards"].is_null(), "{report}");
+    assert!(report["well"] == true && report["totals"].is_object() && report["node"].is_null(), "{report}");
     let screen = cli.run("status --login ann:wrong").ok();
     assert!(screen.contains("is well") && screen.contains("details are missing: Login failed"), "{screen}");
 }

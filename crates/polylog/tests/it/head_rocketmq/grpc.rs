@@ -46,7 +46,11 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub fn sign(&mut self, user: &str, secret: &str) {
-        let (date, key) = ("20260101T000000Z", hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes()));
+        self.sign_at(user, secret, &date(0).replace(['-', ':'], ""));
+    }
+
+    pub fn sign_at(&mut self, user: &str, secret: &str, date: &str) {
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let hex = head_rocketmq::ids::upper_hex(hmac::sign(&key, date.as_bytes()).as_ref());
         let authorization = format!("MQv2-HMAC-SHA1 Credential={user}/region/service, Signature={hex}");
         self.signature = [("x-mq-date-time", date), ("authorization", &authorization)].map(header).concat();
@@ -98,6 +102,11 @@ impl<S: Read + Write> Client<S> {
         self.answer::<StatusResponse>(stream).remove(0).status
     }
 
+    pub fn answers<M: Message + Default>(&mut self, method: &str, request: &impl Message) -> Vec<M> {
+        let stream = self.start(method, &framed(request));
+        self.answer(stream)
+    }
+
     fn send(&mut self, body: &[u8]) {
         assert_eq!(self.send_to(named("orders"), body), Status::ok());
     }
@@ -141,6 +150,12 @@ fn headers(method: &str) -> Vec<u8> {
 
 fn framed(message: &impl Message) -> Vec<u8> {
     [&[0], &(message.encoded_len() as u32).to_be_bytes()[..], &message.encode_to_vec()].concat()
+}
+
+/// The time that lies this many hours ahead, as `2026-01-31T23:59:59Z`.
+pub fn date(hours: i64) -> String {
+    let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64;
+    chrono::DateTime::from_timestamp(now_s + hours * 3600, 0).unwrap().format("%FT%TZ").to_string()
 }
 
 pub fn named(name: &str) -> Resource {

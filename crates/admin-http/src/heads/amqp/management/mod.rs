@@ -3,7 +3,8 @@
 //!
 //! Each noun has one file with its paths, its request bodies and its rows. An unknown path answers 404.
 //!
-//! Owns: RabbitMQ's paths, field names and status codes. Must not know: shards, the catalog, who may do what.
+//! Owns: RabbitMQ's paths, field names and status codes.
+//! Must not know: shards, the catalog, the meaning of a right.
 //! Source: RabbitMQ 4's HTTP API reference, and its answers as `rabbitmqadmin` and the clients' test suites read them.
 
 mod bindings;
@@ -38,6 +39,7 @@ use ops::text::query;
 use rates::Rates;
 use request::{Answer, Request};
 use serde_json::{Value, json};
+use std::pin::Pin;
 use std::sync::Arc;
 
 /// Serves every path below `/api/`.
@@ -72,29 +74,41 @@ async fn run(pages: &Pages, rates: &Rates, request: axum::extract::Request) -> A
     request.dispatch(&names).await
 }
 
+/// A handler that has not started yet.
+type Handler<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
+
 impl Request<'_> {
     async fn dispatch(&self, path: &[&str]) -> Answer {
+        let (right, handler) = self.find(path);
+        self.admin.require(right)?;
+        handler.await
+    }
+
+    /// Each path names the right that all its requests need. An operation may ask for more.
+    fn find<'a>(&'a self, path: &'a [&'a str]) -> (Right, Handler<'a>) {
+        use Right::{Administer, Manage, Monitor};
         match path {
             ["queues", _, _, "get"] | ["exchanges", _, _, "publish"] | ["aliveness-test", _] => {
-                messages::serve(self, path).await
+                (Manage, Box::pin(messages::serve(self, path)))
             }
-            ["bindings", ..] | [_, _, _, "bindings", ..] => bindings::serve(self, path).await,
+            ["bindings", ..] | [_, _, _, "bindings", ..] => (Manage, Box::pin(bindings::serve(self, path))),
             ["connections" | "channels" | "consumers", ..] | ["vhosts", _, "connections" | "channels"] => {
-                connections::serve(self, path).await
+                (Manage, Box::pin(connections::serve(self, path)))
             }
             ["permissions" | "topic-permissions", ..] | ["vhosts" | "users", _, _] => {
-                permissions::serve(self, path).await
+                (Administer, Box::pin(permissions::serve(self, path)))
             }
-            ["vhost-limits" | "user-limits", ..] => limits::serve(self, path).await,
-            ["queues", rest @ ..] => queues::serve(self, rest).await,
-            ["exchanges", rest @ ..] => exchanges::serve(self, rest).await,
-            ["vhosts", rest @ ..] => vhosts::serve(self, rest).await,
-            ["users", rest @ ..] => users::serve(self, rest).await,
-            ["policies", rest @ ..] => policies::serve(self, PolicyKind::Regular, rest).await,
-            ["operator-policies", rest @ ..] => policies::serve(self, PolicyKind::Operator, rest).await,
-            ["definitions", rest @ ..] => definitions::serve(self, rest).await,
-            ["nodes" | "healthchecks" | "health", ..] => nodes::serve(self, path).await,
-            _ => overview::serve(self, path).await,
+            ["vhost-limits" | "user-limits", ..] => (Manage, Box::pin(limits::serve(self, path))),
+            ["queues", rest @ ..] => (Manage, Box::pin(queues::serve(self, rest))),
+            ["exchanges", rest @ ..] => (Manage, Box::pin(exchanges::serve(self, rest))),
+            ["vhosts", rest @ ..] => (Manage, Box::pin(vhosts::serve(self, rest))),
+            ["users", rest @ ..] => (Administer, Box::pin(users::serve(self, rest))),
+            ["policies", rest @ ..] => (Manage, Box::pin(policies::serve(self, PolicyKind::Regular, rest))),
+            ["operator-policies", rest @ ..] => (Manage, Box::pin(policies::serve(self, PolicyKind::Operator, rest))),
+            ["definitions", rest @ ..] => (Manage, Box::pin(definitions::serve(self, rest))),
+            ["nodes", ..] => (Monitor, Box::pin(nodes::serve(self, path))),
+            ["healthchecks" | "health", ..] => (Manage, Box::pin(nodes::serve(self, path))),
+            _ => (Manage, Box::pin(overview::serve(self, path))),
         }
     }
 }

@@ -40,7 +40,7 @@ fn failure(request: &Request<'_>, check: &[&str]) -> Option<&'static str> {
     }
 }
 
-/// The answering node comes first, and is the only node with figures. Only a monitoring user sees the other nodes.
+/// The answering node comes first, and is the only node with figures.
 async fn nodes(request: &Request<'_>) -> Vec<Value> {
     let mut rows = vec![node(request).await];
     for member in request.admin.nodes(&Query::all()).into_iter().flat_map(|page| page.rows) {

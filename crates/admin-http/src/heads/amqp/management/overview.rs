@@ -7,7 +7,7 @@ use super::request::{Answer, Request, not_found};
 use crate::{about, answer};
 use kernel::shard::Churn;
 use ops::admin::queues::Totals;
-use ops::admin::{Query, Result};
+use ops::admin::{Query, Result, Right};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -31,7 +31,8 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
     let connections = request.admin.connections(None, AMQP, &Query::all()).await?.rows;
     let subject = Subject::Overview { user: request.admin.whoami()?.name };
     let (node, version) = (request.node_name(), head_amqp::Settings::default().version);
-    let listeners = request.pages.listeners.get().into_iter().flatten().map(|listener| {
+    let listeners = request.pages.listeners.get().filter(|_| request.admin.has(Right::Monitor));
+    let listeners = listeners.into_iter().flatten().map(|listener| {
         let (host, port) = listener.address.rsplit_once(':').unwrap_or((&listener.address, "0"));
         json!({ "node": node, "protocol": listener.protocol, "ip_address": host, "port": port.parse().unwrap_or(0) })
     });

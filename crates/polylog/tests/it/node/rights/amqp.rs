@@ -15,7 +15,7 @@ use std::io::Write;
 const ACCESS_REFUSED: u16 = 403;
 const KEY: &str = "device.1";
 
-fn connect(node: &Node, user: &str) -> AmqpClient {
+pub fn connect(node: &Node, user: &str) -> AmqpClient {
     let (mut client, _) = AmqpClient::open(node.amqp(), user, SECRET);
     client.ask(1, ChannelOpen::default());
     client
@@ -26,7 +26,7 @@ fn table(fields: &Value) -> Table {
 }
 
 /// Sends a message without a body.
-fn send(client: &mut AmqpClient, exchange: &str, key: &str, headers: &Value) {
+pub fn send(client: &mut AmqpClient, exchange: &str, key: &str, headers: &Value) {
     let mut out = BytesMut::new();
     let publish = BasicPublish { exchange: exchange.into(), routing_key: key.into(), ..Default::default() };
     frame::put_method(&mut out, 1, &publish.into());
@@ -35,7 +35,7 @@ fn send(client: &mut AmqpClient, exchange: &str, key: &str, headers: &Value) {
     client.stream.write_all(&out).unwrap();
 }
 
-fn publish(client: &mut AmqpClient, exchange: &str, key: &str, headers: &Value) {
+pub fn publish(client: &mut AmqpClient, exchange: &str, key: &str, headers: &Value) {
     client.ask(1, ConfirmSelect::default());
     send(client, exchange, key, headers);
 }
@@ -81,7 +81,7 @@ fn method(&Case { operation, name, own, .. }: &Case<'_>) -> Method {
     }
 }
 
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let (client, name) = (&mut connect(case.node, case.user), case.name);
     match case.operation {
         "publish" => publish(client, name, KEY, &json!({})),
@@ -103,7 +103,7 @@ fn attempt(case: &Case<'_>) -> Result<bool, String> {
     verdict(client.hear())
 }
 
-fn verdict(answer: Received) -> Result<bool, String> {
+pub fn verdict(answer: Received) -> Result<bool, String> {
     match answer {
         Received::Method(Method::ChannelClose(close)) if close.reply_code == ACCESS_REFUSED => Ok(false),
         Received::Method(Method::ChannelClose(_) | Method::ConnectionClose(_) | Method::BasicNack(_))

@@ -4,9 +4,12 @@
 //! A new protocol adds rows to the table, and a module whose test passes an [`Attempt`] to [`check`].
 
 mod amqp;
+mod copies;
 mod grpc;
 mod http;
+mod identities;
 mod kafka;
+mod later;
 mod log;
 mod mqtt;
 mod remoting;

@@ -45,6 +45,7 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
+        CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
         CoordinatorNumber::KafkaConfigs | CoordinatorNumber::Recalls | CoordinatorNumber::Holdings => None,
     }

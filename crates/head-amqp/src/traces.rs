@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tells the decision function that the trace exchange carries copies of every exchange and queue.
+//!
+//! The kernel learns such names from coordinators. AMQP shares no other state, so this coordinator stores nothing.
+
+use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
+use kernel::Ctx;
+use kernel::auth::{Original, OriginalOf};
+use kernel::coordinator::{Coordinator, Decision, Note};
+use model::{Now, Ticket};
+
+pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";
+
+pub(crate) struct Traces;
+
+impl Coordinator for Traces {
+    fn which(&self) -> u8 {
+        CoordinatorNumber::AmqpTraces as u8
+    }
+
+    fn original_of(&self) -> Option<OriginalOf> {
+        Some(|name| (name == EXCHANGE).then_some(Original::Traced))
+    }
+
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        false
+    }
+
+    fn handle(&mut self, _now: Now, _ctx: &Ctx, _ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision::default()
+    }
+
+    fn knows(&self, _key: &[u8], _value: Option<&[u8]>) -> bool {
+        false
+    }
+
+    fn apply(&mut self, _note: &Note) {}
+
+    fn snapshot(&self, _emit: &mut dyn FnMut(Note)) {}
+
+    fn note(&self, _key: &Bytes) -> Option<Bytes> {
+        None
+    }
+}
