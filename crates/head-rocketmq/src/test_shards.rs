@@ -67,6 +67,13 @@ impl Shards {
         self.shards[shard.0 as usize].submit(self.now, &ctx, ticket, command);
     }
 
+    /// Tells every shard that its WAL is in the last slot that the disk has room for.
+    pub fn fill_disk(&mut self) {
+        for shard in &mut self.shards {
+            shard.handle_wal(self.now, WalDone::Room { is_there: false, left_bytes: 1 << 20 });
+        }
+    }
+
     /// The drops of all shards, by reason.
     pub fn drops(&self) -> Vec<(DropReason, u64)> {
         self.shards.iter().flat_map(|shard| shard.figures().drops.iter().collect::<Vec<_>>()).collect()

@@ -47,7 +47,8 @@ pub trait Coordinator: Any + Send {
     fn handle_timeout(&mut self, _now: Now) -> Decision {
         Decision::default()
     }
-    /// True if the request is read-only. The shard serves read-only requests even when the WAL is full.
+    /// True if the request is read-only. The shard serves read-only requests even when the WAL is full. On a full disk,
+    /// a request also counts if repeating the request writes nothing more.
     fn only_reads(&self, _input: &Bytes) -> bool {
         false
     }
@@ -56,6 +57,12 @@ pub trait Coordinator: Any + Send {
     fn is_query(&self, _input: &Bytes) -> bool {
         false
     }
+    /// True if a consumer needs this request to join, to acknowledge or to commit. A full disk keeps room for those.
+    fn serves_consumers(&self, _input: &Bytes) -> bool {
+        false
+    }
+    /// Tells each change of the room in the log.
+    fn set_log_room(&mut self, _room: LogRoom) {}
     /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
     fn poll_timeout(&self) -> Option<u64> {
         None
@@ -134,6 +141,17 @@ pub trait Coordinator: Any + Send {
     fn access(&self) -> Option<Arc<Access>> {
         None
     }
+}
+
+/// The room for notes and acts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogRoom {
+    #[default]
+    Ample,
+    /// The disk is full. A coordinator should write only the notes that a client cannot do without.
+    Scarce,
+    /// The disk is full, and the remaining room belongs to the requests of [`Coordinator::serves_consumers`].
+    ForConsumers,
 }
 
 /// A durable key-value pair of a coordinator. The latest value wins, and `None` deletes the key.

@@ -50,7 +50,8 @@ pub enum WalDone {
     Failed(StorageError),
     /// Reports each change of available space. Without space, the WAL has no next slot and cannot create one. The
     /// caller should then log only entries that free space. Excess appends wait and are not lost.
-    Room { is_there: bool },
+    /// `left_bytes` is the room for such entries, and 0 with space.
+    Room { is_there: bool, left_bytes: u64 },
     /// Answers each [`WalOp::Lend`] exactly once, in order. The WAL MUST NOT write to a lent slot until it is returned,
     /// regardless of trims.
     Lent { slots: Vec<LentSlot> },

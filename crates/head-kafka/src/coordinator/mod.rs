@@ -420,6 +420,10 @@ impl Coordinator for Groups {
         Ask::is_query(input)
     }
 
+    fn serves_consumers(&self, _input: &Bytes) -> bool {
+        true
+    }
+
     fn poll_timeout(&self) -> Option<u64> {
         let waits_for_time = !self.asleep.is_empty() || (!self.is_awake && self.stored.len() > 0);
         if waits_for_time { Some(0) } else { self.timers.next_us() }

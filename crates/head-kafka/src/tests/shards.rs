@@ -7,12 +7,15 @@ use crate::Settings;
 use crate::coordinator::{self, GroupSettings};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    DeleteTopicsRequest, FetchRequest, FetchResponse, InitProducerIdRequest, InitProducerIdResponse,
-    ListOffsetsRequest, MetadataRequest, ProduceRequest,
+    DeleteTopicsRequest, FetchRequest, FetchResponse, InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest,
+    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
 };
+use kernel::drops::DropReason;
 use kernel::shard::{Loaded, ShardConfig, ShardMessage};
 use kernel::{Catalog, Command, Ctx, Effect, Shard};
 use model::batch::{self, NewRecord, Numbering};
@@ -521,4 +524,40 @@ fn spilled_and_unspilled_records_read_the_same() {
             assert_eq!(at, 60);
         }
     }
+}
+
+/// Commits an offset of partition 0 of the topic `t` for the group `g`. Returns the error code.
+fn commit(client: &mut Client<Shards>, offset: i64) -> i16 {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default().with_group_id(text("g").into()).with_topics(vec![topic]);
+    client.call(7, &request).topics[0].partitions[0].error_code
+}
+
+#[test]
+fn on_a_full_disk_a_consumer_fetches_commits_and_joins() {
+    let mut client = Client::of(Settings::default(), Shards::new(1));
+    client.make_topic("t", 1);
+    client.produce("t", 0, &["a"]);
+    client.kernel.members[0].shard.handle_wal(client.now, WalDone::Room { is_there: false, left_bytes: 1 << 20 });
+    assert_eq!(rows(&client.call(7, &fetch("t", &[(0, 0)]))), [(0, 0, 1, 1)]);
+    assert_eq!(commit(&mut client, 1), 0);
+    let join = JoinGroupRequest::default()
+        .with_group_id(text("g").into())
+        .with_session_timeout_ms(10_000)
+        .with_protocol_type(text("consumer"))
+        .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text("range"))]);
+    assert_eq!(client.call(5, &join).error_code, 79, "the group hands out a member id");
+}
+
+#[test]
+fn retention_counts_the_records_that_a_group_has_not_read() {
+    let mut client = Client::of(Settings::default(), Shards::new(1));
+    client.make_topic_with("t", 1, &[("retention.ms", "1000")]);
+    client.produce("t", 0, &["a", "b", "c"]);
+    assert_eq!(commit(&mut client, 1), 0);
+    client.advance_ms(10_000);
+    let shard = &mut client.kernel.members[0].shard;
+    shard.handle_timeout(client.now);
+    assert_eq!(shard.figures().drops.iter().collect::<Vec<_>>(), [(DropReason::Retention, 2)]);
 }

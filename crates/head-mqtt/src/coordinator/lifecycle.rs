@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A session has at most one connection. A successor starts after the kernel has returned the old leases.
 //! - A session belongs to its user while that user and the session's queue exist. Another user changes nothing.
-//! - The old connection's will is routed before the successor gets its CONNACK.
+//! - The old connection's will is routed before the successor gets its CONNACK, unless the disk is full.
 //!
 //! Source: MQTT 5.0, sections 3.1.2.4, 3.1.2.5, 3.1.2.11.2, 3.1.4 and 4.1.
 
@@ -132,9 +132,11 @@ impl Sessions {
         let Some(online) = self.online.remove(&session) else { return };
         self.count_connection(session.namespace(), -1);
         if online.drops_will || (planted(Bug::WillLostAtTakeOver) && self.arrivals.contains_key(&session)) {
-            self.remove(Table::Durable, session.sibling(WILL, &[]));
+            self.remove_will(&session);
         }
-        if let Some((expiry_s, note)) = online.expiry_s.zip(self.session_note(&session)) {
+        if !self.postpone_departure(&session, online.expiry_s)
+            && let Some((expiry_s, note)) = online.expiry_s.zip(self.session_note(&session))
+        {
             let note = SessionNote { due_ms: IN_USE, expiry_s, ..note };
             self.put(self.store.table_of(&session), session.clone(), note.encode());
         }
@@ -144,13 +146,15 @@ impl Sessions {
     /// Takes the next step of a session that has no connection.
     pub(super) fn step(&mut self, session: &Key) {
         if self.online.contains_key(session) {
-            return;
+            return self.catch_up(session);
         }
         let now_ms = self.now.wall_ms;
-        let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(&note), ..note });
+        let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(session, &note), ..note });
         let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
         let is_over = starts_clean || note.as_ref().is_none_or(|note| note.due_ms <= now_ms);
-        if self.will(session).is_some_and(|will| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored)) {
+        let will_waits = self.is_will_waiting(session);
+        let is_due = |will: MessageNote<'_>| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored);
+        if !will_waits && self.will(session).is_some_and(is_due) {
             self.route_will(session);
         } else if is_over && note.is_some() {
             self.end(session);
@@ -158,41 +162,53 @@ impl Sessions {
             self.admit(session, request, note.is_some());
         } else if let Some(note) = note {
             self.start_timers(session, note);
+        } else if !will_waits {
+            self.forget_postponed(session);
         }
     }
 
     fn session_note(&self, session: &Key) -> Option<SessionNote> {
-        SessionNote::decode(self.store.get(self.store.table_of(session), session)?)
+        Some(self.amended(session, SessionNote::decode(self.store.get(self.store.table_of(session), session)?)?))
     }
 
-    /// An interval that has not started yet starts now.
-    fn end_ms(&self, note: &SessionNote) -> u64 {
+    /// An interval that has not started yet starts with the departure.
+    fn end_ms(&self, session: &Key, note: &SessionNote) -> u64 {
         match *note {
             SessionNote { due_ms: IN_USE, expiry_s: u32::MAX, .. } => NEVER,
-            SessionNote { due_ms: IN_USE, expiry_s, .. } => self.now.wall_ms + u64::from(expiry_s) * 1000,
+            SessionNote { due_ms: IN_USE, expiry_s, .. } => self.departed_ms(session) + u64::from(expiry_s) * 1000,
             SessionNote { due_ms, .. } => due_ms,
         }
     }
 
-    /// The session's will. A delay that has not started yet starts now.
-    fn will(&self, session: &Key) -> Option<MessageNote<'_>> {
-        let mut will = MessageNote::decode(self.store.get(Table::Durable, &session.sibling(WILL, &[]))?)?;
+    /// The session's will. A delay that has not started yet starts with the departure.
+    pub(super) fn will(&self, session: &Key) -> Option<MessageNote<'_>> {
+        let key = session.sibling(WILL, &[]);
+        let mut will = MessageNote::decode(self.store.get(self.store.table_of(&key), &key)?)?;
         if will.due_ms == IN_USE {
-            will.due_ms = self.now.wall_ms + u64::from(will.message.properties.number(WILL_DELAY).unwrap_or(0)) * 1000;
+            let delay_s = will.message.properties.number(WILL_DELAY).unwrap_or(0);
+            will.due_ms = self.departed_ms(session) + u64::from(delay_s) * 1000;
         }
         will.message.since_ms = self.now.wall_ms;
         Some(will)
     }
 
     fn start_timers(&mut self, session: &Key, note: SessionNote) {
+        if self.is_disk_full() {
+            let will = self.will(session).filter(|_| !self.is_will_waiting(session));
+            return self.postpone_timer(session, will.map_or(NEVER, |will| will.due_ms).min(note.due_ms));
+        }
         self.put(Table::Durable, session.clone(), note.encode());
         if let Some(will) = self.will(session).map(MessageNote::encode) {
-            self.put(Table::Durable, session.sibling(WILL, &[]), will);
+            self.put_will(session, will);
         }
+        self.forget_postponed(session);
     }
 
     fn route_will(&mut self, session: &Key) {
         let Some(will) = self.will(session) else { return };
+        if will.message.retain && self.is_disk_full() {
+            return self.postpone_will(session);
+        }
         let sender = Sender::decode(will.sender).map(Box::new);
         let route = Route { sender, ..record::route(self.now.wall_ms, &will.message, 0) };
         self.decision_bytes += route.batch.bytes().len();
@@ -201,6 +217,9 @@ impl Sessions {
     }
 
     pub(super) fn will_routed(&mut self, session: Key, reply: &Reply) {
+        if self.is_disk_full() && matches!(reply, Reply::Routed(Err(QueueError::StorageFull))) {
+            return self.postpone_will(&session);
+        }
         if let Reply::Routed(Err(QueueError::Overloaded { .. } | QueueError::StorageFull)) = reply {
             self.refuse_arrival(&session, errors::of_reply(reply));
             return self.store.wake_at(self.now.wall_ms + WILL_RETRY_MS, session);
@@ -210,7 +229,7 @@ impl Sessions {
         if let Some(MessageNote { message, .. }) = stored.as_deref().and_then(MessageNote::decode) {
             self.retain_will(session.sibling(WILL, &[]), &message);
         }
-        self.remove(Table::Durable, session.sibling(WILL, &[]));
+        self.remove_will(&session);
         self.store.wake(session);
     }
 
@@ -218,6 +237,9 @@ impl Sessions {
         self.forget_content(session);
         self.remove(self.store.table_of(session), session.clone());
         self.delete_queue(session.namespace(), session.queue());
+        if !self.is_will_waiting(session) {
+            self.forget_postponed(session);
+        }
         if self.arrivals.contains_key(session) {
             self.store.wake(session.clone());
         }
@@ -279,22 +301,33 @@ impl Sessions {
             Opened { is_durable: is_stored || open.expiry_s > 0, ..Opened::default() }
         };
         let table = if opened.is_durable { Table::Durable } else { Table::Volatile };
-        let user = request.ctx.user().map_or("", |user| user).into();
-        self.put(table, session.clone(), SessionNote { due_ms: IN_USE, expiry_s: open.expiry_s, user }.encode());
+        let user: Box<str> = request.ctx.user().map_or("", |user| user).into();
+        // On a full disk, a note that cannot end the session early is good enough until the departure.
+        let stored = self.store.get(Table::Durable, &session).and_then(SessionNote::decode);
+        let is_kept = self.is_disk_full()
+            && stored.is_some_and(|note| matches!(note.due_ms, IN_USE | NEVER) && note.user == user);
+        if !is_kept {
+            self.put(table, session.clone(), SessionNote { due_ms: IN_USE, expiry_s: open.expiry_s, user }.encode());
+        }
+        if self.is_will_waiting(&session) {
+            self.drop_will(&session);
+        }
+        self.forget_postponed(&session);
         match open.will {
             Some(message) => {
                 let sender = &Sender::of(&request.ctx.principal).as_ref().map_or_else(Vec::new, Sender::encode);
                 let will = MessageNote { due_ms: IN_USE, sender, message };
-                self.put(Table::Durable, session.sibling(WILL, &[]), will.encode());
+                self.put_will(&session, will.encode());
             }
-            None => self.remove(Table::Durable, session.sibling(WILL, &[])),
+            None => self.remove_will(&session),
         }
         // After a take-over, this decision has no caller.
         for key in [session.clone(), session.sibling(WILL, &[])] {
             self.decision.payers.insert(key.0, PaidBy::Payer(Payer::of(&request.ctx)));
         }
         self.count_connection(session.namespace(), 1);
-        self.online.insert(session, Online { holder, watch: None, drops_will: false, expiry_s: None });
+        let expiry_s = is_kept.then_some(open.expiry_s);
+        self.online.insert(session, Online { holder, watch: None, drops_will: false, expiry_s });
         self.answer(request, Reason::SUCCESS, &opened.encode());
     }
 

@@ -59,6 +59,7 @@ impl Sessions {
             if let Reply::Queue(Ok(Declared { object: queue, .. })) = &acted.reply
                 && (queue.settings.life, queue.settings.stored.len()) == (Lifetime::Durable, 0)
                 && queue.settings != settings
+                && !self.is_disk_full()
             {
                 let (name, seen) = (queue.name.clone(), queue.settings.clone());
                 self.act(namespace, Command::AlterQueue(Alter { name, seen, settings: settings.clone() }));

@@ -12,6 +12,7 @@
 //! - A decision reads only applied notes. It therefore takes at most one step for a session.
 //! - The connection has checked wills and filters. The kernel checks a publish, as the client's own act.
 
+mod full_disk;
 mod lifecycle;
 mod limits;
 mod notes;
@@ -28,8 +29,8 @@ use crate::{Settings, topic};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Access, OriginalOf, Principal};
-use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
-use kernel::drops::DropReason;
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, LogRoom, Note};
+use kernel::drops::{DropReason, Dropped};
 use kernel::queue::{QueueSettings, Shedding};
 use kernel::room::Room;
 use kernel::{Command, Ctx};
@@ -79,6 +80,7 @@ pub struct Sessions {
     figures: BTreeMap<NamespaceId, system::Figures>,
     access: Arc<Access>,
     shares_client_ids: bool,
+    full_disk: full_disk::FullDisk,
 
     decision: Decision,
     decision_bytes: usize,
@@ -106,6 +108,7 @@ impl Sessions {
             figures: BTreeMap::new(),
             access: Arc::default(),
             shares_client_ids: settings.client_ids == crate::settings::SHARED,
+            full_disk: full_disk::FullDisk::default(),
             decision: Decision::default(),
             decision_bytes: 0,
             sequels: Vec::new(),
@@ -257,7 +260,15 @@ impl Coordinator for Sessions {
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
-        Verb::is_volatile(input)
+        Verb::is_volatile(input) || (self.is_disk_full() && Verb::is_frugal(input))
+    }
+
+    fn set_log_room(&mut self, room: LogRoom) {
+        self.change_log_room(room);
+    }
+
+    fn take_drops(&mut self) -> Vec<Dropped> {
+        std::mem::take(&mut self.full_disk.drops)
     }
 
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

@@ -115,6 +115,10 @@ impl Store {
         self.timers.insert((due_ms, key));
     }
 
+    pub fn cancel(&mut self, due_ms: u64, key: &Key) {
+        self.timers.remove(&(due_ms, key.clone()));
+    }
+
     pub fn next_due_ms(&self) -> Option<u64> {
         self.timers.first().map(|(due_ms, _)| *due_ms)
     }

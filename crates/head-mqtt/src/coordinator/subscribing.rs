@@ -40,7 +40,8 @@ impl Sessions {
         for subscription in subscriptions {
             let key = session.sibling(SUBSCRIPTION, subscription.filter.as_bytes());
             let is_new = self.store.get(table, &key).is_none();
-            let has_room = !is_new || self.reserve(NOTE_BYTES + key.0.len());
+            let has_room =
+                self.has_log_room_for(&session, &subscription) && (!is_new || self.reserve(NOTE_BYTES + key.0.len()));
             let acts = has_room.then(|| self.bind(&request.ctx, &session, &subscription));
             bindings.push(Binding { subscription, is_new, acts });
         }

@@ -110,6 +110,11 @@ impl<'a> Verb<'a> {
         }
     }
 
+    /// Whether repeating the encoded verb on a full disk leads to no further note.
+    pub fn is_frugal(input: &[u8]) -> bool {
+        matches!(input.first(), Some(&(OPEN | RELEASE | SUBSCRIBE | UNSUBSCRIBE | REPLAY)))
+    }
+
     fn tag(&self) -> u8 {
         match self {
             Verb::Open(_) => OPEN,

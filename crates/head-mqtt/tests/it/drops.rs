@@ -64,6 +64,10 @@ fn case(reason: DropReason) -> Option<Rig> {
             rig.ask("p", "publish t/x x qos=1 id=1");
             rig.wait(61_000);
         }
+        DropReason::StorageFull => {
+            rig.set_disk(Some(1 << 20));
+            rig.ask("p", "publish t/x x");
+        }
         DropReason::Refused
         | DropReason::NoMemory
         | DropReason::DeliveryLimit
@@ -75,8 +79,7 @@ fn case(reason: DropReason) -> Option<Rig> {
         | DropReason::Purged
         | DropReason::Retention
         | DropReason::Recalled
-        | DropReason::Undecided
-        | DropReason::StorageFull => return None,
+        | DropReason::Undecided => return None,
     }
     Some(rig)
 }
@@ -123,4 +126,27 @@ fn a_session_of_an_earlier_start_gets_the_limit_that_follows_from_the_disk() {
     let kernel::Reply::Queue(Ok(queue)) = rig.operate(Command::DeclareQueue(look)) else { panic!("no queue") };
     let share = kernel::shard::BUCKET_BYTES / 10;
     assert_eq!(queue.object.settings.ledger.bytes_max, Some(share + share / 8));
+}
+
+#[test]
+fn reconnects_and_wills_write_nothing_to_a_full_disk() {
+    for options in ["will=t/w:x will-qos=1", "will=w:x will-retain", "keep session-expiry=60 will=t/w:x will-qos=1"] {
+        let mut rig = away(Settings::default(), "t/#");
+        let reconnect = |rig: &mut Rig| {
+            assert!(rig.ask("d", &format!("connect id=d {options}; subscribe 1 in:1"))[0].starts_with("connack"));
+            assert!(rig.is_connected("d"), "{options}");
+            rig.cut("d");
+            rig.wait(1_500);
+        };
+        reconnect(&mut rig);
+        rig.set_disk(Some(1 << 20));
+        reconnect(&mut rig);
+        let before = rig.shard.figures().applied;
+        (0..20).for_each(|_| reconnect(&mut rig));
+        assert_eq!(
+            (rig.shard.figures().applied, drops(&rig)),
+            (before, vec![(DropReason::StorageFull, 20)]),
+            "{options}"
+        );
+    }
 }

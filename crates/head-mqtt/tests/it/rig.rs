@@ -160,6 +160,13 @@ impl Rig {
         self.operator_reply.take().expect("a reply")
     }
 
+    /// Tells the shard how much of the WAL a full disk has left. `None` frees the disk.
+    pub fn set_disk(&mut self, left_bytes: Option<u64>) {
+        let room = WalDone::Room { is_there: left_bytes.is_none(), left_bytes: left_bytes.unwrap_or(0) };
+        self.shard.handle_wal(self.now, room);
+        self.run();
+    }
+
     /// Loses every connection and every frame that is not durable, and recovers.
     pub fn crash(&mut self) {
         self.frames.truncate(self.durable_count);

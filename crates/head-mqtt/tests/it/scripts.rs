@@ -12,6 +12,7 @@
 //! a refused CODE PACKET        the server closes, in MQTT 5 after CONNACK
 //! a drops                      the socket ends
 //! wait MS, stall, sync, crash  moves the clock; stops or resumes the disk; loses all that is not durable
+//! fill, free                   the disk becomes full, or has room again
 //! ```
 //! Text in `[brackets]` applies to MQTT 5 only, and text in `(parentheses)` to MQTT 3 only. A case fails if a client
 //! receives a packet that the script does not expect. No tool rewrites the expectations.
@@ -38,7 +39,7 @@ macro_rules! scripts {
     };
 }
 
-scripts!(connecting, sessions, wills, publishing, delivering, subscribing, retained, shared, rights, malformed);
+scripts!(connecting, sessions, wills, publishing, delivering, subscribing, retained, shared, rights, malformed, full);
 
 #[test]
 fn every_normative_statement_has_a_test_or_a_reason() {
@@ -102,6 +103,8 @@ impl Step<'_> {
             [] => {}
             ["wait", ms] => rig.wait(ms.parse().unwrap()),
             [disk @ ("stall" | "sync")] => rig.is_stalled = disk == "stall",
+            ["fill"] => rig.set_disk(Some(1 << 20)),
+            ["free"] => rig.set_disk(None),
             ["crash"] => rig.crash(),
             ["level", level] => rig.level = level.parse().unwrap(),
             ["set", name, value] => *rig = Rig::new(rig.level, settings_with(name, value)),

@@ -216,11 +216,15 @@ impl Coordinator for Registry {
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {
-        matches!(input.first(), Some(&(1 | verbs::QUERY)))
+        input.first() == Some(&(verbs::Need::Nothing as u8)) || self.is_query(input)
     }
 
     fn is_query(&self, input: &Bytes) -> bool {
-        input.first() == Some(&verbs::QUERY)
+        input.first() == Some(&(verbs::Need::Query as u8))
+    }
+
+    fn serves_consumers(&self, input: &Bytes) -> bool {
+        input.first() == Some(&(verbs::Need::ConsumersRoom as u8))
     }
 
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

@@ -2,7 +2,7 @@
 //! The requests to the coordinator, and the envelope of requests, answers and half messages.
 //!
 //! ```text
-//! envelope: JSON | line feed | attachment        request: 1 if the verb stores nothing, else 0 | envelope
+//! envelope: JSON | line feed | attachment        request: the verb's `Need` u8 | envelope
 //! ```
 //! JSON as written here contains no line feed. The attachment is a record batch or a client's answer.
 
@@ -163,26 +163,30 @@ pub struct Half {
     pub sender: Option<String>,
 }
 
-/// Marks a verb that changes nothing, and whose answer may be large.
-pub(super) const QUERY: u8 = 2;
+/// The room that a verb needs in the log. On a full disk, consumers can still join, read and commit.
+pub(super) enum Need {
+    Room,
+    Nothing,
+    /// The verb changes nothing at all, and its answer may be large.
+    Query,
+    ConsumersRoom,
+}
 
 impl Verb {
-    /// Verbs that store nothing are served on a full disk too, so consumers can still join and read.
-    fn stores(&self) -> bool {
-        matches!(
-            self,
-            Verb::AutoCreateGroup { .. }
-                | Verb::PutGroup { .. }
-                | Verb::DeleteGroup { .. }
-                | Verb::PutTerms { .. }
-                | Verb::Commit(_)
-                | Verb::Reset { .. }
-                | Verb::Prepare(_)
-                | Verb::Decide { .. }
-                | Verb::Tune(_)
-                | Verb::PutValue { .. }
-                | Verb::Purge
-        )
+    fn need(&self) -> Need {
+        match self {
+            Verb::AutoCreateGroup { .. } | Verb::PutTerms { .. } | Verb::Commit(_) => Need::ConsumersRoom,
+            Verb::PutGroup { .. }
+            | Verb::DeleteGroup { .. }
+            | Verb::Reset { .. }
+            | Verb::Prepare(_)
+            | Verb::Decide { .. }
+            | Verb::Tune(_)
+            | Verb::PutValue { .. }
+            | Verb::Purge => Need::Room,
+            _ if self.is_query() => Need::Query,
+            _ => Need::Nothing,
+        }
     }
 
     fn is_query(&self) -> bool {
@@ -193,9 +197,9 @@ impl Verb {
         )
     }
 
-    /// The input of a [`Command::Coordinator`]. The first byte is 0 for a verb that stores, [`QUERY`], or else 1.
+    /// The input of a [`Command::Coordinator`].
     pub fn encode(&self, attachment: &[u8]) -> Bytes {
-        seal_after(vec![if self.is_query() { QUERY } else { u8::from(!self.stores()) }], self, attachment)
+        seal_after(vec![self.need() as u8], self, attachment)
     }
 }
 

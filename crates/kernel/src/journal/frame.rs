@@ -39,6 +39,8 @@ pub(super) struct OpenFrame {
     group_depth: u32,
     /// The WAL has offered another write since the last frame was closed.
     pub(super) is_awaited: bool,
+    /// On a full disk, the frame closes at this monotonic time at the latest.
+    pub(super) gathers_until_us: Option<u64>,
 }
 
 impl OpenFrame {
@@ -203,7 +205,7 @@ impl Journal {
         let mut body = std::mem::take(&mut self.frame.body);
         assert!(body.len() <= FRAME_BODY_BYTES_MAX, "a group of entries is bounded before it is logged");
         self.frame.last_bytes = body.len();
-        self.frame.is_awaited = false;
+        (self.frame.is_awaited, self.frame.gathers_until_us) = (false, None);
         // The body stays in memory until it is spilled, so limit its unused capacity to a quarter.
         if body.capacity() - body.len() > body.len() / 4 + PAGE_BYTES {
             body.shrink_to_fit();

@@ -25,6 +25,7 @@ mod drops;
 mod find_line;
 mod finds;
 mod frame;
+mod full_disk;
 mod known;
 mod ledgers;
 mod load;
@@ -98,6 +99,8 @@ pub(crate) struct Journal {
     failed: bool,
     /// The log's storage is full. The little room left in the log is kept for entries that free space.
     is_log_short: bool,
+    /// While the log is short, consumers may fill the tail up to this size.
+    short_tail_bytes_max: u64,
     drops: DropCounters,
     /// The first passing cause for which a part has refused the current command.
     refusal: Cell<Option<Refusal>>,
@@ -179,7 +182,7 @@ impl Journal {
         match done {
             WalDone::Durable { through } => self.durable(through),
             WalDone::Failed(error) => self.fail(error),
-            WalDone::Room { is_there } => self.is_log_short = !is_there,
+            WalDone::Room { is_there, left_bytes } => self.set_log_room(is_there, left_bytes),
             WalDone::Lent { slots } => self.slots_lent(&slots),
             WalDone::Free => self.frame.is_awaited = true,
             WalDone::SpillWanted => self.spill.request(),
@@ -194,7 +197,7 @@ impl Journal {
         // A spill also trims the log, which frees log space on a full disk.
         let is_wanted = self.is_log_short || is_room_wanted;
         // A spill cuts at the last closed frame.
-        if !self.may_hold_frame() || self.spill_is_due(is_wanted) {
+        if !(self.may_hold_frame() || self.gathers_frame(now)) || self.spill_is_due(is_wanted) {
             self.close_frame();
         }
         if !self.failed {

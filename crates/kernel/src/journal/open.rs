@@ -115,6 +115,7 @@ pub(crate) fn open(
         effects: VecDeque::<Effect>::new(),
         failed: false,
         is_log_short: false,
+        short_tail_bytes_max: 0,
         drops: Default::default(),
         refusal: Default::default(),
         figures: ShardFigures::default(),

@@ -102,6 +102,11 @@ impl Release {
         self.closed.is_empty() && self.waiting.is_empty()
     }
 
+    /// True if an effect waits for this frame.
+    pub(super) fn waits_for(&self, lsn: Lsn) -> bool {
+        self.waiting.back().is_some_and(|last| last.after >= lsn)
+    }
+
     /// True if the WAL has a frame that is not durable yet.
     pub(super) fn is_log_busy(&self) -> bool {
         !self.closed.is_empty()

@@ -35,6 +35,8 @@ pub(crate) enum Timer {
     SpillRetry,
     ReserveRetry,
     ReadAhead,
+    /// Causes a drain, whose end closes a gathering frame.
+    Gather,
     Borrower(Alarm),
 }
 
@@ -78,6 +80,7 @@ impl Journal {
                 Timer::SpillRetry => self.spill_retry(),
                 Timer::ReserveRetry => self.reserve_retry(now),
                 Timer::ReadAhead => self.expire_ahead(now),
+                Timer::Gather => {}
                 Timer::Borrower(alarm) => alarms.push(alarm),
             }
         }

@@ -662,6 +662,20 @@ impl Ledger {
         Some(grant)
     }
 
+    /// Grants a record that the queue does not hold. Settling its handle has no effect. Without credit, the consumer
+    /// `last` gets the record, so that a batch passes whole.
+    pub fn pass(&mut self, bytes: u32, last: Option<ConsumerId>) -> Option<Grant> {
+        let consumer = self.turn().or(last)?;
+        let consumers = &mut self.busy.as_mut()?.consumers;
+        let Attach { holder, no_ack, .. } = consumers.get(consumer)?.attach;
+        consumers.given(consumer, bytes);
+        if !no_ack {
+            consumers.ended(consumer, bytes);
+        }
+        let handle = Handle { lane: 0, key: u64::MAX, number: 0 };
+        Some(Grant { consumer: Some(consumer), holder, handle, bytes, no_ack: true, redelivered: false, failures: 0 })
+    }
+
     /// Takes a ready key, renews the delivery watermark if necessary, and builds the grant.
     fn lease_out(&mut self, priority: u8, key: u64, bytes: u32, holder: HolderId, out: &mut Vec<Outcome>) -> Grant {
         let lane = self.lane_mut(priority);

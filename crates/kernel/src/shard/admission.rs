@@ -285,6 +285,15 @@ impl Gate {
         }
     }
 
+    pub(super) fn has_parked(&self, holder: HolderId) -> bool {
+        self.line.senders.share(holder).bytes > 0
+    }
+
+    /// True if the command would overtake a refused record of its holder.
+    pub(super) fn is_fenced(&self, holder: HolderId, command: &Command) -> bool {
+        self.line.senders.fence(holder, command).is_some()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.line.is_empty()
     }

@@ -7,7 +7,7 @@
 
 use crate::backpressure::{Refusal, batch_bytes};
 use crate::command::{Command, Ctx};
-use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, PaidBy};
+use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, LogRoom, PaidBy};
 use crate::drops::Dropped;
 use crate::error::CoordinatorError;
 use crate::format::v1::entry::{self, Entry};
@@ -47,16 +47,19 @@ struct Chain {
 impl CoordinatorOps<'_> {
     pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &Bytes) {
         let has_room = self.journal.has_room_for_notes();
+        let has_consumer_room = self.journal.has_room_for_consumers();
         let has_failed = self.journal.has_failed();
         let room = self.journal.coordinator_room(ctx, which);
         let error = match self.journal.coordinator(which) {
             Some(machine) if !machine.permits(ctx, input) => CoordinatorError::Denied,
             _ if has_failed => CoordinatorError::LogFailed,
             None => CoordinatorError::NotFound,
-            Some(machine) if !has_room && !machine.only_reads(input) => match self.journal.note_no_room() {
-                true => CoordinatorError::StorageFull,
-                false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
-            },
+            Some(machine) if !has_room && !needs_no_more(machine, input, has_consumer_room) => {
+                match self.journal.note_no_room() {
+                    true => CoordinatorError::StorageFull,
+                    false => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+                }
+            }
             Some(machine) => {
                 let checks_room = machine.set_room(&room);
                 let mut decision = machine.handle(now, ctx, ticket, input);
@@ -118,6 +121,20 @@ impl CoordinatorOps<'_> {
         for (key, bytes, payer) in volatile.collect::<Vec<_>>() {
             self.journal.charge_volatile(which, key, bytes, payer);
         }
+    }
+
+    /// True if a request is served although the disk is full.
+    pub(super) fn passes_full_disk(&mut self, which: u8, input: &Bytes) -> bool {
+        let has_consumer_room = self.journal.has_room_for_consumers();
+        self.journal.coordinator(which).is_some_and(|machine| needs_no_more(machine, input, has_consumer_room))
+    }
+
+    /// Tells every coordinator the room in the log.
+    pub(super) fn set_log_room(&mut self, now: Now, room: LogRoom) {
+        self.ask_each(now, |machine| {
+            machine.set_log_room(room);
+            None
+        });
     }
 
     /// Logs a decision, its acts and the decisions that follow from the acts in a single frame.
@@ -225,6 +242,11 @@ impl CoordinatorOps<'_> {
             }
         }
     }
+}
+
+/// True if a request needs no room beyond the room of consumers.
+fn needs_no_more(machine: &dyn Coordinator, input: &Bytes, has_consumer_room: bool) -> bool {
+    machine.only_reads(input) || (has_consumer_room && machine.serves_consumers(input))
 }
 
 /// The size of a decision without its framing. A large decision starts a new frame.

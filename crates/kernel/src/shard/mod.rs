@@ -35,7 +35,7 @@ use crate::auth::Access;
 use crate::backpressure::{Parked, Refusal, Stream};
 use crate::catalog::Catalog;
 use crate::command::{Command, Condition, Ctx};
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Coordinator, LogRoom};
 use crate::effect::Effect;
 use crate::journal::{self, Alarm, Journal, Reservation, Starved};
 use crate::log::read::VerifiedBlocks;
@@ -67,6 +67,8 @@ pub struct Shard {
     inbox: Inbox,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
+    /// The room in the log, as the coordinators know it.
+    log_room: LogRoom,
 }
 
 impl Shard {
@@ -88,6 +90,7 @@ impl Shard {
             placements: Placements::default(),
             inbox: Inbox::default(),
             is_quiescing: false,
+            log_room: LogRoom::Ample,
             journal,
         };
         shard.queues().start_queues(now);
@@ -157,9 +160,13 @@ impl Shard {
         }
         match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {
             Verdict::Pass => self.carry_out(now, ctx, ticket, command),
+            Verdict::Park { .. } if self.passes_line(ctx, &command) => self.carry_out(now, ctx, ticket, command),
             Verdict::Park { due_us } => {
                 self.gate.park(&mut self.journal, ctx, ticket, command, due_us);
                 self.gate.set_alarm(now, &mut self.journal);
+            }
+            Verdict::Refuse(Refusal::StorageFull) if self.passes_full_disk(ctx, &command) => {
+                self.carry_out(now, ctx, ticket, command);
             }
             Verdict::Refuse(refusal) => self.refuse(ctx, ticket, &command, refusal),
         }
@@ -177,6 +184,23 @@ impl Shard {
         if let Some(stream) = stream {
             let after = coordinator.map_or(Lsn(0), |which| self.journal.coordinator_depends_on(which, Lsn(0)));
             self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, after);
+        }
+    }
+
+    /// True if a publish need not wait for a spill: it reaches only volatile queues, and overtakes nothing.
+    fn passes_line(&mut self, ctx: &Ctx, command: &Command) -> bool {
+        let Command::Route(route) = command else { return false };
+        !self.gate.has_parked(ctx.holder) && self.queues().is_volatile(ctx, route)
+    }
+
+    /// True if a command with records stores none of them, or belongs to a consumer.
+    fn passes_full_disk(&mut self, ctx: &Ctx, command: &Command) -> bool {
+        match command {
+            Command::Route(route) if !route.is_expendable && self.gate.is_fenced(ctx.holder, command) => false,
+            Command::Route(route) => self.queues().stores_nothing(ctx, route),
+            Command::Atomic(atomic) => self.queues().commit_passes_full_disk(ctx, atomic),
+            Command::PublishVia { which, input } => self.coordinators().passes_full_disk(*which, input),
+            _ => false,
         }
     }
 
@@ -258,6 +282,9 @@ impl Shard {
         {
             match refusal {
                 None => self.carry_out(now, &ctx, ticket, command),
+                Some(Refusal::StorageFull) if self.passes_full_disk(&ctx, &command) => {
+                    self.carry_out(now, &ctx, ticket, command);
+                }
                 Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
             }
         }
@@ -367,6 +394,10 @@ impl Shard {
             self.journal.forget_surplus();
             self.leases(now).serve();
             self.queues().dispatch(now);
+        }
+        let log_room = self.journal.log_room();
+        if std::mem::replace(&mut self.log_room, log_room) != log_room {
+            self.coordinators().set_log_room(now, log_room);
         }
         self.placements().publish_catalog();
         self.journal.report_declared_bytes();

@@ -14,6 +14,7 @@ mod fanout_check;
 mod faults;
 mod feeds;
 mod finds;
+mod full_disk;
 mod hand_over;
 mod leases;
 mod leftovers;

@@ -423,7 +423,7 @@ impl System {
     /// Makes every WAL report whether it has space.
     pub fn tell_room(&mut self, is_there: bool) {
         for index in 0..self.members.len() {
-            self.members[index].shard.handle_wal(self.now, WalDone::Room { is_there });
+            self.members[index].shard.handle_wal(self.now, WalDone::Room { is_there, left_bytes: 0 });
             self.drain(index);
         }
     }

@@ -220,11 +220,11 @@ impl Lane {
                     self.failed = true;
                     self.appended.clear();
                 }
-                WalDone::Room { is_there: false } => {
+                WalDone::Room { is_there: false, .. } => {
                     tracing::warn!(shard = %self.shard, "no disk space for another WAL slot; publishes are refused \
                         until space is freed");
                 }
-                WalDone::Room { is_there: true } => {
+                WalDone::Room { is_there: true, .. } => {
                     tracing::info!(shard = %self.shard, "the WAL has disk space again");
                 }
                 WalDone::Lent { .. } | WalDone::Free | WalDone::SpillWanted => {}

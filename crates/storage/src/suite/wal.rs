@@ -320,7 +320,7 @@ fn a_full_wal_reports_early_and_resumes_with_space<M: WalBackEnd>(back_end: &mut
         for _ in 0..100 {
             match wal.poll_done() {
                 Some(WalDone::Durable { through }) => *durable = through.0,
-                Some(WalDone::Room { is_there }) => {
+                Some(WalDone::Room { is_there, .. }) => {
                     assert_ne!(is_there, *room, "told twice");
                     *room = is_there;
                 }

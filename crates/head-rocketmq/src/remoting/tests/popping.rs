@@ -96,3 +96,19 @@ fn a_group_keeps_its_position_when_it_changes_between_pull_and_pop() {
     world.ok(on_lease(ACK, &popped, ""));
     assert_eq!(world.ok(request(14, "")).fields.number("offset"), Ok(2));
 }
+
+#[test]
+fn on_a_full_disk_a_new_group_joins_pulls_commits_pops_and_acknowledges() {
+    let mut world = World::new();
+    world.ok(send("a", "", ""));
+    world.shards.fill_disk();
+    assert_eq!(world.call(0, send("b", "", "")).code, code::SERVICE_NOT_AVAILABLE);
+    world.ok(heartbeat("a"));
+    assert_eq!(world.stored("consumerGroup=new"), "a");
+    world.ok(request(15, "consumerGroup=new commitOffset=1"));
+    assert_eq!(field(&world.ok(request(14, "consumerGroup=new")), "offset"), "1");
+    let popped = world.ok(pop(""));
+    assert_eq!(bodies(&popped), "a");
+    world.ok(on_lease(ACK, &popped, ""));
+    assert_eq!(field(&world.ok(request(14, "")), "offset"), "1");
+}

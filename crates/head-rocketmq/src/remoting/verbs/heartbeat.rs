@@ -148,7 +148,11 @@ async fn prepare_group(call: &Call, group: &str, consumer: &Consumer) -> Result<
     if consumer.is_broadcast && !settings.consume_broadcast_enable {
         return Err(Error::Denied(format!("the consumer group[{group}] can not consume by broadcast way")));
     }
-    call.broker.own_topic(&format!("{RETRY_PREFIX}{group}")).await.map(drop)
+    match call.broker.own_topic(&format!("{RETRY_PREFIX}{group}")).await {
+        // A full disk takes no retries anyway, and a later heartbeat creates their topic.
+        Ok(_) | Err(Error::StorageFull) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 fn read_client(call: &Call) -> Result<Client, Error> {

@@ -186,7 +186,7 @@ impl LeaseOps<'_> {
                 return Ok(());
             }
         }
-        if !self.journal.has_room_for_notes() {
+        if !self.journal.has_room_for_consumers() {
             return Err(Stall::Yield);
         }
         for target in targets {

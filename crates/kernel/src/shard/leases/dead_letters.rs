@@ -37,7 +37,7 @@ impl LeaseOps<'_> {
             self.settle_dead(id, group, stored);
             return Ok(true);
         };
-        if !self.journal.has_room_for_notes() {
+        if !self.journal.has_room_for_consumers() {
             return Err(Stall::Yield);
         }
         let namespace = self.partition(id).map(|partition| super::owner(partition).0);
@@ -63,7 +63,10 @@ impl LeaseOps<'_> {
     }
 
     fn accepts(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: &Batch) -> bool {
-        if self.journal.takes_no_publishes() || batch.bytes().len() > BATCH_BYTES_MAX {
+        if self.journal.takes_no_publishes()
+            || !self.journal.has_room_for_notes()
+            || batch.bytes().len() > BATCH_BYTES_MAX
+        {
             return false;
         }
         if to.shard != self.journal.config().shard {

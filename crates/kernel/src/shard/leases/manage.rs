@@ -89,7 +89,7 @@ impl LeaseOps<'_> {
         if !exists && is_unfit_queue(partition) {
             return Err(LeaseError::Unsupported);
         }
-        if !self.journal.has_room_for_notes() {
+        if !self.journal.has_room_for_consumers() {
             return Err(LeaseError::Overloaded);
         }
         if !exists {

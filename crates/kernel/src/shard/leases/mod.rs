@@ -69,7 +69,7 @@ impl Leases {
 
     /// The time of the next turn, in monotonic microseconds.
     pub(super) fn poll_timeout(&self, journal: &Journal) -> Option<u64> {
-        if self.waiting.has_turns() && journal.has_room_for_notes() {
+        if self.waiting.has_turns() && journal.has_room_for_consumers() {
             return Some(0);
         }
         self.waiting.first_deadline().map(|(deadline_us, _)| deadline_us)
@@ -109,7 +109,7 @@ impl LeaseOps<'_> {
     }
 
     fn may_continue(&self) -> bool {
-        self.steps_left > 0 && self.journal.has_room_for_notes()
+        self.steps_left > 0 && self.journal.has_room_for_consumers()
     }
 
     /// Answers a holder's waiting polls without records: all polls, or only the polls with this number.
@@ -174,7 +174,7 @@ impl LeaseOps<'_> {
                 self.answer(&job, reply);
             }
             Err(_) if self.now.mono_us >= job.overdue_us() => {
-                let error = (!self.journal.has_room_for_notes()).then_some(LeaseError::Overloaded);
+                let error = (!self.journal.has_room_for_consumers()).then_some(LeaseError::Overloaded);
                 self.give_up(job, error);
             }
             Err(wait) if self.leases.waiting.has_room_for(&job) && self.start_read(wait) => {

@@ -39,7 +39,7 @@ impl LeaseOps<'_> {
         results: &mut Resolved,
         unreadable: &BTreeSet<PartitionId>,
     ) -> Result<Reply, Wait> {
-        if matches!(resolve.how, Resolution::Extend { .. }) && !self.journal.has_room_for_notes() {
+        if matches!(resolve.how, Resolution::Extend { .. }) && !self.journal.has_room_for_consumers() {
             return Err(Wait::Stalled(Stall::Yield));
         }
         for (id, receipts) in by_partition(&resolve.receipts[results.len()..]) {

@@ -20,6 +20,7 @@
 //! If all copies together exceed one frame, they span several frames. A crash in between can then duplicate the dead
 //! letter.
 
+use crate::coordinator::LogRoom;
 use crate::drops::{DropReason, Dropped};
 use crate::journal::RecordBytes;
 use crate::origin::Origin;
@@ -46,6 +47,7 @@ const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 
 /// Retry delay when the destination has no space.
 const ROOM_AGAIN_MS: u64 = 10;
+const DISK_AGAIN_MS: u64 = 1_000;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]
@@ -108,8 +110,14 @@ impl QueueOps<'_> {
     pub(super) fn send_dead_letters(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
         let mut is_any = false;
         while let Some((handle, why)) = self.queues.leaving.next(id) {
-            if *records_left == 0 || !self.can_deliver() {
+            if *records_left == 0 {
                 return true;
+            }
+            // A copy must not take the room that a full disk keeps for consumers.
+            if !self.journal.has_room_for_notes() {
+                let again_ms = if self.journal.is_storage_full() { DISK_AGAIN_MS } else { ROOM_AGAIN_MS };
+                self.set_queue_timer(id, now.mono_us_after_ms(again_ms));
+                return false;
             }
             let Some(QueueWithRecords { queue_records, .. }) = self.queue_with_records(id) else {
                 self.queues.leaving.remove(id);
@@ -311,7 +319,9 @@ impl QueueOps<'_> {
     /// Dead-letters the publishes that full queues rejected, if their overflow policy asks for that.
     pub(super) fn send_refused(&mut self, now: Now) {
         while let Some((id, batch, origin)) = self.queues.refused.pop_front() {
-            let Some(live) = self.queue(id) else { continue };
+            let Some(live) = self.queue(id).filter(|_| self.journal.log_room() != LogRoom::ForConsumers) else {
+                continue;
+            };
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));

@@ -10,7 +10,7 @@
 //!
 //! Bounds: `TURN_RECORDS_MAX` records per turn and `DRAIN_RECORDS_MAX` per drain; a queue with more gets another turn.
 //! Each delivery and disk read needs fetch memory (`purse.rs`).
-//! Nothing is dispatched while the WAL is full. A queue whose next record is unreadable stalls and retries every
+//! No durable queue dispatches while the WAL is full. A queue whose next record is unreadable stalls and retries every
 //! `READ_AGAIN_MS`, so no record is silently skipped.
 
 use crate::drops::DropReason;
@@ -68,7 +68,7 @@ impl QueueOps<'_> {
         while !self.queues.turns.is_empty() {
             for _ in 0..self.queues.turns.len() {
                 let Some(id) = self.queues.turns.pop_front() else { break };
-                let has_more = if can_deliver && records_left > 0 {
+                let has_more = if (can_deliver || id.0 >= VOLATILE_FROM) && records_left > 0 {
                     self.turn(now, id, &mut records_left)
                 } else {
                     self.log_decided(id);
@@ -222,7 +222,7 @@ impl QueueOps<'_> {
         has_more
     }
 
-    fn delivery(&self, queue: PartitionId, grant: &Grant, found: &FoundRecord) -> Delivery {
+    pub(super) fn delivery(&self, queue: PartitionId, grant: &Grant, found: &FoundRecord) -> Delivery {
         Delivery {
             consumer: grant
                 .consumer

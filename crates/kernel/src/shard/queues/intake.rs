@@ -5,7 +5,7 @@
 //! Must not know: consumers.
 //!
 //! Publishes to queues pass the same admission control (`backpressure/`) as log publishes and wait when the tail is
-//! full. A direct publish to one volatile queue never waits.
+//! full. A publish to volatile queues alone waits only behind its own sender, and a full disk does not refuse it.
 
 use crate::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::command::{Ctx, Origin};
@@ -155,6 +155,27 @@ impl QueueOps<'_> {
         Ok(Plan { queues, batch, origin, priority, chosen, is_expendable, held: None })
     }
 
+    /// True if a publish reaches only volatile queues.
+    pub(in crate::shard) fn is_volatile(&mut self, ctx: &Ctx, route: &Route) -> bool {
+        let Route { topic, keys, attributes, delay_ms: None, partition: None, .. } = route else { return false };
+        let queues = self.destinations_of(ctx.namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref());
+        queues.is_ok_and(|queues| queues.iter().all(|id| id.0 >= VOLATILE_FROM))
+    }
+
+    /// True if a publish puts nothing into the log while the disk is full.
+    pub(in crate::shard) fn stores_nothing(&mut self, ctx: &Ctx, route: &Route) -> bool {
+        (route.is_expendable && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
+    }
+
+    /// A consumer's group only settles, or moves the settled records into named queues.
+    pub(in crate::shard) fn commit_passes_full_disk(&mut self, ctx: &Ctx, atomic: &Atomic) -> bool {
+        let settled: usize = atomic.settles.iter().map(|settle| settle.leases.len()).sum();
+        let routed: usize = atomic.routes.iter().map(|route| route.batch.header().record_count as usize).sum();
+        let is_move = routed <= settled && atomic.routes.iter().all(|route| route.topic.is_empty());
+        (is_move && self.journal.has_room_for_notes() && !self.journal.takes_no_publishes())
+            || (self.journal.has_room_for_consumers() && atomic.routes.iter().all(|one| self.stores_nothing(ctx, one)))
+    }
+
     /// Executes a plan. The caller has reserved space in one frame.
     pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
@@ -189,8 +210,10 @@ impl QueueOps<'_> {
         }
         let has_it = |id: &PartitionId| is_shared && shares.binary_search_by_key(id, |(shared, ..)| *shared).is_ok();
         for id in queues.iter().filter(|id| !has_it(id)) {
-            let intake = self.queue(*id).map_or(Intake::Append, |live| self.intake_of(live, incoming));
+            let intake = self.queue(*id).map_or_else(|| self.storing(incoming), |live| self.intake_of(live, incoming));
+            let intake = if intake == Intake::Pass { self.pass(*id, incoming) } else { intake };
             let (refused, lsn) = match intake {
+                Intake::Pass => (0, Lsn(0)),
                 Intake::Append => self.append_to_queue(now, *id, incoming).map_or((count, Lsn(0)), |lsn| (0, lsn)),
                 Intake::Offer => self.offer(now, *id, incoming, when_full),
                 Intake::Shed(reason) => {
@@ -347,6 +370,6 @@ impl QueueOps<'_> {
     }
 }
 
-fn published(batch: &Batch) -> Flow {
+pub(super) fn published(batch: &Batch) -> Flow {
     Flow { published: batch.header().record_count as u64, ..Flow::default() }
 }

@@ -154,7 +154,9 @@ impl Queues {
 
     /// A queue has a turn that it can take now, or a wide publish has another slice.
     pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
-        (self.turns.len() + self.postponed.len() > 0 && can_deliver(journal)) || !self.fanouts.is_empty()
+        let has_volatile = || self.turns.iter().any(|id| id.0 >= VOLATILE_FROM);
+        (self.turns.len() + self.postponed.len() > 0 && (can_deliver(journal) || has_volatile()))
+            || !self.fanouts.is_empty()
     }
 
     /// The memory that counts against `ShardConfig::volatile_bytes_max`, on all shards of the node.
@@ -562,7 +564,7 @@ fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), Queue
     }
 }
 
-/// Deliveries are logged, so consumers get records only while the log has room.
+/// The deliveries of durable queues are logged, so their consumers get records only while the log has room.
 fn can_deliver(journal: &Journal) -> bool {
-    !journal.has_failed() && journal.has_room_for_notes()
+    !journal.has_failed() && journal.has_room_for_consumers()
 }

@@ -44,6 +44,14 @@ pub(super) struct FoundRecord {
 }
 
 impl FoundRecord {
+    /// A record that passes a queue without being stored.
+    pub(super) fn unstored(record: &batch::Record<'_>, fields: Bytes, origin: Origin) -> FoundRecord {
+        let value_bytes = record.value.map_or(0, <[u8]>::len) as u32;
+        let span =
+            RecordSpan { fields: 0..0, timestamp_ms: record.timestamp_ms, value_bytes, times: Times::of(record) };
+        span.found(RecordBytes::Here(fields), origin, Lsn(0), 0)
+    }
+
     pub(super) fn place(mut self) -> RecordPlace {
         // A slice would keep the whole read alive, while the consumer pays only for the record.
         if self.is_cached

@@ -11,7 +11,7 @@ use crate::auth::{Action, Principal};
 use crate::command::Ctx;
 use crate::footprint::Footprint;
 use crate::queue::{
-    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, QueueError, RoutedTopic,
+    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Lifetime, QueueError, RoutedTopic,
     RoutedTopicSettings,
 };
 use crate::routing::{BindError, Binding, Destination, Kind, Message, RouteError, Set, Value};
@@ -94,7 +94,10 @@ impl QueueOps<'_> {
         if self.journal.state().routes.len() >= ROUTED_TOPICS_MAX {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
-        self.has_room_for_queues()?;
+        // A namespace has few given topics, and its first consumer may need them.
+        if settings.life == Lifetime::Durable && !(is_given && self.journal.has_room_for_consumers()) {
+            self.has_room_for_queues()?;
+        }
         let routed_topic =
             Arc::new(RoutedTopic { id, name, settings, owner: ctx.user().filter(|_| !is_given).cloned() });
         if !is_given {
@@ -174,7 +177,9 @@ impl QueueOps<'_> {
             return Ok((0, self.journal.state().routes.last_lsn));
         }
         let number = router.number_next();
-        self.has_room_for_queues()?;
+        if self.journal.state().routes.binding_survives(source.id, destination) {
+            self.has_room_for_queues()?;
+        }
         let user = ctx.user().cloned();
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };

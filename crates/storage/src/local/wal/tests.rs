@@ -418,7 +418,7 @@ fn no_space_for_a_fresh_slot_makes_appends_wait_and_poisons_nothing() {
     while let Some(done) = wal.poll_done() {
         match done {
             WalDone::Durable { through } => durable = through.0,
-            WalDone::Room { is_there: false } => told += 1,
+            WalDone::Room { is_there: false, .. } => told += 1,
             other => panic!("{other:?}"),
         }
     }
@@ -433,13 +433,13 @@ fn no_space_for_a_fresh_slot_makes_appends_wait_and_poisons_nothing() {
         assert!(wal.prepare_step() || wal.figures().staged_frames == 0);
         match wal.poll_done() {
             Some(WalDone::Durable { through }) => durable = through.0,
-            Some(WalDone::Room { is_there: true }) => told -= 1,
+            Some(WalDone::Room { is_there: true, .. }) => told -= 1,
             Some(other) => panic!("{other:?}"),
             None => {}
         }
     }
     prepare_all(&mut wal);
-    assert!(wal.poll_done() == Some(WalDone::Room { is_there: true }) || told == 0);
+    assert!(wal.poll_done() == Some(WalDone::Room { is_there: true, left_bytes: 0 }) || told == 0);
     disk.cut_power(|_| 0);
     check(&open(&disk, 1).1, 1, 30, 6000);
 }
@@ -762,7 +762,7 @@ fn slots_can_be_prepared_elsewhere() {
     wal.preparation_fails(StorageError::NoSpace { name: "slot".into() });
     assert_eq!(wal.poll_done(), None);
     let (mut last, mut done) = (prepared, None);
-    while done != Some(WalDone::Room { is_there: false }) {
+    while !matches!(done, Some(WalDone::Room { is_there: false, .. })) {
         assert!(matches!(done, None | Some(WalDone::Durable { .. })), "{done:?}");
         last += 1;
         append(&mut wal, last, 5000);
@@ -774,7 +774,7 @@ fn slots_can_be_prepared_elsewhere() {
     assert_eq!((wal.poll_done(), wal.durable()), (None, Lsn(last)));
     while !preparation.step(&mut elsewhere).unwrap() {}
     wal.give_preparation(preparation);
-    assert_eq!(wal.poll_done(), Some(WalDone::Room { is_there: true }));
+    assert_eq!(wal.poll_done(), Some(WalDone::Room { is_there: true, left_bytes: 0 }));
 }
 
 /// Checks that lent slots hold each body at the reported position.

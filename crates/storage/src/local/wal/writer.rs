@@ -44,7 +44,9 @@ impl<D: Disk> LocalWal<D> {
             let is_there = self.free_slot(PAGE).is_some() && !self.waiting_for_slot();
             if is_there == self.told_no_room {
                 self.told_no_room = !is_there;
-                self.done.push_back(WalDone::Room { is_there });
+                let active = self.slots.get(self.active as usize).filter(|_| !is_there);
+                let left_bytes = active.map_or(0, |slot| slot.bytes.saturating_sub(self.write_at + self.staged_bytes));
+                self.done.push_back(WalDone::Room { is_there, left_bytes });
             }
         }
     }
