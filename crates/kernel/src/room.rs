@@ -88,6 +88,7 @@ impl Left {
 
 impl Default for Room {
     fn default() -> Room {
+        // Unchecked: a room's principal only names the client in log lines.
         let (principal, owned) = (Principal::System, Owned::default());
         Room { principal, owned, left: Left::ALL, left_for_messages: Left::ALL, stored: None }
     }

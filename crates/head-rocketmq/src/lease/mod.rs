@@ -186,6 +186,7 @@ impl Broker {
 
     fn existing_dead_letters(&self, group: &str, origin: &Topic) -> Option<DeadLetters> {
         let (catalog, name) = (self.catalog(), format!("{DEAD_LETTER_PREFIX}{group}"));
+        // Unchecked: the broker fills this topic itself, and the caller has asked about the group.
         Some(destination(*catalog.by_name(&self.ctx.as_system(), &name)?.partitions.first()?, origin))
     }
 

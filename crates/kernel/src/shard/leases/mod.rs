@@ -268,6 +268,7 @@ impl LeaseOps<'_> {
         let Some(hosted) = self.ledger(id, group) else { return 1 };
         let known = hosted.ledger.entries().len();
         let user = hosted.payer.as_ref().and_then(|payer| payer.user.as_deref());
+        // Unchecked: this only measures memory, and decides no right.
         let room = self.journal.ledger_room(Principal::System, hosted.payer.as_ref());
         if known > 0 && room.bytes() < ENTRY_BYTES {
             let outcome = "the group gets no further messages until its members settle some";
