@@ -37,8 +37,13 @@ impl Journal {
                 && (!self.is_log_short || self.tail_bytes() < self.short_tail_bytes_max))
     }
 
+    /// True if the disk is full, and the tail cannot stand in for the disk any more.
+    pub(crate) fn refuses_records(&self) -> bool {
+        self.takes_no_publishes() || (self.is_storage_full() && !self.has_room())
+    }
+
     pub(crate) fn log_room(&self) -> LogRoom {
-        match self.is_storage_full() {
+        match self.refuses_records() {
             false => LogRoom::Ample,
             true if self.has_room_for_notes() => LogRoom::Scarce,
             true => LogRoom::ForConsumers,

@@ -72,7 +72,7 @@ impl QueueOps<'_> {
                 ctx.refused(format_args!("topic {}", route.topic), Measure::StoredBytes.name(), full);
                 return Err(QueueError::Full(full));
             }
-            if self.journal.takes_no_publishes() || (self.journal.is_storage_full() && !self.journal.has_room()) {
+            if self.journal.refuses_records() {
                 return Err(QueueError::StorageFull);
             }
             self.has_room_for_queues()?;

@@ -7,7 +7,7 @@
 //! 2. Only QoS 1 repeats a message. All members of the share together count as one subscription.
 //! 3. First deliveries keep the order of each publisher and QoS. The share promises no order.
 //! 4. A refused message and a cancelled will reach nobody.
-//! 5. A will follows the end of its connection, and its delay.
+//! 5. A will follows the end of its connection, and its delay. Only a full disk can cost a will.
 
 use crate::scenarios::drive::Checked;
 use head_mqtt::wire::Qos;
@@ -64,6 +64,8 @@ struct Subscription {
 pub struct Judge {
     /// A broken link between nodes starts a will before the device's node notices. The connection must then close.
     pub links_may_break: bool,
+    /// A full disk cannot store a will. A crash or the client's return then ends that will.
+    pub wills_may_be_lost: bool,
     messages: Vec<Message>,
     subscriptions: BTreeMap<Reader, Subscription>,
 }
@@ -123,6 +125,14 @@ impl Judge {
         Err(format!("{why}: message {number} at device {device}, {message:?}"))
     }
 
+    /// Waives the wills that a full disk may have cost. The wills of open connections are owed again.
+    pub fn end_full_disk(&mut self) {
+        if std::mem::take(&mut self.wills_may_be_lost) {
+            let lost = self.messages.iter_mut().filter(|one| one.duty == Duty::Deliver && one.is_unseen_will());
+            lost.for_each(|will| will.duty = Duty::Unknown);
+        }
+    }
+
     /// Fails until the broker has done every known duty.
     pub fn check_complete(&self) -> Checked {
         for (number, message) in self.messages.iter().enumerate() {
@@ -136,6 +146,7 @@ impl Judge {
             let why = match (message.duty, self.subscriptions.iter().find(misses)) {
                 _ if is_open && message.is_seen => "was published, but its connection stays open".to_owned(),
                 _ if is_open => continue,
+                (Duty::Deliver, _) if self.wills_may_be_lost && message.is_unseen_will() => continue,
                 (Duty::Deliver, Some((reader, _))) => format!("is lost for {reader:?}"),
                 (Duty::Withhold, _) if message.is_seen => "was refused or cancelled, but delivered".to_owned(),
                 _ => continue,
@@ -143,6 +154,13 @@ impl Judge {
             return Err(format!("{noun} {number} {why}: {message:?}"));
         }
         Ok(())
+    }
+}
+
+impl Message {
+    /// True for the will of an ended connection that no device has received.
+    fn is_unseen_will(&self) -> bool {
+        matches!(self.kind, Kind::Will { due_us: Some(_) }) && !self.is_seen
     }
 }
 

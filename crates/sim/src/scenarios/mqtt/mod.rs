@@ -40,7 +40,9 @@ fn phases(crowd: &mut Crowd<Device>, plan: &[(usize, Planned<Step<Action>>)]) ->
     crowd.settle(is_settled)?;
     crowd.carry_out(plan)?;
     crowd.end_faults()?;
+    crowd.scene.judge.wills_may_be_lost = crowd.scene.world.sightings.count("disk full") > 0;
     crowd.settle(is_settled)?;
+    crowd.scene.judge.end_full_disk();
     for device in &mut crowd.clients[1..] {
         device.retire(&mut crowd.scene);
     }
