@@ -5,7 +5,7 @@
 //! outcome gets REQUEST_TIMED_OUT, the only code that clients read as "possibly done". Among equivalent codes, the one
 //! with the clearest message wins.
 
-use crate::wire::ErrorCode;
+use crate::wire::{ApiKey, ErrorCode};
 use kernel::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
     PublishError, ReadError, TrimError,
@@ -16,6 +16,19 @@ fn epoch(mismatch: &EpochMismatch) -> ErrorCode {
     match mismatch {
         EpochMismatch::Older { .. } => ErrorCode::FencedLeaderEpoch,
         EpochMismatch::Newer { .. } => ErrorCode::UnknownLeaderEpoch,
+    }
+}
+
+/// The setting behind an error code that means a limit. The kernel logs its own limits, with the topic's name.
+pub fn deciding_setting(key: ApiKey, error_code: i16) -> Option<&'static str> {
+    let is = |code: ErrorCode| code.number() == error_code;
+    match key {
+        ApiKey::JoinGroup if is(ErrorCode::GroupMaxSizeReached) => Some("kafka.group_members_max"),
+        ApiKey::JoinGroup if is(ErrorCode::InvalidSessionTimeout) => Some("kafka.group_session_timeout_ms_min or _max"),
+        ApiKey::JoinGroup | ApiKey::SyncGroup if is(ErrorCode::MessageTooLarge) => Some("size of a group member"),
+        ApiKey::OffsetCommit if is(ErrorCode::OffsetMetadataTooLarge) => Some("kafka.offset_metadata_bytes_max"),
+        ApiKey::OffsetCommit if is(ErrorCode::InvalidCommitOffsetSize) => Some("size of a group's offsets"),
+        _ => None,
     }
 }
 

@@ -525,6 +525,13 @@ impl Session {
         let queued = &mut self.queue[at];
         queued.state = State::Answered(pieces);
         self.has_served = true;
+        if let Some(setting) = crate::errors::deciding_setting(queued.key, error_code) {
+            self.charge.memory().refused(
+                queued.key.name(),
+                setting,
+                format_args!("refused with the code {error_code}"),
+            );
+        }
         self.served.push_back(Served {
             api: queued.key.name(),
             error_code: error_code.into(),

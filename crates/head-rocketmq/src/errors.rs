@@ -9,6 +9,11 @@ use kernel::queue::QueueError;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+pub const BODY_SETTING: &str = "rocketmq.body_bytes_max";
+pub const DELAY_SETTING: &str = "rocketmq.delay_ms_max";
+/// Stands for the fixed bounds on a client's unfinished work.
+pub const BUSY_SETTING: &str = "pending requests";
+
 /// The reason why a request failed. `Display` gives the text for the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Error {
@@ -47,6 +52,16 @@ impl Error {
     /// A shard answered with the reply of another command, which is a bug.
     pub fn unexpected() -> Error {
         Error::Failed("the kernel's reply does not match the command".to_owned())
+    }
+
+    /// The limit that the log names. `None` for a mistake, and for a limit that the kernel has logged.
+    pub fn deciding_setting(&self) -> Option<&'static str> {
+        match self {
+            Error::TooLarge { .. } => Some(BODY_SETTING),
+            Error::IllegalDelay(_) => Some(DELAY_SETTING),
+            Error::Busy => Some(BUSY_SETTING),
+            _ => None,
+        }
     }
 
     fn deleted() -> Error {

@@ -487,6 +487,19 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The limit that the log names for a closed channel. `None` if the kernel has logged, or if nothing went wrong.
+    pub fn deciding_setting(&self) -> Option<&'static str> {
+        match self {
+            Refusal::Access { .. } | Refusal::TopicAccess { .. } | Refusal::QueueLimit { .. } => None,
+            // A passive declaration is the usual way to ask whether an object exists.
+            Refusal::None { .. } => None,
+            Refusal::MessageTooLarge { .. } => Some("message size"),
+            Refusal::ConsumerTimeout { .. } => Some("consumer-timeout"),
+            Refusal::TooCostly => Some("routing steps"),
+            _ => Some("protocol"),
+        }
+    }
+
     pub fn code(&self) -> ReplyCode {
         match self {
             Refusal::Forced { .. } | Refusal::NotOwner => ReplyCode::ConnectionForced,

@@ -930,6 +930,10 @@ impl Session {
         if refusal.code().is_hard() {
             return self.fail(now, method, refusal);
         }
+        if let Some(setting) = refusal.deciding_setting() {
+            let object = format_args!("channel {number}, {}", method.name());
+            self.charge.memory().refused(object, setting, format_args!("closed: {refusal}"));
+        }
         let close = ChannelClose {
             reply_code: refusal.code().number(),
             reply_text: refusal.reply_text(),

@@ -104,6 +104,10 @@ impl Connection {
             } else {
                 (count, bytes) = (count + 1, bytes + subscription.bytes());
                 let fits = count <= SUBSCRIPTIONS_MAX && bytes <= SUBSCRIPTIONS_BYTES_MAX;
+                if !fits {
+                    let object = format_args!("filter {filter}");
+                    self.ctx.refused(object, "subscriptions of a session", "refused: the session has too many filters");
+                }
                 if fits && self.reserve(subscription.bytes()).is_ok() {
                     Reason::SUCCESS
                 } else {

@@ -410,6 +410,9 @@ impl Session {
     fn answer(&mut self, now: Now, running: &Running, outcome: Result<Response, Status>) {
         let code = outcome.as_ref().map_or_else(|status| status.code, |response| response.code);
         let error_code = if code == Code::Ok as i32 { 0 } else { code };
+        if let Some(setting) = Code::deciding_setting(code) {
+            self.tasks.memory.refused(running.method.name(), setting, format_args!("refused with the code {code}"));
+        }
         let took_us = now.mono_us.saturating_sub(running.began_us);
         self.served.push_back(Served { api: running.method.name(), error_code, count: 1, took_us });
         let answer = outcome.or_else(|status| methods::refusal(running.method, now, status));

@@ -49,6 +49,16 @@ pub enum Code {
 }
 
 impl Code {
+    /// The limit that the log names for a status code: see [`Error::deciding_setting`].
+    pub(super) fn deciding_setting(number: i32) -> Option<&'static str> {
+        let limits = [
+            (Code::MessageBodyTooLarge, crate::errors::BODY_SETTING),
+            (Code::IllegalDeliveryTime, crate::errors::DELAY_SETTING),
+            (Code::TooManyRequests, crate::errors::BUSY_SETTING),
+        ];
+        limits.into_iter().find(|(code, _)| *code as i32 == number).map(|(_, setting)| setting)
+    }
+
     pub(super) fn because(self, message: impl Into<String>) -> Status {
         Status { code: self as i32, message: message.into() }
     }

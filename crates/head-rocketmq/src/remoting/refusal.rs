@@ -13,11 +13,13 @@ pub(super) type Response = Result<Frame, Refusal>;
 pub(super) struct Refusal {
     pub code: i32,
     pub remark: String,
+    /// The limit that the log must name.
+    pub setting: Option<&'static str>,
 }
 
 impl Refusal {
     pub fn new(code: i32, remark: impl Into<String>) -> Refusal {
-        Refusal { code, remark: remark.into() }
+        Refusal { code, remark: remark.into(), setting: None }
     }
 
     pub fn unsupported(what: impl std::fmt::Display) -> Refusal {
@@ -44,6 +46,6 @@ impl From<Error> for Refusal {
             Error::StorageFull => code::SERVICE_NOT_AVAILABLE,
             Error::NoMessage | Error::Invalid(_) | Error::Failed(_) => code::SYSTEM_ERROR,
         };
-        Refusal::new(code, error.to_string())
+        Refusal { setting: error.deciding_setting(), ..Refusal::new(code, error.to_string()) }
     }
 }

@@ -217,6 +217,9 @@ impl Session {
 
     /// Returns the code that the client gets.
     fn send_response(&mut self, now: Now, open: Open, response: Response) -> i32 {
+        if let Err(Refusal { remark, setting: Some(setting), .. }) = &response {
+            self.tasks.memory.refused(open.api, setting, format_args!("refused: {remark}"));
+        }
         let mut frame = response.unwrap_or_else(Refusal::into_frame);
         self.output.respond(open.to, &mut frame);
         let took_us = now.mono_us.saturating_sub(open.began_us);

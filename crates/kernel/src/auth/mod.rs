@@ -57,7 +57,7 @@ impl Principal {
         Principal::User(Arc::new(User { name: name.into(), rules: vec![Arc::new(own)], ..User::default() }))
     }
 
-    /// Creates a user who passes every check, for a caller whose rights were checked elsewhere. Audit lines show `name`.
+    /// Creates a user who passes every check, for a caller who was checked elsewhere. Audit lines show `name`.
     pub fn trusted(name: &str) -> Principal {
         // Unchecked: each caller gives its own reason.
         Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()

@@ -95,10 +95,12 @@ pub fn decide_declare(
         return Err(DeclareError::Setting(flaw::ID_ZERO));
     }
     if declare.partition_count == 0 || declare.partition_count > PARTITIONS_PER_TOPIC_MAX {
+        refuse_partitions(ctx, &declare.name, "partitions of a topic", PARTITIONS_PER_TOPIC_MAX.into());
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&declare.settings).map_err(DeclareError::Setting)?;
     if topics.partitions + u64::from(declare.partition_count) > PARTITIONS_MAX {
+        refuse_partitions(ctx, &declare.name, "partitions of a shard", PARTITIONS_MAX);
         return Err(DeclareError::Overloaded { retry_after_ms: 60_000 });
     }
     Ok(Topic {
@@ -142,10 +144,12 @@ pub fn decide_alter(
     }
     let more = alter.partition_count.checked_sub(current).ok_or(AlterError::Fewer { current })?;
     if alter.partition_count > PARTITIONS_PER_TOPIC_MAX {
+        refuse_partitions(ctx, &topic.name, "partitions of a topic", PARTITIONS_PER_TOPIC_MAX.into());
         return Err(AlterError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&alter.settings).map_err(AlterError::Setting)?;
     if topics.partitions + u64::from(more) > PARTITIONS_MAX {
+        refuse_partitions(ctx, &topic.name, "partitions of a shard", PARTITIONS_MAX);
         return Err(AlterError::Overloaded { retry_after_ms: 60_000 });
     }
     if more == 0 && topic.settings == alter.settings {
@@ -154,6 +158,10 @@ pub fn decide_alter(
     let partitions = topic.partitions.iter().copied().chain(placements(partition_next, more, shards));
     let partitions = partitions.collect();
     Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
+}
+
+fn refuse_partitions(ctx: &Ctx, topic: &str, limit: &'static str, count_max: u64) {
+    ctx.refused(format_args!("topic {topic}"), limit, format_args!("refused: the {limit} must be 1 to {count_max}"));
 }
 
 /// Validates a delete and returns the topic to remove.

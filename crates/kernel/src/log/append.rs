@@ -37,6 +37,8 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
     }
     let bytes_max = partition.hosted.batch_bytes_max;
     if publish.batch.bytes().len() > bytes_max as usize {
+        let outcome = format_args!("refused: the batch exceeds {bytes_max} bytes");
+        ctx.refused(format_args!("topic {}", partition.hosted.name), "max.message.bytes", outcome);
         return Decision::Refuse(PublishError::TooLarge { bytes_max });
     }
     match producers::decide(&partition.producers, header) {

@@ -82,7 +82,7 @@ fn contains(found: &Value, expected: &Value) -> bool {
     }
 }
 
-/// The changes that delete nothing, and that concern no user, grant, quota or vhost. Every other change has an audit line.
+/// The changes that delete no data, and that concern no user, grant, quota or vhost. All others have an audit line.
 const UNAUDITED: &[&str] = &[
     "move_shard",
     "create_topic",

@@ -9,12 +9,15 @@ use crate::head_rocketmq::grpc;
 use crate::support::amqp_client::AmqpClient;
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{MqttClient, socket};
-use crate::support::process::{Node, run};
+use crate::support::process::{Node, TestDir, run};
 use crate::support::rocketmq_client::RocketMqClient;
-use head_amqp::wire::methods::{ChannelOpen, ExchangeDelete, QueueDelete, QueuePurge};
+use bytes::BytesMut;
+use head_amqp::wire::methods::{BasicPublish, ChannelOpen, ExchangeDelete, QueueDelete, QueuePurge};
+use head_amqp::wire::{ContentHeader, Properties, frame};
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
+use std::io::Write;
 
 const WRONG: &str = "a-wrong-secret";
 
@@ -123,4 +126,32 @@ fn a_deletion_names_its_user_in_every_protocol() {
             .success()
     );
     audited("http", "<operator>", "topic c", "deleted");
+}
+
+#[test]
+fn a_message_above_the_size_limit_names_the_limit_in_every_protocol() {
+    let dir = TestDir::new();
+    let limits = [("POLYLOG_ROCKETMQ_BODY_BYTES_MAX", "1KiB"), ("POLYLOG_MQTT_PACKET_BYTES_MAX", "1KiB")];
+    let node = Node::start_with(&dir.data(), &limits);
+    administer(&node, r#"PUT /v1/topics/own-topic {"settings":{"max.message.bytes":"1000"}}"#);
+    let large = vec![0; 2000];
+
+    assert!(Client::connect(node.kafka).try_produce("own-topic", &[&large]).is_err());
+    expect(&node, "kafka", "guest", "topic own-topic", &[("setting", "max.message.bytes")]);
+
+    let mut client = AmqpClient::connect(node.amqp());
+    let mut frames = BytesMut::new();
+    frame::put_method(&mut frames, 1, &BasicPublish::default().into());
+    let properties = frame::properties_bytes(&Properties::default());
+    frame::put_header(&mut frames, 1, &ContentHeader { class_id: 60, body_bytes: 1 << 30, properties });
+    client.stream.write_all(&frames).unwrap();
+    expect(&node, "amqp", "guest", "basic.publish", &[("setting", "message size")]);
+
+    assert!(MqttClient::connect(&node, "id=a").ask("publish t x^2000").starts_with("disconnect 95"));
+    expect(&node, "mqtt", "guest", "connection", &[("message", "closed")]);
+
+    RocketMqClient::connect(&node).call(&remoting::request("", "10").with_body(large.clone()));
+    expect(&node, "rocketmq", "guest", "SEND", &[("setting", "rocketmq.body_bytes_max")]);
+    grpc::connect(&node).send_to(grpc::named("own-topic"), &large);
+    expect(&node, "rocketmq", "guest", "SendMessage", &[("setting", "rocketmq.body_bytes_max")]);
 }

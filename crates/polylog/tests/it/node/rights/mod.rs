@@ -145,7 +145,7 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
             }
             let outcome = attempt(&Case { node, user, operation, name: &name, own: &name.replace("app", "own") });
             let is_reported = std::mem::replace(&mut refusal_count, node.refusal_count()) < refusal_count;
-            if outcome == Ok(is_reported) && !is_list(operation) {
+            if outcome == Ok(is_reported) && (is_reported || !is_list(operation)) {
                 wrong.push(format!("{operation} ({objects}) as {user}: {outcome:?}, but logged is {is_reported}"));
             }
             if outcome != Ok(allowed.remove(user)) {
