@@ -193,7 +193,7 @@ impl Broker {
     /// Without a dead-letter topic, the kernel leases exhausted messages too. This creates the topic, and moves such
     /// messages from `acquired` to the topic. Returns true if any message has moved.
     ///
-    /// A message that cannot move stays in `acquired`: another delivery is better than a lost message.
+    /// Without room for the topic, the messages stay in `acquired`: another delivery is better than a lost message.
     async fn send_first_dead_letters(
         &self,
         receive: &Receive<'_>,
@@ -210,9 +210,9 @@ impl Broker {
             let Ok(to) = self.dead_letters(receive.group, origin).await else { break };
             let how = Resolution::Reject(Some(to));
             let reject = Box::new(Resolve { group: receive.group.into(), receipts: vec![receipt], how });
-            if self.ask(at.shard, Command::Resolve(reject)).await == Reply::Resolved(Ok(vec![Ok(())])) {
-                acquired.records.retain(|leased| leased.receipt != receipt);
-            }
+            // A short lease may have ended by now. The next poll then sends the dead letter, because the topic exists.
+            self.ask(at.shard, Command::Resolve(reject)).await;
+            acquired.records.retain(|leased| leased.receipt != receipt);
         }
         acquired.records.len() < count_before
     }

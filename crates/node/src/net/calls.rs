@@ -83,6 +83,7 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
         for mail in arrived.drain(..) {
             let (now, catalog) = (node.clock.now(), node.catalog.load());
             if let ConnectionMail::Lost(shard) = mail {
+                driver.release_held();
                 send_commands(&mut driver, now);
                 driver.take_loss(shard).into_iter().for_each(|reply| driver.deliver(now, &catalog, reply));
             }

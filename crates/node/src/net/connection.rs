@@ -316,6 +316,7 @@ impl<S: Stream> Connection<S> {
             let catalog = self.node.catalog.load();
             for mail in arrived.drain(..) {
                 if let ConnectionMail::Lost(shard) = mail {
+                    self.driver.release_held();
                     self.send_commands(now);
                     self.driver.take_loss(shard).into_iter().for_each(|reply| self.deliver(now, &catalog, reply));
                 }

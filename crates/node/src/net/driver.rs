@@ -158,6 +158,12 @@ impl<S: Session> Driver<S> {
         self.session.wants_input() && !self.flow.is_paused()
     }
 
+    /// Call before the last submission ahead of [`Driver::take_loss`]. A command that waits for a debt must fail with
+    /// the lost commands, and must not overtake their resends.
+    pub fn release_held(&mut self) {
+        self.meter.release_held();
+    }
+
     /// Returns the error replies that the transport must deliver ahead of a [`ConnectionMail::Lost`].
     ///
     /// The transport first submits and flushes the session's commands, which must not overtake the failed commands.

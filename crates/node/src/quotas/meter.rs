@@ -215,6 +215,13 @@ impl Meter {
         self.limited.as_mut().filter(|limited| limited.output_at_us <= now_us)?.deferred.pop_front()
     }
 
+    /// Lets the held commands go, which are charged already. The input stays paused.
+    pub fn release_held(&mut self) {
+        if let Some(held) = &mut self.held {
+            held.until_us = 0;
+        }
+    }
+
     /// The bytes of messages in the held commands. `None` if no command is held.
     pub fn held_bytes(&self) -> Option<usize> {
         self.held.as_ref().filter(|held| !held.commands.is_empty()).map(|held| held.bytes)

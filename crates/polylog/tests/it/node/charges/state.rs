@@ -4,7 +4,7 @@
 use super::{Outcome, SECRET, mqtt, populate, remoting, set_quota, signed};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{MqttClient, socket};
-use crate::support::process::{Node, TestDir};
+use crate::support::process::{Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -168,4 +168,49 @@ fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
     for kind in DURABLE.into_iter().chain(VOLATILE).filter(is_for_ann) {
         assert_eq!(ann.add(kind), Ok(()), "{}", kind.0);
     }
+}
+
+#[test]
+fn a_dead_letter_topic_appears_with_the_first_dead_letter_and_counts_against_the_consumer() {
+    let dir = TestDir::new();
+    let node = &Node::start(&dir.data());
+    populate(node);
+    let mut guest = Tenant::new(node, "guest", 0);
+    guest.call(200, "", r#"{"groupName":"g","retryMaxTimes":0}"#).unwrap();
+    guest.call(10, "", "poison").unwrap();
+    let pop = signed("guest", 200_050, "consumerGroup=g queueId=0 maxMsgNums=1 invisibleTime=1 initMode=0", "");
+    let mut gets_message = || !guest.remoting.ok(&pop).body.is_empty();
+    let dead_letters = || node.get("/v1/topics/%25DLQ%25g/records");
+    assert!(gets_message());
+    assert_eq!(dead_letters().0, 404);
+
+    // Without room for the topic, the group gets the message again.
+    set_quota(node, ("user", "guest"), "declared_bytes_max", Some(0));
+    until(&mut gets_message);
+    assert_eq!(dead_letters().0, 404);
+    set_quota(node, ("user", "guest"), "declared_bytes_max", None);
+    until(|| {
+        assert!(!gets_message());
+        dead_letters().1.contains("poison")
+    });
+}
+
+#[test]
+fn the_charge_for_volatile_state_ends_with_its_connection() {
+    let dir = TestDir::new();
+    let node = &Node::start(&dir.data());
+    populate(node);
+    set_quota(node, ("namespace", "/"), "declared_bytes_max", Some(1 << 30));
+    let used_bytes = || {
+        let quotas: serde_json::Value = node.get("/v1/quotas").1.parse().unwrap();
+        quotas["quotas"][0]["usage"]["declared_bytes_max"].as_u64().unwrap()
+    };
+    let (_resident, before_bytes) = (Tenant::new(node, "guest", 0), used_bytes());
+    let mut visitor = Tenant { node, user: "ann", mqtt: Vec::new(), remoting: RocketMqClient::connect(node), count: 0 };
+    for kind in [VOLATILE[0], DURABLE[1], VOLATILE[1]] {
+        let less_bytes = used_bytes();
+        assert!(visitor.add(kind).is_ok() && used_bytes() > less_bytes, "{}", kind.0);
+    }
+    drop(visitor);
+    until(|| used_bytes() == before_bytes);
 }
