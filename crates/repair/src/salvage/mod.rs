@@ -1187,6 +1187,7 @@ impl SalvageReport {
         text.push_str(&match (lost, self.damage_count()) {
             (0, 0) => "nothing is lost\n".to_owned(),
             (0, _) => "no record is known to be lost; see the damage above\n".to_owned(),
+            (1, _) => "1 record is lost\n".to_owned(),
             (lost, _) => format!("{} records are lost\n", thousands(lost)),
         });
         if self.target.is_empty() && !self.findings.is_empty() {

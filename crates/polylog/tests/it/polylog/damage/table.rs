@@ -268,10 +268,13 @@ impl Cell {
         let ((fsck_code, found), (plan_code, plan)) = (site.tool("fsck URL"), site.tool("salvage URL"));
         assert!(site.bucket.objects() == before, "a check has changed the bucket");
         let report = site.tool("salvage URL --accept-loss");
-        assert_eq!((plan_code, lost(&plan)), (report.0, lost(&report.1)), "{plan}\n{}", report.1);
+        // Only the repair also saves records from the log objects that await deletion.
+        assert!(plan_code == report.0 && lost(&plan).is_superset(&lost(&report.1)), "{plan}\n{}", report.1);
         assert!(fsck_code == plan_code || fsck_code == 1, "{found}\n{plan}");
         let (code, text) = site.tool("fsck URL");
-        assert!(code == 0 || report.0 == 0, "{}\n{text}", report.1);
+        // A damaged checkpoint stays in the bucket until the next owner has written a checkpoint.
+        let has_leftover = self.kind == Kind::Checkpoint && !self.is_missing && text.contains("1 place damaged");
+        assert!(code == 0 || report.0 == 0 || has_leftover, "{}\n{text}", report.1);
         self.check_loss(site, "data", &report);
     }
 
