@@ -12,7 +12,7 @@ use crate::find::FindError;
 use crate::journal::Journal;
 use crate::journal::starved::{Reservation, Starved};
 use crate::queue::{Demand, Notice, QueueError};
-use crate::reply::Reply;
+use crate::reply::{Reply, log_failed};
 use model::{HolderId, Lsn, Ticket};
 
 impl Journal {
@@ -111,29 +111,33 @@ impl Journal {
         }
     }
 
-    /// Ends the demands and reservations of a holder that has left.
+    /// Ends the demands and reservations of a holder that has left. The shard still owns the waiting commands.
     pub(crate) fn forget_demands(&mut self, holder: HolderId) {
-        let open = self.demands.open.extract_if((holder, 0)..=(holder, u64::MAX), |_, _| true);
-        open.collect::<Vec<_>>().into_iter().for_each(|(_, work)| self.turn_away(holder, work));
+        let open: Vec<_> = self.demands.open.extract_if((holder, 0)..=(holder, u64::MAX), |_, _| true).collect();
+        for (ticket, refusal) in open.iter().filter_map(|(_, work)| not_owner(work)) {
+            let reply = if let Reply::Taken(_) = refusal { Reply::Taken(Ok(None)) } else { log_failed(&refusal) };
+            self.reply_now(holder, ticket, reply);
+        }
         let running = self.demands.running.extract_if((holder, Ticket(0))..=(holder, Ticket(u64::MAX)), |_, _| true);
         running.collect::<Vec<_>>().into_iter().for_each(|(_, reservation)| self.end_reservation(Lsn(0), reservation));
     }
 
     /// Sends the waiting commands on to the shard's next owner.
     pub(crate) fn turn_demands_away(&mut self) {
-        std::mem::take(&mut self.demands.open).into_iter().for_each(|((holder, _), work)| self.turn_away(holder, work));
-    }
-
-    fn turn_away(&mut self, holder: HolderId, work: Starved) {
-        let reply = match &work {
-            Starved::Command(_, asked) => Reply::not_owner(&asked.1),
-            Starved::Find(..) => Some(Reply::Found(Err(FindError::NotOwner))),
-            Starved::Take { .. } => Some(Reply::Taken(Err(QueueError::NotOwner))),
-            // The leases answer their polls.
-            Starved::Poll(..) | Starved::Consumer { .. } => None,
-        };
-        if let Some((ticket, reply)) = work.ticket().zip(reply) {
-            self.reply_now(holder, ticket, reply);
+        for ((holder, _), work) in std::mem::take(&mut self.demands.open) {
+            if let Some((ticket, reply)) = not_owner(&work) {
+                self.reply_now(holder, ticket, reply);
+            }
         }
     }
+}
+
+/// The reply that refuses a waiting command. The leases answer their polls themselves.
+fn not_owner(work: &Starved) -> Option<(Ticket, Reply)> {
+    work.ticket().zip(match work {
+        Starved::Command(_, asked) => Reply::not_owner(&asked.1),
+        Starved::Find(..) => Some(Reply::Found(Err(FindError::NotOwner))),
+        Starved::Take { .. } => Some(Reply::Taken(Err(QueueError::NotOwner))),
+        Starved::Poll(..) | Starved::Consumer { .. } => None,
+    })
 }
