@@ -9,22 +9,28 @@ use crate::disk::{DiskHandle, SimDisk};
 use crate::rng::Rng;
 use crate::tiered::{DrivenTier, Tiering};
 use head_kafka::coordinator::{GroupSettings, machines};
+use kernel::auth::Principal;
 use kernel::command::Command;
 use kernel::coordinator::Coordinator;
 use kernel::log::read::BlockRead;
-use kernel::queue::{Delivery, Notice};
+use kernel::queue::{Delivery, Demand, Notice};
 use kernel::segments::Work;
 use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardFigures, ShardMessage};
 use kernel::{Catalog, Ctx, Effect, Reply};
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, ShardImage, StorageError, Wal, WalDone, WalOpened};
-use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
+use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use storage::identity::{self, IdentityError};
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::{LocalWal, WalOpenError, WalOptions};
 use storage::tiered::{Event, Tier, stub::WithStubs};
+
+/// The ticket of every reservation. The process takes the replies itself.
+const RESERVATION: Ticket = Ticket(u64::MAX);
+/// Longest wait for fetch memory.
+const RESERVATION_US_MAX: u64 = 2_000;
 
 /// Settings that stay fixed across the restarts of a run.
 #[derive(Clone, Debug)]
@@ -40,6 +46,8 @@ pub struct Settings {
     pub producers_max: u32,
     /// Memory limit for volatile queues. The overflow may use 64 times as much disk.
     pub volatile_bytes_max: u64,
+    /// The fetch memory that a shard may use in one drain without a reservation.
+    pub spare_bytes: u64,
     pub groups: GroupSettings,
     /// Makes the coordinators of the scenario's own head. They run beside the group coordinator.
     pub coordinators: fn() -> Vec<Box<dyn Coordinator>>,
@@ -100,6 +108,8 @@ struct DrivenShard {
     blobs: LocalBlobs<DiskHandle>,
     /// Blocks being read, by the tag of the operation.
     reads: BTreeMap<u64, BlockRead>,
+    /// Open demands for fetch memory, each with the time of its reservation.
+    demands: Vec<(u64, HolderId, Demand)>,
     touched: bool,
     /// The last frame that the WAL reported durable in this process.
     durable: Lsn,
@@ -151,6 +161,7 @@ impl DrivenShard {
             wal,
             blobs,
             reads: BTreeMap::new(),
+            demands: Vec::new(),
             touched: true,
             durable: recovered,
             puts_under_way: 0,
@@ -403,6 +414,13 @@ impl Process {
             busy = true;
         }
         let unit = &mut self.units[index];
+        for (_, holder, Demand { number, bytes, .. }) in unit.demands.extract_if(.., |(due, ..)| *due <= now.mono_us) {
+            self.clock.note(23, [holder.0, number, bytes], format_args!("reserve {bytes} bytes for {holder}"));
+            let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
+            unit.shard.submit(now, &ctx, RESERVATION, Command::Reserved { demand: number, bytes });
+            unit.touched = true;
+            busy = true;
+        }
         if unit.shard.poll_timeout().is_some_and(|due| due <= now.mono_us) {
             self.clock.note(14, [index as u64, 0, 0], format_args!("shard {index} timeout"));
             unit.shard.handle_timeout(now);
@@ -426,6 +444,7 @@ impl Process {
         }
         let (before, had_open_frame) = (unit.shard.figures().applied, unit.shard.has_open_frame());
         unit.shard.finish(now);
+        unit.shard.set_spare_bytes(self.settings.spare_bytes);
         if let Some(hashes) = hashes {
             let figures = unit.shard.figures();
             assert!(
@@ -442,6 +461,10 @@ impl Process {
         }
         while let Some(effect) = unit.shard.poll_effect() {
             match effect {
+                Effect::Reply { ticket: RESERVATION, reply: Reply::Done(_), .. } => {}
+                Effect::Notice { holder, notice: Notice::Demand(demand) } => {
+                    unit.demands.push((now.mono_us + self.rng.below(RESERVATION_US_MAX), holder, demand));
+                }
                 Effect::Reply { holder, ticket, reply } => {
                     self.clock.note(
                         15,
@@ -517,6 +540,7 @@ impl Process {
         timers
             .chain(prepare)
             .chain(work)
+            .chain(self.units.iter().flat_map(|unit| &unit.demands).map(|(due, ..)| *due))
             .chain(messages)
             .chain(self.tier.as_ref().and_then(DrivenTier::next_due_us))
             .min()
@@ -526,7 +550,7 @@ impl Process {
     pub fn idle(&self) -> bool {
         self.work.is_empty()
             && self.messages.is_empty()
-            && self.units.iter().all(|unit| unit.shard.idle() && unit.wal.idle())
+            && self.units.iter().all(|unit| unit.shard.idle() && unit.wal.idle() && unit.demands.is_empty())
     }
 
     /// The WAL error, if any, that forces the process to exit.
