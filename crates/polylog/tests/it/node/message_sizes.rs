@@ -42,7 +42,7 @@ fn a_message_within_its_size_limit_is_stored_whatever_the_shard_count() {
     let (mut subscriber, payload) = (MqttClient::connect(&node, "id=clean"), "x".repeat(2 * MIB - 1024));
     assert_eq!(subscriber.ask("subscribe 1 t:0"), "suback 1 00");
     MqttClient::connect(&node, "id=publisher").say(&format!("publish t {payload}"));
-    assert!(subscriber.hear().len() > payload.len());
+    assert_eq!(subscriber.hear(), format!("publish t x^{}", payload.len()));
 
     let (mut rocketmq, body) = (RocketMqClient::connect(&node), "x".repeat(4 * MIB));
     (0..COUNT).for_each(|_| rocketmq.send("topic=rocketmq", "UNIQ_KEY=1", &body));
