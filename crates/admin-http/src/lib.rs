@@ -8,7 +8,7 @@
 //!
 //! | files | own |
 //! |---|---|
-//! | `server.rs`, `listener.rs`, `body.rs` | the router, and the bounds on connections, requests and bodies |
+//! | `server.rs`, `listener.rs`, `body.rs`, `turns.rs` | the router, and the bounds on connections and requests |
 //! | `guard.rs`, `login.rs` | the defence against foreign web pages, and the caller's identity |
 //! | `pages.rs`, `about.rs`, `health.rs`, `metrics.rs` | the state that handlers share, and the node's own reports |
 //! | `v1/` | the endpoints that belong to no head, and the form of a table of endpoints |
@@ -33,6 +33,7 @@ mod metrics;
 mod pages;
 mod plug;
 mod server;
+mod turns;
 mod v1;
 
 pub use pages::About;

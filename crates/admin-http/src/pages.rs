@@ -6,6 +6,7 @@
 use crate::exporter::Exporter;
 use crate::listener::Client;
 use crate::login;
+use crate::turns::{Turn, Turns};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use contract::memory::{Budget, ClientMemory, Owner};
@@ -20,12 +21,7 @@ use ops::metrics::Limits;
 use ops::{Health, Metrics};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
-const TURNS_MAX: usize = 4;
-const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
+use std::time::Instant;
 
 /// Facts that are fixed at startup.
 pub struct About {
@@ -58,7 +54,7 @@ pub struct Pages {
     pub host: OnceLock<Arc<dyn Host>>,
     /// Set once clients can connect.
     pub listeners: OnceLock<Vec<ListenerShape>>,
-    turns: Semaphore,
+    turns: Turns,
 }
 
 impl Pages {
@@ -80,7 +76,7 @@ impl Pages {
             node_id: OnceLock::new(),
             host: OnceLock::new(),
             listeners: OnceLock::new(),
-            turns: Semaphore::new(TURNS_MAX),
+            turns: Turns::new(),
         }
     }
 
@@ -100,11 +96,12 @@ impl Pages {
         self.about.memory.open_for(Owner::Administrator(admin.caller().clone()), login::peer(head), "http")
     }
 
-    /// Waits until an operation may run. The operation holds the permit.
-    pub async fn turn(&self) -> Result<SemaphorePermit<'_>, AdminError> {
-        match tokio::time::timeout(TURN_WAIT_MAX, self.turns.acquire()).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(AdminError::unavailable("too many requests are running; try again later")),
-        }
+    /// Waits until an operation of this caller may run. The operation holds the turn.
+    pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
+        self.turns.take(caller).await.ok_or_else(|| {
+            let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
+            client.refused("a request", "HTTP turns", "refused: too many requests are running");
+            AdminError::unavailable("too many requests are running; try again later")
+        })
     }
 }

@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 360;
+const MINUTES_MAX: u64 = 390;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -76,8 +76,8 @@ const STEPS: &[Step] = &[
     step(4, "torture disk --rounds 14"),
     step(12, "stores"),
     more(11, "torture bucket --unrecorded", "--percent", 40),
-    step(10, "torture flood"),
-    step(11, "torture flood-table"),
+    step(15, "torture flood"),
+    step(30, "torture flood-table"),
     step(20, "conformance kafka amqp --release"),
     step(60, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),

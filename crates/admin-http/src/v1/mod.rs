@@ -78,8 +78,9 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         Content::Empty => Default::default(),
         Content::Text | Content::Json(_) => body::read(&pages.memory_of(&admin, &head), body).await?,
     };
+    let caller = admin.caller().clone();
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
-    let _turn = pages.turn().await?;
+    let _turn = pages.turn(&caller, &head).await?;
     (endpoint.run)(&call).await
 }
 

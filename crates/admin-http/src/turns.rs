@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Bounds the administrative operations that run at once, and keeps one turn free from any single user.
+//!
+//! A request waits first in its user's line, and then in the node's line. The node's line thus holds only a few
+//! requests of each user, and a user with many slow requests delays only itself.
+//! Must not know: the operations.
+
+use crate::listener::CONNECTIONS_MAX;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+const TURNS_MAX: usize = 4;
+const USER_TURNS_MAX: usize = TURNS_MAX - 1;
+/// A user's further request is refused at once, because a waiting request keeps its connection from eviction.
+const USER_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub struct Turns {
+    node: Semaphore,
+    /// The lines of the users that have requests. Each request holds its user's line.
+    users: Mutex<HashMap<Arc<str>, Weak<Semaphore>>>,
+}
+
+/// The right to run one operation. Dropping the value passes the turn on.
+pub struct Turn<'a> {
+    _user: OwnedSemaphorePermit,
+    _node: SemaphorePermit<'a>,
+}
+
+impl Turns {
+    pub fn new() -> Turns {
+        Turns { node: Semaphore::new(TURNS_MAX), users: Mutex::default() }
+    }
+
+    /// Waits for a turn. Returns `None` after `WAIT_MAX`, or if the user's line is full.
+    pub async fn take(&self, user: &Arc<str>) -> Option<Turn<'_>> {
+        let line = self.line_of(user);
+        if Arc::strong_count(&line) > USER_REQUESTS_MAX {
+            return None;
+        }
+        let turn =
+            async { Some(Turn { _user: line.acquire_owned().await.ok()?, _node: self.node.acquire().await.ok()? }) };
+        tokio::time::timeout(WAIT_MAX, turn).await.ok()?
+    }
+
+    fn line_of(&self, user: &Arc<str>) -> Arc<Semaphore> {
+        let mut users = self.users.lock();
+        users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let line = Arc::new(Semaphore::new(USER_TURNS_MAX));
+            users.retain(|_, line| line.strong_count() > 0);
+            users.insert(user.clone(), Arc::downgrade(&line));
+            line
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Poll, Waker};
+
+    #[tokio::test]
+    async fn a_user_with_a_full_line_delays_no_other_user() {
+        let (turns, eve, ann) = (Turns::new(), Arc::from("eve"), Arc::from("ann"));
+        let mut requests: Vec<_> = (0..USER_REQUESTS_MAX).map(|_| Box::pin(turns.take(&eve))).collect();
+        let mut running = Vec::new();
+        for request in &mut requests {
+            // Unconstrained, because Tokio's budget for one poll would make the later requests wait.
+            let request = std::pin::pin!(tokio::task::unconstrained(request));
+            if let Poll::Ready(turn) = request.poll(&mut Context::from_waker(Waker::noop())) {
+                running.push(turn.expect("the line has room"));
+            }
+        }
+        assert_eq!(running.len(), USER_TURNS_MAX);
+        assert!(turns.take(&eve).await.is_none());
+        assert!(turns.take(&ann).await.is_some());
+    }
+}
