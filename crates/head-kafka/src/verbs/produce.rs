@@ -95,6 +95,10 @@ impl Running {
                     let left_before = *left;
                     let prepared = map::publish(topic, &place, records, cx.format.version, cx.now, left);
                     cx.memory.spend(left_before - *left);
+                    if prepared.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::MessageTooLarge) {
+                        let object = format_args!("topic {}", topic.name);
+                        cx.who.refused(object, "max.message.bytes", "refused: the batch is too large");
+                    }
                     prepared.map(|publishing| (place, publishing))
                 }
             };

@@ -170,5 +170,7 @@ fn a_kafka_consumer_reads_a_devices_last_message_and_its_will() {
     assert_eq!(watcher.ask("subscribe 1 d:0"), "suback 1 00");
     MqttClient::connect(&node, "id=d will=d:lost").say("publish d last");
     assert_eq!([watcher.hear(), watcher.hear()], ["publish d last", "publish d lost"]);
+    // A subscriber at QoS 0 does not wait for the sync that makes a record visible in the topic.
+    crate::support::process::until(|| kafka.fetch_all("mqtt", 0).len() >= 2);
     assert_eq!(kafka.fetch_all("mqtt", 0), ["last", "lost"]);
 }

@@ -182,7 +182,9 @@ fn every_wrong_proof_waits_for_the_same_deadline_and_leaves_no_secret_in_the_log
         assert!(is_slow(&mut || step(&mut client, &last).error_code == FAILED), "{last}");
     }
     assert!(is_slow(&mut || !http_admits(&node, "--token", "hunter2")));
-    until(|| fs::read_to_string(&log).unwrap().matches("Authentication failed").count() == 8);
+    // Equal lines appear once, but the metrics count each closed connection.
+    until(|| node.figure("polylog_refusals_total{setting=\"protocol\"}") == 8);
+    assert!(fs::read_to_string(&log).unwrap().contains("Authentication failed"));
     assert!(!fs::read_to_string(&log).unwrap().contains("hunter2"));
 }
 

@@ -228,10 +228,11 @@ impl Node {
         line.rsplit(' ').next().unwrap().parse().unwrap()
     }
 
-    /// The number of refusals, denials and drops that the node has reported, whatever the log's rate limit left out.
-    pub fn refusal_count(&self) -> u64 {
+    /// The number of denials that the node has reported, whatever the log's rate limit left out.
+    pub fn denial_count(&self) -> u64 {
         let (_, text) = self.get("/metrics");
-        let series = text.lines().filter(|line| line.starts_with("polylog_refusals_total{"));
+        let names = ["permission", "rule", "tag"].map(|cause| format!("polylog_refusals_total{{setting=\"{cause}\"}}"));
+        let series = text.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
         series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     }
 

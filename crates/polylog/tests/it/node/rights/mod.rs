@@ -129,7 +129,7 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
     populate(node);
     let (rows, mut wrong) = (lines(protocol), Vec::new());
     assert!(!rows.is_empty());
-    let mut refusal_count = node.refusal_count();
+    let mut denial_count = node.denial_count();
     for (row, [objects, operation, allowed]) in rows.into_iter().enumerate() {
         let mut allowed = members(allowed);
         // A refusal must change nothing, so the next user meets the same objects.
@@ -144,7 +144,7 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
                 grant(node, user, &words.replace("NAME", &name));
             }
             let outcome = attempt(&Case { node, user, operation, name: &name, own: &name.replace("app", "own") });
-            let is_reported = std::mem::replace(&mut refusal_count, node.refusal_count()) < refusal_count;
+            let is_reported = std::mem::replace(&mut denial_count, node.denial_count()) < denial_count;
             if outcome == Ok(is_reported) && (is_reported || !is_list(operation)) {
                 wrong.push(format!("{operation} ({objects}) as {user}: {outcome:?}, but logged is {is_reported}"));
             }
