@@ -69,7 +69,7 @@ reasons! {
     Unreadable "unreadable" "none",
     Purged "purged" "none",
     /// The record's queue or topic was deleted, by a client or by a timer.
-    Deleted "deleted" "auto-delete or expires",
+    Deleted "deleted" "a deletion, auto-delete or expires",
     /// Retention passed a record that a group had not processed.
     Retention "retention" "retention.ms or retention.bytes",
     /// The publisher cancelled a delayed record.

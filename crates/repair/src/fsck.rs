@@ -461,7 +461,7 @@ fn check_runs(
             let is_compacted = compacted.get(&id).is_some_and(|row| run.first_offset < row.replaced);
             if run.first_offset > covered && !is_compacted {
                 let what = format!("{name} offsets {covered}..{} are in no segment", run.first_offset);
-                report.add(Finding::note(file, None, what, "expected after a salvage; readers skip the gap"));
+                report.add(Finding::note(file, None, what, "readers skip the gap, unless a segment is damaged"));
             }
             covered = covered.max(end);
             before = before.max(Some(end));

@@ -410,7 +410,9 @@ impl Session {
     fn answer(&mut self, now: Now, running: &Running, outcome: Result<Response, Status>) {
         let code = outcome.as_ref().map_or_else(|status| status.code, |response| response.code);
         let error_code = if code == Code::Ok as i32 { 0 } else { code };
-        if let Some(setting) = Code::deciding_setting(code) {
+        // Quotas share their code with the head's own bounds, and have their own lines.
+        let is_busy = outcome.as_ref().is_err_and(|status| *status == Status::from(crate::errors::Error::Busy));
+        if let Some(setting) = Code::deciding_setting(code).or(is_busy.then_some(crate::errors::BUSY_SETTING)) {
             self.tasks.memory.refused(running.method.name(), setting, format_args!("refused with the code {code}"));
         }
         let took_us = now.mono_us.saturating_sub(running.began_us);

@@ -54,7 +54,6 @@ impl Code {
         let limits = [
             (Code::MessageBodyTooLarge, crate::errors::BODY_SETTING),
             (Code::IllegalDeliveryTime, crate::errors::DELAY_SETTING),
-            (Code::TooManyRequests, crate::errors::BUSY_SETTING),
         ];
         limits.into_iter().find(|(code, _)| *code as i32 == number).map(|(_, setting)| setting)
     }

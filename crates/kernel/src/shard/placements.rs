@@ -247,6 +247,10 @@ impl PlacementOps<'_> {
                 false => AlterError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
+        // A shorter retention deletes records too.
+        if before.as_ref().is_some_and(|before| before.settings != topic.settings) {
+            ctx.audit(format_args!("topic {}", topic.name), "changed the settings");
+        }
         let rows = self.missing_rows(&topic);
         self.put_topic(before, topic, rows, (ctx.holder, ticket, reply));
         Ok(())

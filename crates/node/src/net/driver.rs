@@ -373,8 +373,7 @@ impl<S: Session> Driver<S> {
         let before_us = std::mem::replace(&mut self.throttled_until_us, until_us);
         if until_us != before_us {
             if before_us <= now.mono_us && now.mono_us < until_us {
-                let wait_ms = (until_us - now.mono_us).div_ceil(1000);
-                self.report_quota(self.meter.cause(), format_args!("the client waits {wait_ms} ms for its rate"));
+                self.report_quota(self.meter.cause(), format_args!("the client waits for its rate"));
             }
             self.node.metrics.throttles.add(u64::from(until_us > now.mono_us));
             self.session.handle_throttle(until_us);

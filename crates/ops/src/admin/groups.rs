@@ -229,7 +229,7 @@ impl Admin {
 
     /// Deletes a group without members, together with its commits.
     pub async fn delete_group(&self, namespace: &str, name: GroupName<'_>) -> Result<()> {
-        let scope = self.enter_to_delete(namespace)?;
+        let scope = self.enter_audited(namespace)?;
         let (dialect, _) = find(&scope, name).await?;
         dialect.delete_group(&scope, name.id).await
     }

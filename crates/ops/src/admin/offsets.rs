@@ -91,7 +91,7 @@ pub struct Move {
 
 impl Admin {
     pub async fn trim_topic(&self, namespace: &str, name: &str, trim: Trim) -> Result<Moves> {
-        let scope = self.enter_to_delete(namespace)?;
+        let scope = self.enter_audited(namespace)?;
         let topic = topics::find(&scope, name)?;
         let (mut moves, mut commands) = (Vec::new(), Vec::new());
         for partition in chosen(&topic, trim.partitions.unwrap_or_default()) {

@@ -215,7 +215,7 @@ impl Admin {
         use QueueChange::{Bind, DeclareExchange, DeclareQueue, DeleteExchange, DeleteQueue, PurgeQueue, Unbind};
         let scope = self.enter_routing(namespace).await?;
         let scope = match change {
-            DeleteQueue { .. } | PurgeQueue { .. } | DeleteExchange { .. } => self.enter_to_delete(namespace)?,
+            DeleteQueue { .. } | PurgeQueue { .. } | DeleteExchange { .. } => self.enter_audited(namespace)?,
             DeclareQueue { .. } | DeclareExchange { .. } | Bind(_) | Unbind(_) => scope,
         };
         scope.dialect().apply(&scope, change).await

@@ -86,7 +86,7 @@ impl Admin {
     }
 
     /// Like [`Admin::enter`], but the audit line also names a caller who otherwise acts as the broker itself.
-    pub(super) fn enter_to_delete(&self, namespace: &str) -> Result<Scope> {
+    pub(super) fn enter_audited(&self, namespace: &str) -> Result<Scope> {
         let scope = self.enter(namespace)?;
         Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace)) } else { scope })
     }

@@ -180,7 +180,7 @@ impl Admin {
 
     /// Changes settings and partition count in one step. A concurrent change of the topic is a `Conflict`.
     pub async fn alter_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
-        let scope = self.enter(namespace)?;
+        let scope = self.enter_audited(namespace)?;
         let topic = find(&scope, name)?;
         let settings = match change.settings.filter(|changes| !changes.is_empty()) {
             Some(changes) => settings_after(&scope, Some(&topic.settings), &changes).await?,
@@ -193,7 +193,7 @@ impl Admin {
     }
 
     pub async fn delete_topic(&self, namespace: &str, name: &str) -> Result<()> {
-        let scope = self.enter_to_delete(namespace)?;
+        let scope = self.enter_audited(namespace)?;
         match scope.ask(Command::DeleteTopic { topic: find(&scope, name)?.id }).await? {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(AdminError::wrong_reply()),

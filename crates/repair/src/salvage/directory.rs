@@ -9,13 +9,13 @@
 
 use super::{LogStart, Output, SalvageReport, Source, prove, put, read_all_shards};
 use crate::directory::Directory;
-use crate::{CannotRun, Coordinators};
+use crate::{CannotRun, Coordinators, Finding};
 use model::limits::PAGE_BYTES;
-use model::{Lsn, ShardEpoch};
+use model::{Lsn, ShardEpoch, ShardId};
 use secrets::keys::{MASTER_KEY_FILE, copy_master_key};
 use std::path::Path;
 use storage::disk::real::{DirLock, RealDisk};
-use storage::disk::{DirName, Disk, list, read_all};
+use storage::disk::{DirName, Disk, FileName, list, read_all};
 use storage::identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::{Salvaged, read_for_salvage};
@@ -41,6 +41,10 @@ pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<S
     let mut files = Files { disk: directory.disk()?, directory: &directory };
     let mut shards = read_all_shards(&mut files, coordinators, &mut report)?;
 
+    for shard in 0..directory.shard_count {
+        report.findings.extend(missing_slots(&mut files.disk, ShardId(shard))?);
+    }
+
     let lock = DirLock::take(target).map_err(|error| CannotRun(error.to_string()))?;
     let open = || RealDisk::open(target).map_err(|error| CannotRun(error.to_string()));
     let mut blobs = LocalBlobs::new(open()?);
@@ -59,6 +63,22 @@ pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<S
     }
     drop(lock);
     Ok(report)
+}
+
+/// The gaps among a shard's WAL files. If the log ended in such a file, no remaining frame reveals the loss.
+fn missing_slots(disk: &mut dyn Disk, shard: ShardId) -> Result<Vec<Finding>, CannotRun> {
+    let dir = DirName::Wal(shard);
+    let (mut findings, mut expected) = (Vec::new(), 0);
+    for (file, bytes) in list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
+        let FileName::WalSlot { slot, .. } = file else { continue };
+        // An empty file behind a gap comes from an interrupted preparation.
+        if slot > expected && bytes > 0 {
+            let (missing, what) = (FileName::WalSlot { shard, slot: expected }, "the file is missing");
+            findings.push(Finding::damage(missing, None, what, "the newest changes may have been in this file"));
+        }
+        expected = slot.saturating_add(1);
+    }
+    Ok(findings)
 }
 
 struct Files<'a> {

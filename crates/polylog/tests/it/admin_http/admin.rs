@@ -86,7 +86,6 @@ fn contains(found: &Value, expected: &Value) -> bool {
 const UNAUDITED: &[&str] = &[
     "move_shard",
     "create_topic",
-    "alter_topic",
     "reset_group",
     "resend",
     "declare_queue",

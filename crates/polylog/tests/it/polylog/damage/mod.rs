@@ -6,7 +6,7 @@ mod table;
 
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
-use crate::support::process::{Node, until};
+use crate::support::process::{Node, TestDir, run, until};
 use head_amqp::wire::Method;
 use site::{Gaps, Mode, RECORD_COUNT, Site, gaps};
 use std::collections::BTreeSet;
@@ -49,6 +49,24 @@ fn an_owner_hands_over_a_shard_without_a_segment_and_a_salvage_repairs_the_runni
     until(|| standby.get("/readyz").1 == "ready\n" && standby.get("/v1/shards").1.contains("\"serving\""));
     assert_eq!(gaps(&standby, "t"), Gaps { absent: BTreeSet::from([0, 1]), ..Gaps::default() });
     assert_eq!(Client::connect(standby.kafka).produce("t", &[b"next"]), RECORD_COUNT);
+}
+
+#[test]
+fn a_salvage_reports_the_missing_file_in_which_the_log_ended() {
+    let dir = TestDir::new();
+    Node::start(&dir.data()).terminate();
+    let mut node = Node::start(&dir.data());
+    Client::connect(node.kafka).make_topic("the-newest-change");
+    node.kill();
+    let slots = fs::read_dir(dir.data().join("wal/00")).unwrap().map(|entry| entry.unwrap().path());
+    let has_change = |slot: &std::path::PathBuf| {
+        fs::read(slot).unwrap().windows(17).take(1 << 16).any(|bytes| bytes == b"the-newest-change")
+    };
+    slots.filter(has_change).collect::<Vec<_>>().iter().for_each(|slot| fs::remove_file(slot).unwrap());
+    let (source, target) = (dir.data(), dir.path().join("new"));
+    let output = run(&["salvage", source.to_str().unwrap(), "--out", target.to_str().unwrap()]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(1) && text.contains("the file is missing"), "{text}");
 }
 
 #[test]
