@@ -33,7 +33,9 @@ impl Flow {
     /// Returns the command that must precede this submission, if any.
     #[inline]
     pub fn before(&mut self, Submission { shard, ctx, command, .. }: &Submission) -> Option<Submission> {
-        let may_wait = || batch_bytes(command).is_some() || matches!(command, Command::Coordinator { .. });
+        let may_wait = || {
+            batch_bytes(command).is_some() || matches!(command, Command::Coordinator { .. } | Command::PublishIf { .. })
+        };
         if self.paced & bit(*shard) != 0 || !may_wait() {
             return None;
         }

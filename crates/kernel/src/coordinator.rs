@@ -57,6 +57,10 @@ pub trait Coordinator: Any + Send {
     fn is_query(&self, _input: &Bytes) -> bool {
         false
     }
+    /// False for a request that travels as [`Command::PublishVia`] only to keep its place behind records.
+    fn brings_records(&self, _input: &Bytes) -> bool {
+        true
+    }
     /// True if a consumer needs this request to join, to acknowledge or to commit. A full disk keeps room for those.
     fn serves_consumers(&self, _input: &Bytes) -> bool {
         false

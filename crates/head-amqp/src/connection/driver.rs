@@ -187,7 +187,7 @@ impl Connection {
     fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
         let Some((asked, began_us)) = self.asked.take(ticket) else { return };
         self.began_us = began_us;
-        self.topic_publishes -= usize::from(asked.is_to_log());
+        self.open_publishes -= usize::from(asked.is_publish());
         self.answer(now, catalog, asked, reply);
         self.serve(now, Some(catalog));
         self.leave(now);

@@ -104,8 +104,8 @@ enum PendingReply {
 }
 
 impl PendingReply {
-    fn is_to_log(&self) -> bool {
-        matches!(self, PendingReply::Publish { log: Some(_), .. } | PendingReply::Log(..))
+    fn is_publish(&self) -> bool {
+        matches!(self, PendingReply::Publish { .. } | PendingReply::Log(..))
     }
 }
 
@@ -137,8 +137,8 @@ pub struct Connection {
     open: Option<PublishTicket>,
     /// The topic whose name equals the routing key of the open batch.
     open_topic: Option<Arc<Topic>>,
-    /// Publishes in flight that may end up in a topic. Closing waits for these publishes.
-    topic_publishes: usize,
+    /// Publishes in flight. Closing waits for them, because a busy shard may refuse the records of a departed holder.
+    open_publishes: usize,
     is_leaving: bool,
     /// Scratch buffer for the properties of deliveries.
     properties: BytesMut,
@@ -169,7 +169,7 @@ impl Connection {
             writer: Writer::default(),
             open: None,
             open_topic: None,
-            topic_publishes: 0,
+            open_publishes: 0,
             is_leaving: false,
             logs: Logs::default(),
             properties: BytesMut::new(),
@@ -263,10 +263,10 @@ impl Connection {
         }
     }
 
-    /// Releases the connection's resources once its publishes to topics have completed.
+    /// Releases the connection's resources once its publishes have completed.
     fn leave(&mut self, now: Now) {
         self.send_publishes();
-        if self.is_leaving && self.topic_publishes == 0 {
+        if self.is_leaving && self.open_publishes == 0 {
             self.is_leaving = false;
             self.tell(Command::Gone);
             self.session.handle_released(now);
@@ -280,7 +280,7 @@ impl Connection {
 
     fn ask_of(&mut self, shard: ShardId, command: Command, asked: PendingReply) {
         self.send_publishes();
-        self.topic_publishes += usize::from(asked.is_to_log());
+        self.open_publishes += usize::from(asked.is_publish());
         let ticket = self.asked.put((asked, self.began_us));
         self.commands.push_back((shard, ticket, command));
     }

@@ -263,6 +263,10 @@ impl Coordinator for Sessions {
         Verb::is_volatile(input) || (self.is_disk_full() && Verb::is_frugal(input))
     }
 
+    fn brings_records(&self, input: &Bytes) -> bool {
+        !Verb::is_frugal(input)
+    }
+
     fn set_log_room(&mut self, room: LogRoom) {
         self.change_log_room(room);
     }

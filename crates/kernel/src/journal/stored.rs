@@ -28,6 +28,14 @@ impl Journal {
         }
     }
 
+    /// True at twice the quota. Dead letters then wait, or a loop through a fanout could multiply them without end.
+    pub(crate) fn is_far_over_stored(&self, namespace: NamespaceId) -> bool {
+        self.stored
+            .sums
+            .get(&namespace)
+            .is_some_and(|sum| self.stored_bytes(namespace) > Some(sum.max.saturating_mul(2)))
+    }
+
     /// The bytes of a namespace on all shards. `None` if the namespace has no quota.
     pub(crate) fn stored_bytes(&self, namespace: NamespaceId) -> Option<u64> {
         let elsewhere = self.stored.elsewhere.get(&namespace).into_iter().flat_map(BTreeMap::values);

@@ -81,7 +81,7 @@ impl Gate {
     }
 
     fn judge_records(&self, now: Now, journal: &Journal, ctx: &Ctx, command: &Command, batch_bytes: usize) -> Verdict {
-        if let Some(refusal) = self.line.senders.fence(ctx.holder, command) {
+        if let Some(refusal) = self.line.senders.fence(ctx.holder, command).filter(|_| obeys_fence(journal, command)) {
             return Verdict::Refuse(refusal);
         }
         if journal.takes_no_publishes() {
@@ -222,7 +222,7 @@ impl Gate {
         if journal.has_failed() {
             return Some((self.line.take()?, Some(Refusal::LogFailed)));
         }
-        if let Some(refusal) = self.line.senders.fence(ctx.holder, command) {
+        if let Some(refusal) = self.line.senders.fence(ctx.holder, command).filter(|_| obeys_fence(journal, command)) {
             return Some((self.line.take()?, Some(refusal)));
         }
         if self.line.has_notes() {
@@ -275,6 +275,7 @@ impl Gate {
     /// Refuses the parked commands of a holder that is gone. Its records stay in line, as far as the line has room.
     pub(super) fn holder_gone(&mut self, journal: &mut Journal, holder: HolderId) {
         let refusal = Refusal::Overloaded { retry_after_ms: 0 };
+        let was_paused = self.line.senders.is_paused(holder);
         for Parked { ctx, ticket, command, .. } in self.line.leave(holder) {
             if batch_bytes(&command).is_some() {
                 refusal.report(&ctx, journal.config().shard);
@@ -282,6 +283,11 @@ impl Gate {
             if command.is_answered() {
                 journal.reply_after(journal.deliveries_lsn(), holder, ticket, refusal.reply(&command));
             }
+        }
+        // A session may leave ahead of its barrier, and must still read its client's goodbye.
+        if was_paused {
+            let notice = Notice::Resume { shard: journal.config().shard };
+            journal.emit_after(self.notices_lsn, Effect::Notice { holder, notice });
         }
     }
 
@@ -307,6 +313,12 @@ impl Gate {
     pub(super) fn pause_count(&self) -> u64 {
         self.pause_count
     }
+}
+
+/// A request that only keeps its place among records, such as a subscription, shares no refusal of those records.
+fn obeys_fence(journal: &Journal, command: &Command) -> bool {
+    let Command::PublishVia { which, input } = command else { return true };
+    journal.state().coordinators.get(which).is_none_or(|hosted| hosted.machine.brings_records(input))
 }
 
 /// True if notes have no room now, and a spill will make that room.

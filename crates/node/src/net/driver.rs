@@ -227,7 +227,7 @@ impl<S: Session> Driver<S> {
         if self.fetches.has_command() {
             return self.fetches.poll_command(self.session.ctx());
         }
-        let mut admitted = self.meter.poll_deferred(now.mono_us);
+        let mut admitted = self.meter.poll_deferred(now.mono_us).map(|waited| self.with_present_rights(waited));
         while admitted.is_none() {
             let Some(submission) = self.session.poll_command() else {
                 // A barrier must also follow the commands that wait for a debt.
@@ -240,6 +240,14 @@ impl<S: Session> Driver<S> {
             admitted = self.meter.admit(now.mono_us, &self.node.usage, submission, message_bytes);
         }
         admitted
+    }
+
+    /// A user chooses the length of its debt, so a command that has waited must not keep the rights of its arrival.
+    fn with_present_rights(&self, waited: Submission) -> Submission {
+        let (ctx, catalog) = (&*waited.ctx, self.node.catalog.load());
+        let principal = kernel::auth::Caller::of(&ctx.principal).principal(&catalog.access, ctx.namespace);
+        let ctx = Arc::new(kernel::Ctx { principal, namespace: ctx.namespace, holder: ctx.holder });
+        Submission { ctx, ..waited }
     }
 
     /// Ends a step after which the session and the transport still have `held_bytes` of answers.

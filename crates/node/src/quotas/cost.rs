@@ -7,6 +7,7 @@
 use kernel::auth::quotas::Measure;
 use kernel::queue::Credit;
 use kernel::{Command, Ctx, Reply};
+use model::limits::PARTITIONS_PER_TOPIC_MAX;
 
 /// The cost of a command, beyond the request and the time that every command takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,9 @@ impl Cost {
                 bytes => Cost::Bytes(bytes),
             },
 
+            // The shard refuses these counts, whose debt would block the vhost for months.
+            Command::DeclareTopic(declare) if declare.partition_count > PARTITIONS_PER_TOPIC_MAX => Cost::Free,
+            Command::AlterTopic(alter) if alter.partition_count > PARTITIONS_PER_TOPIC_MAX => Cost::Free,
             Command::DeclareTopic(declare) if !declare.validate_only => Cost::Objects(declare.partition_count),
             Command::AlterTopic(alter) if !alter.validate_only => {
                 Cost::Objects(alter.partition_count.saturating_sub(alter.seen_partition_count))

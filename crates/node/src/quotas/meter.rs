@@ -111,12 +111,16 @@ impl Meter {
         let client_id: String = client_id.chars().take(CLIENT_ID_CHARS_MAX).collect();
         let namespace = access.namespace_name(*namespace).map_or("", |name| name);
         let allowances = access.quotas.allowances(&Client { user, client_id: &client_id, namespace, address });
+        let output_at_us = self.limited.as_ref().map_or(0, |limited| limited.output_at_us);
         if self.adopt(allowances.into_iter().map(|allowance| usage.accounts.open(now_us, allowance)).collect())
             && let Some(held) = &mut self.held
         {
             // Only an operator's change frees held commands. A client must not free them by taking another name.
             held.until_us = if has_same_names { 0 } else { held.until_us };
             self.input_at_us = held.until_us;
+        }
+        if !has_same_names && let Some(limited) = &mut self.limited {
+            limited.output_at_us = limited.output_at_us.max(output_at_us);
         }
         if is_new {
             self.take_turn(now_us, Measure::Connects, 1.0);

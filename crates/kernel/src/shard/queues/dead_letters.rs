@@ -222,6 +222,7 @@ impl QueueOps<'_> {
                     _ => Some(undeliverable(DropReason::Unroutable)),
                 }
             }
+            None if self.journal.is_far_over_stored(namespace) => Some(Disposition::Stays),
             None => {
                 let letter = self.build_dead_letter(now, namespace, &queue, why, (&record, found.origin));
                 Some(letter.map_or_else(Disposition::Dropped, Disposition::Goes))

@@ -4,6 +4,7 @@
 //! `guest` is the user under test, because every protocol admits `guest` without a slow login. `ann` stands by.
 
 mod bytes;
+mod seams;
 mod state;
 
 use crate::support::mqtt_client::MqttClient;
