@@ -23,7 +23,7 @@ use std::io;
 const FINGERPRINTS: [u32; VERSION as usize] = [2_879_349_661, 1_937_326_387, 0];
 const SAMPLES: usize = 2000;
 /// No enum has this many variants.
-const TAGS: u64 = 40;
+const TAGS: u64 = 48;
 
 /// Replays the reads of the last attempt, and invents further reads.
 struct Inventor {

@@ -341,12 +341,16 @@ fn an_owner_stands_still_without_the_store_and_then_goes_on() {
     let (since_us, error) = (world.now_us + TRIP_US, StoreError::Refused("the token has expired".into()));
     world.failure = Some(error.clone());
     node.append();
-    world.pass(&mut node, 600_000_000);
+    world.pass(&mut node, super::LAPSE_US - 1_000_000);
     assert!(!node.owner.answer_window().contains(&world.now_us));
     assert_eq!(node.owner.trouble(), Some(&(since_us, error)));
     world.failure = None;
     world.until(&mut node, |node| node.owner.trouble().is_none());
     assert!(node.durable == 2 && node.owner.answer_window().contains(&world.now_us));
+
+    world.failure = Some(StoreError::Refused("the token has expired again".into()));
+    world.until(&mut node, |node| node.end.is_some());
+    assert!(matches!(node.end, Some(End::Lapsed)), "a longer outage ends the epoch");
 }
 
 #[test]
