@@ -132,6 +132,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("damage refused at the start", ROT),
     ("damage reported to a reader", ROT),
     ("damage without effect", ROT),
+    ("start with closed records", ROT),
     ("request landed after its timeout", STORE),
     ("request landed despite an error", STORE),
     ("request landed twice", STORE),

@@ -23,6 +23,7 @@ pub const VERSION: u32 = 3;
 
 /// One message on a link. A message may hold credentials and records, so never log a message.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[expect(clippy::large_enum_variant, reason = "requests and answers are the large variants, and the frequent ones")]
 pub enum Message {
     /// The sender takes commands for this shard.
     Serving(Tenure),

@@ -82,7 +82,7 @@ mod tests {
             let holder = Subject::named(party, &name.to_string());
             accounts.open(0, Allowance { holder, measure: Measure::BytesIn, amount: Amount::of(1.0) })
         };
-        (0..20).for_each(|user| drop(open(Party::User, user).charge(0, 1e6)));
+        (0..20).for_each(|user| _ = open(Party::User, user).charge(0, 1e6));
         for number in 0..4 * ORPHANS_MAX {
             open(Party::ClientId, number).charge(0, 1e6);
         }

@@ -59,6 +59,8 @@ pub fn named(name: &str) -> Option<Run> {
 pub fn suited(bug: Bug) -> &'static str {
     match bug {
         Bug::RottenBlockServed => "rot",
+        // A shard's own fences leave almost no gap, so the gap must come from a connection.
+        Bug::SequenceGapAccepted => "kafka",
         Bug::LeasedBeforeDurable
         | Bug::LeaseAckForgotten
         | Bug::LedgersLeftOutOfCheckpoint
