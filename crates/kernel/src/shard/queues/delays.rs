@@ -30,7 +30,7 @@
 //! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`). So is a record whose
 //! sender a rule denies by then (`denials.rs`).
 //!
-//! An unreadable interval queue keeps its records and blocks no other queue.
+//! An interval queue that is damaged, or that fails ten reads, keeps its records and blocks no other queue.
 //!
 //! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
 //! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
@@ -83,7 +83,13 @@ pub(super) fn is_spent(live: &LiveQueue) -> bool {
 
 /// All readable interval queues, sorted by namespace, width and start time.
 #[derive(Debug, Default)]
-pub(super) struct Intervals(BTreeSet<(NamespaceId, u64, u64, PartitionId)>);
+pub(super) struct Intervals(BTreeSet<(NamespaceId, u64, u64, PartitionId)>, FailedReads);
+
+/// The failed reads of each registered interval queue that has any.
+type FailedReads = std::collections::BTreeMap<PartitionId, u32>;
+
+/// After this many failed reads, an interval queue counts as damaged, and later interval queues stop waiting.
+const FAILED_READS_MAX: u32 = 10;
 
 impl Intervals {
     /// Start time and id of the earliest interval queue of this width.
@@ -303,10 +309,23 @@ impl QueueOps<'_> {
         }
     }
 
+    /// A passing fault of the storage keeps the order of the intervals. Damage must not block the later intervals.
+    pub(super) fn note_failed_interval_read(&mut self, id: PartitionId, is_damage: bool) {
+        if self.place_of(id).is_none() {
+            return;
+        }
+        let count = self.queues.intervals.1.entry(id).or_default();
+        *count += 1;
+        if is_damage || *count >= FAILED_READS_MAX {
+            self.unregister_interval(id);
+        }
+    }
+
     /// Unregisters a deleted or unreadable interval queue and wakes the interval queues that waited for it.
     pub(super) fn unregister_interval(&mut self, id: PartitionId) {
         let Some((internal, Interval { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
         self.queues.intervals.0.remove(&(internal, width_ms, begins_ms, id));
+        self.queues.intervals.1.remove(&id);
         for width_ms in WIDTHS_MS {
             if let Some((_, next)) = self.queues.intervals.first(internal, width_ms) {
                 self.queue_with_turn(next);

@@ -30,6 +30,7 @@ use crate::shard::queues::records::{ColdRecords, FoundRecord};
 use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
+use model::storage::StorageError;
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId};
 use std::collections::VecDeque;
 
@@ -397,7 +398,7 @@ impl QueueOps<'_> {
             QueueRead::NothingStored => {
                 self.queues.reading.remove(&id);
             }
-            QueueRead::Overloaded => self.handle_failed_read(id),
+            QueueRead::Overloaded => self.handle_failed_read(id, None),
         }
     }
 
@@ -416,7 +417,7 @@ impl QueueOps<'_> {
         let mut pieces = checked.pieces.into_iter();
         let Some(piece) = pieces.next() else {
             // The queue retries later, unless it has moved past the key by then.
-            return self.handle_failed_read(id);
+            return self.handle_failed_read(id, checked.stopped.as_ref());
         };
         // Any missing or damaged remainder is read again when the queue reaches it.
         let is_all = checked.stopped.is_none() && pieces.next().is_none();
@@ -443,10 +444,11 @@ impl QueueOps<'_> {
     }
 
     /// Handles a failed read: takes get an error, and consumers wait for the retry.
-    pub(super) fn handle_failed_read(&mut self, id: PartitionId) {
+    pub(super) fn handle_failed_read(&mut self, id: PartitionId, cause: Option<&StorageError>) {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
-        self.unregister_interval(id);
+        let is_damage = matches!(cause, Some(StorageError::Corrupt(_) | StorageError::Missing { .. }));
+        self.note_failed_interval_read(id, is_damage);
         for taker in self.takers_of(id) {
             self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
         }

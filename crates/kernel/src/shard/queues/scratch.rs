@@ -191,7 +191,7 @@ impl QueueOps<'_> {
             Some(bytes) => {
                 self.resume_with_records(now, away.queue, ColdRecords::new(away.from, Some(away.end), bytes))
             }
-            None => self.handle_failed_read(away.queue),
+            None => self.handle_failed_read(away.queue, None),
         }
     }
 
