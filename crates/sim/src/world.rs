@@ -251,7 +251,7 @@ impl World {
             match started {
                 Ok((process, found)) => {
                     self.lives += 1;
-                    self.check_reads(before, found.iter().any(|found| found.has_damage))?;
+                    self.check_reads(before)?;
                     for (shard, found) in found.iter().enumerate() {
                         self.sightings.saw_if(found.torn, "torn tail cut");
                         self.sightings.saw_if(found.copied_forward > 0, "frames copied forward");
@@ -325,7 +325,7 @@ impl World {
 
     /// Checks that a start read only the WAL, checkpoints and segment indexes. Startup time must not grow with the
     /// stored data.
-    fn check_reads(&self, before: DiskFigures, has_closed_segment: bool) -> Result<(), Refused> {
+    fn check_reads(&self, before: DiskFigures) -> Result<(), Refused> {
         if self.clients_alone {
             return Ok(());
         }
@@ -338,7 +338,7 @@ impl World {
                 _ => others_max += OTHERS_READ_TIMES_MAX * bytes as u64,
             }
         }
-        if has_closed_segment {
+        if self.damage_done {
             // A start reads a damaged index twice, to tell stored damage from damage in transit.
             segments_max *= 2;
         }
