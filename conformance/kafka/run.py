@@ -41,13 +41,15 @@ class Shared:
     """The broker and clients that most cases share. A dead broker is replaced, and the case that finds it dead fails.
     """
 
-    def __init__(self, kind, programs, absent, rounds):
+    def __init__(self, kind, programs, absent, rounds, quick):
         # The class of the broker under test, which `fresh` instantiates.
         self.kind = kind
         # Installed programs (name -> path) and missing programs (name -> reason).
         self.programs = programs
         self.absent = absent
         self.rounds = rounds
+        # A quick run leaves the heavy cases to `cargo xtask nightly`.
+        self.quick = quick
         self.current = None
         self.open = {}
         self.lock = threading.Lock()
@@ -170,6 +172,7 @@ def main():
     arguments.add_argument("--without", dest="absent", type=pair, action="append", default=[], help="client=reason")
     arguments.add_argument("--only", help="parts of the names of the cases to run, separated by commas")
     arguments.add_argument("--rounds", type=int, default=5, help="of kill -9, where a case has rounds")
+    arguments.add_argument("--quick", action="store_true", help="what fits into a run of all tests")
     arguments.add_argument("--peer", action="store_true", help="against Apache Kafka instead")
     arguments.add_argument("--list", action="store_true")
     given = arguments.parse_args()
@@ -183,7 +186,7 @@ def main():
     Served.scratch = os.path.abspath(given.scratch)
     shutil.rmtree(Served.scratch, ignore_errors=True)
     os.makedirs(Served.scratch)
-    shared = Shared(ApacheKafka if given.peer else Broker, programs, dict(given.absent), given.rounds)
+    shared = Shared(ApacheKafka if given.peer else Broker, programs, dict(given.absent), given.rounds, given.quick)
     cases = [case for case in selected(all_cases(shared), given.only) if case.peer or not given.peer]
     if given.list:
         for case in cases:
