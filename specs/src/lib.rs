@@ -5,3 +5,4 @@
 
 pub mod ownership;
 pub mod search;
+pub mod transactions;
