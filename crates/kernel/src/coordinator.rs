@@ -15,6 +15,7 @@
 //! The shard charges every note to a user and a namespace (`holdings.rs`), and bounds each payer (`room.rs`).
 
 use crate::auth::{Access, Action, KeyWords, OriginalOf, Resource};
+use crate::catalog::Catalog;
 use crate::command::{Command, Ctx};
 use crate::drops::{DropReason, Dropped};
 use crate::lease::FilterOf;
@@ -86,6 +87,12 @@ pub trait Coordinator: Any + Send {
     /// Gives the newest users and rules, for a decision about a user other than the caller. The first call may come
     /// after the first timeout.
     fn set_access(&mut self, _access: &Arc<Access>) {}
+    /// Gives the cell's catalog after the start and after each change. A session's copy may be older.
+    ///
+    /// A coordinator that keeps the catalog returns true. Its replies then wait until the catalog is durable.
+    fn topics_changed(&mut self, _catalog: &Catalog) -> bool {
+        false
+    }
     /// Tells the size of the disk once, before the first request, for limits that are a share of the disk.
     fn set_storage_bytes(&mut self, _bytes: u64) {}
     /// Tells that a queue has dropped records, possibly during an act. The queue's maker returns the deciding setting.
@@ -154,6 +161,12 @@ pub trait Coordinator: Any + Send {
     }
     /// Folds one note. Must not fail, read a clock or use randomness.
     fn apply(&mut self, note: &Note);
+    /// The number of another coordinator that reads this coordinator's notes through [`Coordinator::follow`].
+    fn follower(&self) -> Option<u8> {
+        None
+    }
+    /// Folds a note of the followed coordinator, under the rules of `apply`. `snapshot` does not emit such a note.
+    fn follow(&mut self, _note: &Note) {}
     /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not
     /// fail and runs both live and during replay.
     fn forget_topic(&mut self, _topic: TopicId) -> Vec<Bytes> {

@@ -47,6 +47,8 @@ pub enum Bug {
     MergeLosesRun,
     /// A replaced static member is not fenced.
     ReplacedMemberHeard,
+    /// The coordinator assigns a partition that the previous owner has not revoked yet.
+    AssignedBeforeRevoked,
     /// A rejected commit is reported as having an unknown outcome.
     KnownOutcomeUnknown,
     /// A read at the end of a partition fails as out of range.
@@ -215,7 +217,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 101] = [
+    pub const ALL: [Bug; 102] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -235,6 +237,7 @@ impl Bug {
         Bug::GenerationReused,
         Bug::MergeLosesRun,
         Bug::ReplacedMemberHeard,
+        Bug::AssignedBeforeRevoked,
         Bug::KnownOutcomeUnknown,
         Bug::ValidOffsetOutOfRange,
         Bug::CompactionLosesLast,
@@ -366,6 +369,7 @@ impl Bug {
             Bug::BindingsLeftOutOfCheckpoint => Some("A33"),
             Bug::OffsetsLeftOutOfCheckpoint | Bug::FencedCommitAccepted => Some("A29"),
             Bug::AssignmentGivenTwice | Bug::GenerationReused | Bug::ReplacedMemberHeard => Some("A30"),
+            Bug::AssignedBeforeRevoked => Some("A30"),
             Bug::UnusedQueueGoneEarly => Some("A31"),
             Bug::SingleActiveIgnored => Some("A32"),
             Bug::DeclaredBeforeDurable => Some("A33"),

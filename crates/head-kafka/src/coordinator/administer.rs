@@ -5,6 +5,7 @@
 //! Must not know: how rebalances work.
 
 use super::group::{Member, Requester, State};
+use super::kind::Kind;
 use super::messages::{Answer, Described, DescribedMember, Done, List, Listed, ListedGroup};
 use super::rebalance::GroupContext;
 use super::stored::{Group, Stored};
@@ -14,14 +15,13 @@ use kernel::Ctx;
 use kernel::auth::{Action, Resource};
 use model::TopicId;
 
-/// All groups use the classic protocol.
-const CLASSIC: &str = "classic";
-
 /// Size limit of a ListGroups answer. Only many groups with very long names reach it.
 const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Overhead per listed group, besides its name and protocol type.
 const LISTED_BYTES: usize = 32;
 
+/// The states of all kinds of groups.
+const STATES: [&str; 6] = ["Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Stable"];
 /// The state of groups that do not exist.
 const DEAD: &str = "Dead";
 
@@ -82,21 +82,23 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
         filters.is_empty() || filters.iter().any(|filter| filter.as_str().trim().eq_ignore_ascii_case(value))
     };
     // Evaluate the filters once, not per group: both can be numerous.
-    let mut states = vec![State::Empty, State::PreparingRebalance, State::CompletingRebalance, State::Stable];
-    states.retain(|state| is_one_of(&list.states, state.name()) && is_one_of(&list.types, CLASSIC));
+    let states: Vec<&str> = STATES.into_iter().filter(|state| is_one_of(&list.states, state)).collect();
+    let kinds = [Kind::Classic, Kind::Consumer, Kind::Share];
+    let kinds: Vec<Kind> = kinds.into_iter().filter(|kind| is_one_of(&list.types, kind.name())).collect();
     let mut bytes = 0;
     let mut groups = Vec::new();
     let sees_all = who.allows(Resource::Namespace, Action::Describe);
     for group in stored.by_name().filter(|group| group.name.namespace == who.namespace) {
-        let state = group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state);
-        if !states.contains(&state) || !(sees_all || who.allows_group(group.name.group.as_str(), Action::Describe)) {
+        let state = state_of(group);
+        let is_wanted = states.contains(&state) && kinds.contains(&group.kind());
+        if !is_wanted || !(sees_all || who.allows_group(group.name.group.as_str(), Action::Describe)) {
             continue;
         }
         let listed = ListedGroup {
             group: group.name.group.clone(),
             protocol_type: protocol_type_of(group),
-            state: Text::from(state.name()),
-            group_type: Text::from(CLASSIC),
+            state: Text::from(state),
+            group_type: Text::from(group.kind().name()),
         };
         bytes += listed.group.as_str().len() + listed.protocol_type.as_str().len() + LISTED_BYTES;
         if bytes > LIST_BYTES_MAX {
@@ -108,11 +110,18 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
     Answer::Listed(Listed { error_code: ErrorCode::None.number(), groups })
 }
 
+fn state_of(group: &Group) -> &'static str {
+    group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state).name()
+}
+
 fn asleep_state(group: &Group) -> State {
     if group.stored.as_ref().is_some_and(|stored| stored.has_members) { State::Stable } else { State::Empty }
 }
 
 fn protocol_type_of(group: &Group) -> Text {
+    if let Some(head) = group.head {
+        return Text::from(head.kind.name());
+    }
     match (&group.live, &group.stored) {
         (Some(live), _) => live.protocol_type.clone().unwrap_or_default(),
         (None, Some(stored)) => stored.protocol_type.clone(),

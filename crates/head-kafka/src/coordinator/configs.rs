@@ -4,6 +4,8 @@
 //! Owns: the values, verbatim, and the atomicity of a resource's changes.
 //! Must not know: topic configs (the catalog holds them), or the effect of a value.
 //!
+//! The group coordinator follows these notes, and keeps the groups' values in [`GroupConfigs`].
+//!
 //! Invariants: every stored value passed the tables in `config/`; a resource without values is removed.
 //! Bounds: `RESOURCES_MAX` resources, `RESOURCE_BYTES_MAX` each, `BYTES_MAX` in total. A change beyond a limit fails
 //! with POLICY_VIOLATION (44).
@@ -12,6 +14,7 @@
 //! config is deleted.
 
 use super::messages::numbered;
+use super::notes::GroupName;
 use crate::config::change::{self, Change, ConfigError, Operation, Overrides, Rules};
 use crate::config::{Definition, broker, group};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
@@ -35,8 +38,8 @@ const RESOURCES_MAX: usize = 100_000;
 const RESOURCE_BYTES_MAX: usize = 64 * 1024;
 /// Limit on all resources, including their names. Also bounds an answer that covers every resource.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Short names and values take about this many times their length in maps and checkpoints.
-const SPREAD: u64 = 4;
+/// Short names and values take about this many times their length in maps, in the follower's copy and in checkpoints.
+const SPREAD: u64 = 6;
 /// The price of a resource's map entry. An owner's bytes thus bound the number of its resources.
 const RESOURCE_BYTES_MIN: u64 = 128;
 
@@ -198,6 +201,30 @@ impl Configs {
     }
 }
 
+/// The group coordinator's copy of the groups' configs.
+#[derive(Debug, Default)]
+pub struct GroupConfigs(Configs);
+
+impl GroupConfigs {
+    /// Folds a note of [`Configs`].
+    pub fn apply(&mut self, note: &Note) {
+        if read_key(&note.key).is_some_and(|(_, kind, _)| kind == GROUP) {
+            self.0.apply(note);
+        }
+    }
+
+    /// The value that an operator has set, which has passed `config/group.rs`. `None` means the default.
+    pub fn get(&self, group: &GroupName, config: &str) -> Option<&str> {
+        let given = self.0.given.get(&(group.namespace, GROUP, Arc::from(group.group.as_str())))?;
+        given.get(config).map(|value| value.trim())
+    }
+
+    /// Like [`GroupConfigs::get`], for a count or a time.
+    pub fn number(&self, group: &GroupName, config: &str) -> Option<u32> {
+        self.get(group, config)?.parse().ok()
+    }
+}
+
 fn bytes_of(key: &Key, given: &Overrides) -> usize {
     key.2.len() + given.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
@@ -231,6 +258,10 @@ fn read_key(key: &[u8]) -> Option<Key> {
 impl Coordinator for Configs {
     fn which(&self) -> u8 {
         CONFIGS
+    }
+
+    fn follower(&self) -> Option<u8> {
+        Some(CoordinatorNumber::KafkaGroups as u8)
     }
 
     fn held_bytes(&self) -> u64 {

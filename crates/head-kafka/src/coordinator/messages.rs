@@ -245,7 +245,7 @@ crate::wire::field::messages! {
         group: Text,
         protocol_type: Text,
         state: Text,
-        /// Always "classic".
+        /// "classic", "consumer" or "share".
         group_type: Text,
     }
 

@@ -11,6 +11,7 @@
 //! group     the state of an active group         rebalance     join, sync, heartbeat, leave
 //! offsets   commit, fetch, expiry                administer    describe, list, delete
 //! timers    the deadline queue                   subscription  a member's topics
+//! kind      classic, consumer or share           topics        the cell's catalog
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -25,6 +26,7 @@
 mod administer;
 pub mod configs;
 mod group;
+mod kind;
 pub mod messages;
 mod notes;
 mod offsets;
@@ -33,6 +35,7 @@ mod settings;
 mod stored;
 mod subscription;
 mod timers;
+mod topics;
 
 #[cfg(test)]
 mod tests;
@@ -42,11 +45,13 @@ pub use settings::GroupSettings;
 
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use configs::GroupConfigs;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
-use kernel::Ctx;
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use kernel::room::{Bound, Room};
+use kernel::{Catalog, Ctx};
+use kind::Kind;
 use messages::{
     Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
@@ -56,6 +61,7 @@ use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use std::collections::BTreeSet;
 use stored::Stored;
 use timers::{Alarm, Timer, Timers};
+use topics::Topics;
 
 /// The group coordinator's number within a shard. Part of the on-disk format.
 pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
@@ -80,6 +86,8 @@ const _: () = assert!(CHECK_NOTES_BYTES_MAX + offsets::NOTES_BYTES_MAX < DECISIO
 pub struct Groups {
     settings: GroupSettings,
     stored: Stored,
+    topics: Topics,
+    configs: GroupConfigs,
     timers: Timers,
     check: Alarm,
     /// The group number at which the expiry scan resumes.
@@ -96,6 +104,8 @@ impl Groups {
         Groups {
             settings,
             stored: Stored::default(),
+            topics: Topics::default(),
+            configs: GroupConfigs::default(),
             timers: Timers::default(),
             check: Alarm::default(),
             check_from: 0,
@@ -149,6 +159,9 @@ impl Groups {
                 number,
                 name: &group.name,
                 live,
+                head: group.head,
+                topics: &self.topics,
+                configs: &self.configs,
                 offsets: &group.offsets,
                 offset_bytes: group.offset_bytes,
                 topic_names,
@@ -194,7 +207,7 @@ impl Groups {
                 answer(out, requester, &offsets::fetch(group, &fetch));
             }
             Ask::DeleteOffsets(delete) => self.delete_offsets(now, who, requester, &delete, out),
-            Ask::Describe(describe) => match self.stored.number(&name(&describe.group)) {
+            Ask::Describe(describe) => match self.number_for(&name(&describe.group), Kind::Classic) {
                 Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
                 None => answer(out, requester, &administer::described_dead()),
             },
@@ -208,10 +221,16 @@ impl Groups {
         }
     }
 
-    /// Finds or creates a group, within the limits.
-    fn make(&mut self, name: &GroupName) -> Result<u64, ErrorCode> {
-        if let Some(number) = self.stored.number(name) {
-            return Ok(number);
+    /// Finds a group that serves requests of this kind.
+    fn number_for(&self, name: &GroupName, kind: Kind) -> Option<u64> {
+        self.stored.number(name).filter(|number| self.stored.get(*number).is_some_and(|of| of.kind().admits(kind)))
+    }
+
+    /// Finds or creates a group for a request of this kind, within the limits. A new group is classic until its first
+    /// [`kind::Head`] is applied.
+    fn make(&mut self, name: &GroupName, kind: Kind) -> Result<u64, ErrorCode> {
+        if self.stored.number(name).is_some() {
+            return self.number_for(name, kind).ok_or(ErrorCode::GroupIdNotFound);
         }
         if name.group.as_str().len() > self.settings.group_id_bytes_max as usize {
             return Err(ErrorCode::InvalidGroupId);
@@ -233,8 +252,10 @@ impl Groups {
             Err(ErrorCode::InvalidGroupId)
         } else if !is_session_allowed {
             Err(ErrorCode::InvalidSessionTimeout)
+        } else if self.stored.number(name) != self.number_for(name, Kind::Classic) {
+            Err(ErrorCode::InconsistentGroupProtocol)
         } else if join.member_id == Text::EMPTY {
-            self.make(name)
+            self.make(name, Kind::Classic)
         } else {
             self.stored.number(name).ok_or(ErrorCode::UnknownMemberId)
         };
@@ -244,12 +265,12 @@ impl Groups {
         }
     }
 
-    /// Finds an existing group, or fails with `otherwise`.
+    /// Finds an existing classic or consumer group, or fails with `otherwise`.
     fn known(&self, name: &GroupName, otherwise: ErrorCode) -> Result<u64, ErrorCode> {
         if name.group == Text::EMPTY {
             return Err(ErrorCode::InvalidGroupId);
         }
-        self.stored.number(name).ok_or(otherwise)
+        self.number_for(name, Kind::Classic).ok_or(otherwise)
     }
 
     fn sync(&mut self, now: Now, name: &GroupName, requester: Requester, sync: &Sync, out: &mut Decision) {
@@ -295,9 +316,9 @@ impl Groups {
     }
 
     fn commit(&mut self, now: Now, name: &GroupName, requester: Requester, commit: &Commit, out: &mut Decision) {
-        let number = match self.stored.number(name) {
+        let number = match self.number_for(name, Kind::Classic) {
             Some(number) => Ok(number),
-            None if commit.generation_id < 0 => self.make(name),
+            None if commit.generation_id < 0 => self.make(name, Kind::Classic),
             None => Err(ErrorCode::GroupIdNotFound),
         };
         match number {
@@ -453,6 +474,15 @@ impl Coordinator for Groups {
 
     fn apply(&mut self, note: &Note) {
         self.asleep.extend(self.stored.apply(note));
+    }
+
+    fn follow(&mut self, note: &Note) {
+        self.configs.apply(note);
+    }
+
+    fn topics_changed(&mut self, catalog: &Catalog) -> bool {
+        self.topics.catalog = catalog.clone();
+        true
     }
 
     fn positions(&self, topics: &BTreeSet<TopicId>, visit: &mut dyn FnMut(TopicId, u32, Offset)) {

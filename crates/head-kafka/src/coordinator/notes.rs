@@ -10,6 +10,7 @@
 //! group   1 u8 | namespace u64 | group id, to the end
 //! offset  2 u8 | namespace u64 | topic id 16 B | partition i32 | group id, to the end
 //! topic   3 u8 | topic id 16 B
+//! kind    8 u8 | namespace u64 | group id, to the end
 //! ```
 //! Values, version 0:
 //! ```text
@@ -19,6 +20,7 @@
 //!           rebalance timeout i32 | metadata bytes | assignment bytes }
 //! offset  version i16 | offset i64 | leader epoch i32 | committed i64 | metadata text
 //! topic   version i16 | name text
+//! kind    version i16 | kind i8 (1 consumer, 2 share) | group epoch i32 | since i64
 //! ```
 //! `since` and `committed` are wall-clock milliseconds. For a group without members, `since` is when it became empty. A
 //! member's metadata belongs to the chosen protocol.
@@ -33,6 +35,7 @@ use model::{NamespaceId, TopicId};
 const GROUP: u8 = 1;
 const OFFSET: u8 = 2;
 const TOPIC: u8 = 3;
+const KIND: u8 = 8;
 
 const VERSION: i16 = 0;
 
@@ -52,6 +55,7 @@ pub enum Key {
     Group(GroupName),
     Offset { name: GroupName, topic: TopicId, partition: i32 },
     Topic(TopicId),
+    Kind(GroupName),
 }
 
 crate::wire::field::messages! {
@@ -85,14 +89,20 @@ crate::wire::field::messages! {
     TopicNote {
         name: Text,
     }
+
+    KindNote {
+        kind: i8,
+        epoch: i32,
+        since_ms: i64,
+    }
 }
 
 impl Key {
     pub fn encode(&self) -> Bytes {
         let mut key = BytesMut::with_capacity(64);
         match self {
-            Key::Group(name) => {
-                key.put_u8(GROUP);
+            Key::Group(name) | Key::Kind(name) => {
+                key.put_u8(if matches!(self, Key::Group(_)) { GROUP } else { KIND });
                 key.put_u64(name.namespace.0);
                 key.put_slice(name.group.as_str().as_bytes());
             }
@@ -118,6 +128,7 @@ impl Key {
         let reader = &mut Reader::new(Bytes::copy_from_slice(key));
         match reader.i8()? as u8 {
             GROUP => Ok(Key::Group(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
+            KIND => Ok(Key::Kind(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
             OFFSET => {
                 let namespace = namespace(reader)?;
                 let (topic, partition) = (topic(reader)?, reader.i32()?);
@@ -170,7 +181,7 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
 
 /// False if the key's kind or the value's version comes from a later version.
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
-    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC)))
+    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND)))
         && value.is_none_or(|value| value.starts_with(&VERSION.to_be_bytes()))
 }
 
@@ -187,6 +198,10 @@ pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
         Key::Offset { name, topic, partition } => {
             let note: OffsetNote = decode(value).ok()?;
             Some(format!("group {:?}: topic {topic} partition {partition} committed {}", name.group, note.offset))
+        }
+        Key::Kind(name) => {
+            let note: KindNote = decode(value).ok()?;
+            Some(format!("group {:?}: kind {}, epoch {}", name.group, note.kind, note.epoch))
         }
         Key::Topic(topic) => {
             let note: TopicNote = decode(value).ok()?;

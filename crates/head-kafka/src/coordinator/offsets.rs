@@ -10,6 +10,7 @@
 //! 3. One decision can always delete a group, because the tombstones of all its offsets fit one frame.
 
 use super::group::{Requester, State};
+use super::kind::Kind;
 use super::messages::{
     Answer, CodeOfPartition, CodesOfTopic, Commit, Committed as CommitDone, DeleteOffsets, DeletedOffsets,
     FetchOffsets, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic, PartitionsOfTopic,
@@ -162,6 +163,9 @@ impl GroupContext<'_> {
 
     /// Removes offsets past their retention, and an empty group along with its last offset.
     pub fn expire_offsets(&mut self) {
+        if self.head.is_some_and(|head| head.kind == Kind::Share) {
+            return;
+        }
         let since_ms = match (self.live.state, &self.live.protocol_type) {
             // The group never had members, so each offset ages from its commit.
             (State::Empty, None) => None,
@@ -188,8 +192,8 @@ impl GroupContext<'_> {
     }
 
     pub fn forget_group(&mut self) {
-        let key = Key::Group(self.name.clone()).encode();
-        self.out.notes.push(Note { key, value: None });
+        let key = if self.head.is_some() { Key::Kind(self.name.clone()) } else { Key::Group(self.name.clone()) };
+        self.out.notes.push(Note { key: key.encode(), value: None });
     }
 }
 

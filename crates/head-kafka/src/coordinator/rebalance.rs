@@ -10,7 +10,9 @@
 //! 2. Every request gets an answer. A join or sync superseded by the same member is told to rejoin.
 //! 3. A rejected request changes nothing, except that a full group evicts the rejected member, as in Kafka.
 
+use super::configs::GroupConfigs;
 use super::group::{ActiveGroup, Member, Protocols, Rejoin, Requester, State, protocol_bytes};
+use super::kind::Head;
 use super::messages::{
     Answer, Assignment, Done, Heartbeat, Join, Joined, JoinedMember, Leave, LeavingMember, Left, LeftMember, Sync,
     Synced,
@@ -19,6 +21,7 @@ use super::notes::{self, GroupName, Key};
 use super::settings::GroupSettings;
 use super::stored::Committed;
 use super::timers::{Alarm, Timer, Timers};
+use super::topics::Topics;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::coordinator::{Decision, Note};
@@ -39,6 +42,10 @@ pub struct GroupContext<'a> {
     pub number: u64,
     pub name: &'a GroupName,
     pub live: &'a mut ActiveGroup,
+    /// `None` for a classic group. `live` has no members otherwise.
+    pub head: Option<Head>,
+    pub topics: &'a Topics,
+    pub configs: &'a GroupConfigs,
     /// The group's committed offsets.
     pub offsets: &'a BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,

@@ -9,6 +9,7 @@
 //! 2. Deleting a topic deletes its offsets and its name.
 
 use super::group::ActiveGroup;
+use super::kind::{Head, Kind};
 use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
@@ -63,6 +64,8 @@ impl StoredGroup {
 pub struct Group {
     pub name: GroupName,
     pub stored: Option<StoredGroup>,
+    /// `None` for a classic group.
+    pub head: Option<Head>,
     pub offsets: BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
     /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
@@ -76,8 +79,12 @@ pub struct Group {
 }
 
 impl Group {
+    pub fn kind(&self) -> Kind {
+        self.head.map_or(Kind::Classic, |head| head.kind)
+    }
+
     fn has_no_state(&self) -> bool {
-        self.stored.is_none() && self.offsets.is_empty() && self.live.is_none() && !self.lingers
+        self.stored.is_none() && self.head.is_none() && self.offsets.is_empty() && self.live.is_none() && !self.lingers
     }
 
     fn bytes(&self) -> usize {
@@ -164,6 +171,7 @@ impl Stored {
         let group = Group {
             name,
             stored: None,
+            head: None,
             offsets: BTreeMap::new(),
             offset_bytes: 0,
             lingers: false,
@@ -226,6 +234,16 @@ impl Stored {
                 self.settle(number);
                 committed.map(|_| None)
             }
+            Key::Kind(name) => {
+                let head = note.value.as_ref().map(Head::read).transpose();
+                let number = self.make(&name);
+                if let Some(group) = self.groups.get_mut(&number) {
+                    group.head = head.ok().flatten();
+                    group.lingers = false;
+                }
+                self.settle(number);
+                head.map(|_| None)
+            }
             Key::Topic(topic) => {
                 let name = note.value.as_ref().map(read_topic).transpose();
                 match name.as_ref() {
@@ -261,7 +279,7 @@ impl Stored {
         }
         let of_topic = |key: &Bytes| match Key::decode(key) {
             Ok(Key::Offset { topic: of, .. } | Key::Topic(of)) => of == topic,
-            Ok(Key::Group(_)) | Err(_) => false,
+            Ok(_) | Err(_) => false,
         };
         let foreign: Vec<Bytes> = self.foreign.keys().filter(|key| of_topic(key)).cloned().collect();
         foreign.iter().for_each(|key| {
@@ -279,6 +297,10 @@ impl Stored {
                 let group = self.number(&name).and_then(|number| self.get(number));
                 group.and_then(|group| group.stored.as_ref()).map(|stored| stored.value.clone())
             }
+            Key::Kind(name) => {
+                let group = self.number(&name).and_then(|number| self.get(number));
+                group.and_then(|group| group.head?.note(&name).value)
+            }
             Key::Offset { .. } if planted(Bug::OffsetsLeftOutOfCheckpoint) => None,
             Key::Offset { name, topic, partition } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
@@ -295,6 +317,9 @@ impl Stored {
         for group in self.groups.values() {
             if let Some(stored) = &group.stored {
                 emit(Note { key: Key::Group(group.name.clone()).encode(), value: Some(stored.value.clone()) });
+            }
+            if let Some(head) = &group.head {
+                emit(head.note(&group.name));
             }
             if planted(Bug::OffsetsLeftOutOfCheckpoint) {
                 continue;

@@ -155,6 +155,7 @@ mod agree {
         describe_quorum: DescribeQuorum, DescribeQuorumRequest, DescribeQuorumResponse;
         describe_cluster: DescribeCluster, DescribeClusterRequest, DescribeClusterResponse;
         describe_producers: DescribeProducers, DescribeProducersRequest, DescribeProducersResponse;
+        update_features: UpdateFeatures, UpdateFeaturesRequest, UpdateFeaturesResponse;
         list_config_resources: ListConfigResources, ListConfigResourcesRequest, ListConfigResourcesResponse;
         describe_topic_partitions:
             DescribeTopicPartitions, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse;
@@ -302,6 +303,7 @@ fn header_versions_agree() {
     check::<oracle::DescribeQuorumRequest>(ApiKey::DescribeQuorum);
     check::<oracle::DescribeClusterRequest>(ApiKey::DescribeCluster);
     check::<oracle::DescribeProducersRequest>(ApiKey::DescribeProducers);
+    check::<oracle::UpdateFeaturesRequest>(ApiKey::UpdateFeatures);
     check::<oracle::ListConfigResourcesRequest>(ApiKey::ListConfigResources);
     check::<oracle::DescribeTopicPartitionsRequest>(ApiKey::DescribeTopicPartitions);
 }
@@ -314,7 +316,14 @@ fn api_versions_agrees() {
     };
     agrees::<_, oracle::ApiVersionsRequest>(ApiKey::ApiVersions, &request);
     let key = api_versions::ApiVersion { api_key: 3, min_version: 1, max_version: 13 };
-    let response = api_versions::ApiVersionsResponse { error_code: 35, api_keys: vec![key], throttle_time_ms: 7 };
+    let response = api_versions::ApiVersionsResponse {
+        error_code: 35,
+        api_keys: vec![key],
+        throttle_time_ms: 7,
+        supported_features: None,
+        finalized_features_epoch: None,
+        finalized_features: None,
+    };
     agrees::<_, oracle::ApiVersionsResponse>(ApiKey::ApiVersions, &response);
 }
 

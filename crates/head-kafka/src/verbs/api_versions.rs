@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ApiVersions: the supported APIs and their versions.
-//!
-//! No features are announced, because `transaction.version` and the group features would promise missing functionality.
-//! Without features, clients rely on the version ranges alone.
+//! ApiVersions: the supported APIs, their versions, and the features of `features.rs`.
 
 use super::context::Cx;
+use super::features;
 use super::outcome::Outcome;
 use crate::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, ErrorCode, Format};
@@ -30,7 +28,14 @@ pub fn answer(cx: &mut Cx<'_>, request: Option<ApiVersionsRequest>) -> Outcome {
     };
     let api_keys =
         if error == ErrorCode::InvalidRequest { Vec::new() } else { ApiKey::ALL.iter().map(range).collect() };
-    let response = ApiVersionsResponse { error_code: error.number(), api_keys, throttle_time_ms: 0 };
+    let response = ApiVersionsResponse {
+        error_code: error.number(),
+        api_keys,
+        throttle_time_ms: 0,
+        supported_features: Some(features::supported()),
+        finalized_features_epoch: Some(features::EPOCH),
+        finalized_features: Some(features::finalized()),
+    };
     cx.answer_as(format, &response, error.number())
 }
 

@@ -31,6 +31,7 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod elect_leaders;
+mod features;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod heartbeat;
@@ -167,6 +168,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
         }
         Request::DescribeUserScramCredentials(request) => Started::Done(scram_credentials::describe(cx, request)),
         Request::SyncGroup(request) => sync_group::start(cx, request).map(|()| Running::SyncGroup),
+        Request::UpdateFeatures(request) => Started::Done(features::update(cx, request)),
     }
 }
 

@@ -99,6 +99,7 @@ impl Request {
             Request::OffsetForLeaderEpoch(request) => with(&request.topics, |topic| topic.partitions.len()),
             Request::Produce(request) => with(&request.topic_data, |topic| topic.partition_data.len()),
             Request::SyncGroup(request) => request.assignments.len(),
+            Request::UpdateFeatures(request) => request.feature_updates.len(),
         }
     }
 }

@@ -53,6 +53,7 @@ pub enum Request {
     SaslHandshake(wire::sasl_handshake::SaslHandshakeRequest),
     SaslAuthenticate(wire::sasl_authenticate::SaslAuthenticateRequest),
     SyncGroup(wire::sync_group::SyncGroupRequest),
+    UpdateFeatures(wire::update_features::UpdateFeaturesRequest),
 }
 
 impl Request {
@@ -114,6 +115,7 @@ impl Request {
             ApiKey::SaslHandshake => Request::SaslHandshake(Field::read(reader, format)?),
             ApiKey::SaslAuthenticate => Request::SaslAuthenticate(Field::read(reader, format)?),
             ApiKey::SyncGroup => Request::SyncGroup(Field::read(reader, format)?),
+            ApiKey::UpdateFeatures => Request::UpdateFeatures(Field::read(reader, format)?),
         };
         Ok((request, reader.decoded_bytes()))
     }

@@ -79,6 +79,7 @@ api_keys! {
     DescribeUserScramCredentials = 50, 0..=0, 0;
     AlterUserScramCredentials = 51, 0..=0, 0;
     DescribeQuorum = 55, 0..=2, 0;
+    UpdateFeatures = 57, 0..=2, 0;
     DescribeCluster = 60, 0..=2, 0;
     DescribeProducers = 61, 0..=0, 0;
     ListConfigResources = 74, 0..=1, 0;
@@ -128,6 +129,7 @@ impl ApiKey {
         ApiKey::DescribeUserScramCredentials,
         ApiKey::AlterUserScramCredentials,
         ApiKey::DescribeQuorum,
+        ApiKey::UpdateFeatures,
         ApiKey::DescribeCluster,
         ApiKey::DescribeProducers,
         ApiKey::ListConfigResources,

@@ -78,11 +78,17 @@ const TABLE: &[(i16, &str, bool)] = &[
     (91, "RESOURCE_NOT_FOUND", false),
     (92, "DUPLICATE_RESOURCE", false),
     (93, "UNACCEPTABLE_CREDENTIAL", false),
+    (95, "INVALID_UPDATE_VERSION", false),
     (100, "UNKNOWN_TOPIC_ID", false),
     (103, "INCONSISTENT_TOPIC_ID", true),
     (106, "FETCH_SESSION_TOPIC_ID_ERROR", false),
+    (110, "FENCED_MEMBER_EPOCH", false),
+    (111, "UNRELEASED_INSTANCE_ID", false),
+    (112, "UNSUPPORTED_ASSIGNOR", false),
+    (113, "STALE_MEMBER_EPOCH", false),
     (114, "MISMATCHED_ENDPOINT_TYPE", false),
     (115, "UNSUPPORTED_ENDPOINT_TYPE", false),
+    (128, "INVALID_REGULAR_EXPRESSION", false),
 ];
 
 /// The protocol's name for an error code.

@@ -164,12 +164,11 @@ impl<T: Field> Field for Nullable<T> {
     }
 }
 
-/// Ends a flexible struct with one tagged field.
-pub(crate) fn write_only_tag(writer: &mut Writer, format: Format, tag: u32, value: &impl Field) {
+/// Writes one tagged field.
+pub(crate) fn write_tag(writer: &mut Writer, format: Format, tag: u32, value: &impl Field) {
     let mut body = Writer::body();
     value.write(&mut body, format);
     let body = body.into_bytes();
-    writer.varint(1);
     writer.varint(tag);
     writer.varint(body.len() as u32);
     writer.raw(&body);
@@ -178,18 +177,19 @@ pub(crate) fn write_only_tag(writer: &mut Writer, format: Format, tag: u32, valu
 /// Declares message structs with their fields in wire order. `name: Type [versions => default],` declares a field that
 /// only some versions have. In flexible versions, every struct ends with tagged fields.
 ///
-/// `+ tag => name: Type [versions]` after a struct declares one tagged field, as an `Option`. Reading skips that field.
+/// Each `+ tag => name: Type [versions]` after a struct declares a tagged field, as an `Option`. The tags must ascend.
+/// Reading skips tagged fields.
 macro_rules! messages {
     ($(
         $(#[$doc:meta])*
         $name:ident { $( $(#[$field_doc:meta])* $field:ident : $type:ty $([ $versions:expr => $otherwise:expr ])?, )* }
-        $( + $tag:literal => $tagged:ident : $tagged_type:ty [ $tagged_versions:expr ] )?
+        $( + $tag:literal => $tagged:ident : $tagged_type:ty [ $tagged_versions:expr ] )*
     )*) => { $(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name {
             $( $(#[$field_doc])* pub $field: $type, )*
-            $( pub $tagged: Option<$tagged_type>, )?
+            $( pub $tagged: Option<$tagged_type>, )*
         }
 
         impl $crate::wire::Field for $name {
@@ -201,7 +201,7 @@ macro_rules! messages {
                     $( $field: $crate::wire::field::messages!(
                         @read reader format $type $([ $versions => $otherwise ])?
                     ), )*
-                    $( $tagged: None, )?
+                    $( $tagged: None, )*
                 };
                 reader.skip_tags(format)?;
                 Ok(message)
@@ -209,17 +209,21 @@ macro_rules! messages {
 
             fn write(&self, writer: &mut $crate::wire::Writer, format: $crate::wire::Format) {
                 $( $crate::wire::field::messages!(@write self writer format $field $([ $versions ])?); )*
-                $( if let Some(value) = self.$tagged.as_ref().filter(|_| ($tagged_versions).contains(&format.version)) {
-                    return $crate::wire::field::write_only_tag(writer, format, $tag, value);
-                } )?
-                writer.no_tags(format);
+                $( let $tagged = self.$tagged.as_ref().filter(|_| ($tagged_versions).contains(&format.version)); )*
+                match 0 $( + u32::from($tagged.is_some()) )* {
+                    0 => writer.no_tags(format),
+                    tag_count => writer.varint(tag_count),
+                }
+                $( if let Some(value) = $tagged {
+                    $crate::wire::field::write_tag(writer, format, $tag, value);
+                } )*
             }
         }
 
         #[cfg(test)]
         impl $crate::wire::sample::Sample for $name {
             fn sample(sampler: &mut $crate::wire::sample::Sampler) -> $name {
-                $name { $( $field: $crate::wire::sample::Sample::sample(sampler), )* $( $tagged: None, )? }
+                $name { $( $field: $crate::wire::sample::Sample::sample(sampler), )* $( $tagged: None, )* }
             }
         }
     )* };

@@ -102,8 +102,15 @@ fn answer(
                 min_version: *key.announced().start(),
                 max_version: *key.announced().end(),
             });
-            ApiVersionsResponse { error_code: 0, api_keys: api_keys.to_vec(), throttle_time_ms: 0 }
-                .write(writer, format);
+            ApiVersionsResponse {
+                error_code: 0,
+                api_keys: api_keys.to_vec(),
+                throttle_time_ms: 0,
+                supported_features: None,
+                finalized_features_epoch: None,
+                finalized_features: None,
+            }
+            .write(writer, format);
         }
         ApiKey::Metadata => metadata().write(writer, format),
         ApiKey::InitProducerId => {

@@ -172,6 +172,13 @@ impl Catalog {
         &self.edition
     }
 
+    /// The ids of at least all topics that differ from an earlier catalog of the same cell, without a scan.
+    ///
+    /// `None` after a few hundred changes: the caller must then look at every topic.
+    pub fn changed_since(&self, earlier: &Catalog) -> Option<Vec<TopicId>> {
+        self.trail.difference(&earlier.trail)
+    }
+
     /// Number of topics in all namespaces.
     pub fn topic_count(&self) -> usize {
         self.by_name.size() + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()

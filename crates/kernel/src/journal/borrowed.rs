@@ -73,6 +73,15 @@ impl Journal {
         hosted.last_lsn
     }
 
+    /// Shows the coordinators a catalog that is durable from frame `lsn` on.
+    pub(crate) fn show_catalog(&mut self, catalog: &crate::Catalog, lsn: Lsn) {
+        for hosted in self.state.coordinators.values_mut() {
+            if hosted.machine.topics_changed(catalog) {
+                hosted.last_lsn = hosted.last_lsn.max(lsn);
+            }
+        }
+    }
+
     pub(crate) fn set_shard_epochs(&mut self, epochs: Arc<[ShardEpoch]>) {
         self.state.topics.catalog.set_shard_epochs(epochs);
     }

@@ -362,6 +362,7 @@ impl PlacementOps<'_> {
                 catalog.insert(topic.clone());
             }
         }
+        self.journal.show_catalog(&catalog, after);
         if self.placements.shard_epochs.is_some() {
             self.journal.emit_after(after, Effect::Catalog(catalog));
         }

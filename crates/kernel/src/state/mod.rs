@@ -265,11 +265,8 @@ impl State {
                 if let Some(coordinator) = self.coordinators.get_mut(which) {
                     coordinator.last_lsn = lsn;
                     self.changes.note(*which, &note.key);
-                    coordinator.machine.apply(note);
-                    if let Some(access) = coordinator.machine.access() {
-                        self.topics.set_access(lsn, access);
-                    }
                 }
+                self.fold_note(lsn, *which, note);
                 self.count_note(*which, note);
             }
             Entry::QueuePut { namespace, queue } => self.put_queue(lsn, *namespace, queue),
@@ -477,6 +474,18 @@ impl State {
         }
     }
 
+    /// Passes a note to its coordinator, and to that coordinator's follower.
+    fn fold_note(&mut self, lsn: Lsn, which: u8, note: &Note) {
+        let Some(coordinator) = self.coordinators.get_mut(&which) else { return };
+        coordinator.machine.apply(note);
+        if let Some(access) = coordinator.machine.access() {
+            self.topics.set_access(lsn, access);
+        }
+        if let Some(follower) = coordinator.machine.follower().and_then(|which| self.coordinators.get_mut(&which)) {
+            follower.machine.follow(note);
+        }
+    }
+
     /// Loads one checkpoint object. Call before applying any entry.
     pub fn load(&mut self, object: Object) -> Result<(), FormatError> {
         match object {
@@ -495,12 +504,7 @@ impl State {
                 self.check_coordinator(which)?;
                 let note = Note { key: key.into(), value: Some(value.into()) };
                 self.count_note(which, &note);
-                if let Some(coordinator) = self.coordinators.get_mut(&which) {
-                    coordinator.machine.apply(&note);
-                    if let Some(access) = coordinator.machine.access() {
-                        self.topics.set_access(Lsn(0), access);
-                    }
-                }
+                self.fold_note(Lsn(0), which, &note);
             }
             Object::RoutedTopic(namespace, routed_topic) => {
                 self.load_route(RouteChange::Put(namespace, Arc::new(routed_topic)))

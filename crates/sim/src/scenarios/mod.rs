@@ -73,6 +73,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::AssignmentGivenTwice
         | Bug::GenerationReused
         | Bug::ReplacedMemberHeard
+        | Bug::AssignedBeforeRevoked
         | Bug::KnownOutcomeUnknown => "groups",
         Bug::CompactionLosesLast | Bug::TombstoneDroppedEarly | Bug::SupersededKept | Bug::TombstonesKept => {
             "compaction"

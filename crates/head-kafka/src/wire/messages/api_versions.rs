@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ApiVersions. The tagged fields are omitted, because no feature is announced.
+//! ApiVersions, with the features of KIP-584.
 
 use crate::wire::Text;
 
@@ -14,6 +14,21 @@ crate::wire::field::messages! {
         error_code: i16,
         api_keys: Vec<ApiVersion>,
         throttle_time_ms: i32 [1.. => 0],
+    }
+    + 0 => supported_features: Vec<SupportedFeature> [3..]
+    + 1 => finalized_features_epoch: i64 [3..]
+    + 2 => finalized_features: Vec<FinalizedFeature> [3..]
+
+    SupportedFeature {
+        name: Text,
+        min_version: i16,
+        max_version: i16,
+    }
+
+    FinalizedFeature {
+        name: Text,
+        max_version_level: i16,
+        min_version_level: i16,
     }
 
     ApiVersion {
