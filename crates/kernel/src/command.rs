@@ -198,6 +198,8 @@ pub enum Command {
     Credit(Credit),
     /// Takes the next record of a queue. Replies with [`crate::Reply::Taken`].
     Take { queue: Arc<str>, no_ack: bool },
+    /// Shows a record of a queue without a lease. Replies with [`crate::Reply::Taken`].
+    Peek(crate::queue::Peek),
     /// Acknowledges, releases or rejects leased records. No reply.
     Settle(Settle),
     /// Lists objects for operators. Replies with [`crate::Reply::Surveyed`].
@@ -269,6 +271,7 @@ impl Command {
             | Command::Handshake(_)
             | Command::Atomic(_)
             | Command::Take { .. }
+            | Command::Peek(_)
             | Command::Survey(_) => Owner::Cell,
         }
     }

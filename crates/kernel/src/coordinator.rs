@@ -131,7 +131,7 @@ pub trait Coordinator: Any + Send {
     fn handle_new_topic(&mut self, _now: Now, _: NamespaceId, _name: &str, _position: &mut Option<Bytes>) -> Decision {
         Decision::default()
     }
-    /// The words for a routing key in the log line of a denial, if the caller knows the key under another name.
+    /// The words for a routing key in the log line of a refusal, if the caller knows the key under another name.
     fn describe_key(&self, _ctx: &Ctx, _topic: &str, _key: &[u8]) -> Option<String> {
         None
     }

@@ -15,7 +15,7 @@ use crate::auth::{Principal, Sender};
 use crate::drops::DropReason;
 use crate::error::Full;
 use crate::origin::Origin;
-use crate::queue_ledger::{self, ConsumerId, Handle, SettleReason};
+use crate::queue_ledger::{self, ConsumerId, Handle, RecordState, SettleReason};
 use crate::routing::{self, BindError, Kind};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -398,6 +398,17 @@ pub struct Handshake {
     pub lists: bool,
 }
 
+/// Shows one record of a queue and changes nothing. Needs the right to read the queue.
+///
+/// The queue's own ledger decides the state, so a record that a group leases counts as ready.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Peek {
+    pub queue: Arc<str>,
+    pub state: RecordState,
+    /// The handle of the previous reply's [`Delivery::lease`], which is only a position. `None` starts at the head.
+    pub after: Option<Handle>,
+}
+
 /// A record delivered to a consumer or returned by a take.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Delivery {
@@ -449,7 +460,7 @@ pub struct Death {
     pub sent: Option<DeadLetterRoute>,
 }
 
-/// The result of a take.
+/// The result of a take or a peek.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TakenRecord {
     pub delivery: Delivery,

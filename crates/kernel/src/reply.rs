@@ -85,7 +85,7 @@ impl Reply {
             Command::Route(_) => Reply::Routed(Err(QueueError::NotOwner)),
             Command::Handshake(_) => Reply::Received(Err(QueueError::NotOwner)),
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
-            Command::Take { .. } => Reply::Taken(Err(QueueError::NotOwner)),
+            Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
             Command::Pipeline | Command::Barrier => return None,

@@ -135,7 +135,7 @@ impl Refusal {
             Command::Atomic(_) => Reply::Committed(Err(error)),
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),
             Command::DeclareQueue(_) => Reply::Queue(Err(error)),
-            Command::Take { .. } => Reply::Taken(Err(error)),
+            Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(error)),
             Command::Survey(_) => Reply::Surveyed(Err(error)),
             _ => Reply::Done(Err(error)),
         }

@@ -7,7 +7,7 @@
 
 use crate::drops::{DropReason, Drops};
 use crate::journal::Journal;
-use crate::queue::Queue;
+use crate::queue::{Queue, Route};
 use crate::refusal;
 use model::{NamespaceId, Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +43,15 @@ impl Journal {
         let mut ids = topic.iter().flat_map(|topic| topic.partitions.iter()).map(|placement| placement.partition);
         let id = ids.find(|id| self.state.partitions.get(*id).is_some());
         self.count_drop(id, (namespace, format_args!("topic {name}")), (reason, reason.setting()), count);
+    }
+
+    /// Counts a delayed publish to `topic` that a denial has ended.
+    pub(crate) fn count_denied_publish(&mut self, namespace: NamespaceId, topic: &str, route: &Route) {
+        let reason = DropReason::Denied;
+        match self.key_in_own_words(topic, route) {
+            Some(words) => self.count_drop(None, (namespace, words), (reason, reason.setting()), 1),
+            None => self.count_topic_drop(namespace, topic, reason, 1),
+        }
     }
 
     fn count_drop(

@@ -43,6 +43,7 @@ mod tests;
 mod transfers;
 mod upkeep;
 mod watches;
+mod words;
 
 pub(crate) use borrowed::LoggedRecords;
 pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
@@ -51,7 +52,7 @@ pub use known::check_known;
 pub(crate) use ledgers::LedgerSource;
 pub use load::{Loaded, Loader};
 pub(crate) use open::open;
-pub(crate) use starved::{Reservation, Starved};
+pub(crate) use starved::{Reservation, Starved, Taking};
 pub(crate) use upkeep::Alarm;
 
 use crate::backpressure::Refusal;

@@ -6,7 +6,7 @@
 
 use crate::command::{Command, Ctx};
 use crate::find::Find;
-use crate::queue_ledger::ConsumerId;
+use crate::queue_ledger::{ConsumerId, Handle, RecordState};
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::BTreeMap;
 
@@ -22,13 +22,20 @@ pub(crate) enum Starved {
     Take {
         ticket: Ticket,
         queue: PartitionId,
-        no_ack: bool,
+        how: Taking,
     },
     /// A consumer under its shard-wide number.
     Consumer {
         queue: PartitionId,
         consumer: ConsumerId,
     },
+}
+
+/// The way in which a command wants one record of a queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Taking {
+    Head { no_ack: bool },
+    Peek { state: RecordState, after: Option<Handle> },
 }
 
 impl Starved {

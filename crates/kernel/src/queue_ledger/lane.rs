@@ -105,12 +105,19 @@ impl Lane {
 
     /// The lowest ready key. Requeued keys come first, because they are below the frontier.
     pub(super) fn head(&self) -> Option<u64> {
-        if let Some(key) = self.busy.as_ref().and_then(|busy| busy.returned.next_in(0)) {
+        self.ready_from(0)
+    }
+
+    /// The lowest ready key at or after `from`.
+    #[inline]
+    pub(super) fn ready_from(&self, from: u64) -> Option<u64> {
+        if let Some(key) = self.busy.as_ref().and_then(|busy| busy.returned.next_in(from)) {
             return Some(key);
         }
+        let from = from.max(self.frontier);
         let key = match &self.busy {
-            Some(busy) => busy.next_unheld(self.frontier),
-            None => self.frontier,
+            Some(busy) => busy.next_unheld(from),
+            None => from,
         };
         (key < self.end).then_some(key)
     }
@@ -340,7 +347,7 @@ impl KeyStates {
         self.leases.keys().chain(waiting).chain(self.half.keys()).copied()
     }
 
-    fn is_held(&self, key: u64) -> bool {
+    pub(super) fn is_held(&self, key: u64) -> bool {
         // Leases need no check: they are below the frontier, and callers start at the frontier.
         self.half.contains_key(&key)
             || self.due.get(&key).is_some_and(|(due_ms, _)| self.waiting.contains(&(*due_ms, key)))

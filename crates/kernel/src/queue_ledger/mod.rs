@@ -12,6 +12,7 @@ pub mod keys;
 mod lane;
 pub mod ledger;
 mod outcome;
+mod peek;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -22,3 +23,4 @@ pub use ledger::{
     Step, Taken,
 };
 pub use outcome::{Outcome, SettleReason};
+pub use peek::RecordState;

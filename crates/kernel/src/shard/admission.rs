@@ -135,6 +135,7 @@ impl Gate {
             | Command::Consume(_)
             | Command::Handshake(_)
             | Command::Take { .. }
+            | Command::Peek(_)
             | Command::Survey(_) => false,
             // No other command can refer to a parked change.
             _ => return false,
@@ -340,13 +341,13 @@ fn judge_quota(journal: &Journal, ctx: &Ctx, command: &Command) -> Option<Verdic
 
 /// Logs that the quota of stored bytes has refused a command.
 pub(super) fn report_stored(journal: &Journal, ctx: &Ctx, command: &Command, full: Full) {
-    let name = match command {
-        Command::Publish(publish) => journal.state().partitions.get(publish.partition).map(|found| &found.hosted.name),
-        Command::Route(route) => Some(&route.topic),
+    let state = journal.state();
+    let object = match command {
+        Command::Publish(publish) => {
+            state.partitions.get(publish.partition).map(|found| format!("topic {}", found.hosted.name))
+        }
+        Command::Route(route) if !route.topic.is_empty() => Some(journal.describe_route(ctx, route)),
         _ => None,
     };
-    match name.filter(|name| !name.is_empty()) {
-        Some(name) => ctx.refused(format_args!("topic {name}"), Measure::StoredBytes.name(), full),
-        None => ctx.refused("publish", Measure::StoredBytes.name(), full),
-    }
+    ctx.refused(object.as_deref().unwrap_or("publish"), Measure::StoredBytes.name(), full);
 }

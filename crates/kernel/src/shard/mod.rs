@@ -273,8 +273,8 @@ impl Shard {
             Some(Starved::Command(ticket, asked)) => self.dispatch(now, &asked.0, ticket, asked.1),
             Some(Starved::Find(ticket, find)) => self.journal.line_up_find(holder, ticket, *find),
             Some(Starved::Poll(ticket, number)) => self.leases(now).feed(holder, ticket, number),
-            Some(Starved::Take { ticket, queue, no_ack }) => {
-                self.queues().take_again(now, Taker { queue, holder, ticket, no_ack });
+            Some(Starved::Take { ticket, queue, how }) => {
+                self.queues().take_again(now, Taker { queue, holder, ticket, how });
             }
             Some(Starved::Consumer { queue, consumer }) => self.queues().feed(queue, consumer, reservation),
         }

@@ -7,8 +7,8 @@ use crate::command::{Isolation, Read, TopicSettings};
 use crate::demand::deliveries_price;
 use crate::find::{Find, TermKind};
 use crate::lease::{Acquire, Source};
-use crate::queue::{Consume, Credit, Demand, Notice, QueueSettings, Route};
-use crate::queue_ledger::ConsumerId;
+use crate::queue::{Consume, Credit, Demand, Notice, Peek, QueueSettings, Route};
+use crate::queue_ledger::{ConsumerId, RecordState};
 use crate::survey::Survey;
 use crate::{Command, Reply};
 use model::batch::{Batch, NewRecord, build};
@@ -39,7 +39,7 @@ fn consume(room_bytes: u64) -> Command {
     Command::Consume(Consume { queue, consumer, priority, no_ack, exclusive, records_max, pool, room_bytes })
 }
 
-fn fetches(partition: PartitionId) -> [Command; 6] {
+fn fetches(partition: PartitionId) -> [Command; 7] {
     let (isolation, term, times_ms) = (Isolation::High, "k".into(), i64::MIN..=i64::MAX);
     let find = Find { partition, kind: TermKind::Key, term, times_ms, before: None, records_max: 1, bytes_max: 1 };
     let poll = Acquire::plain("g".into(), vec![Source::Partition(partition)], 1_000);
@@ -50,6 +50,7 @@ fn fetches(partition: PartitionId) -> [Command; 6] {
         Command::Take { queue: "q".into(), no_ack: true },
         Command::Survey(Survey::Queues { from: PartitionId(0) }),
         consume(1),
+        Command::Peek(Peek { queue: "q".into(), state: RecordState::Ready, after: None }),
     ]
 }
 
@@ -89,7 +90,7 @@ fn reserve(system: &mut System, (holder, demand): (u64, Demand)) -> Vec<Out> {
 
 #[test]
 fn no_large_answer_leaves_without_a_reservation() {
-    for (is_spilled, at) in [false, true].into_iter().flat_map(|is_spilled| (0..6).map(move |at| (is_spilled, at))) {
+    for (is_spilled, at) in [false, true].into_iter().flat_map(|is_spilled| (0..7).map(move |at| (is_spilled, at))) {
         let (mut system, partition) = filled();
         if is_spilled {
             spill(&mut system);
@@ -109,7 +110,7 @@ fn no_large_answer_leaves_without_a_reservation() {
 
 #[test]
 fn a_holder_that_leaves_gets_its_replies_and_keeps_no_demand() {
-    for at in 0..6 {
+    for at in 0..7 {
         let (mut system, partition) = filled();
         starve(&mut system);
         let mut out = run(&mut system, 2, 1, fetches(partition)[at].clone());

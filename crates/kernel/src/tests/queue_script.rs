@@ -8,7 +8,7 @@ use crate::queue::{
     Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, Lifetime, Notice, Pool, Queue,
     QueueSettings, Route, Settle, SettleAction,
 };
-use crate::queue_ledger::{ConsumerId, Overflow, Settings};
+use crate::queue_ledger::{ConsumerId, Overflow, RecordState, Settings};
 use crate::reply::Reply;
 use crate::survey::{ConsumerFigures, QueueFigures, Survey};
 use bytes::Bytes;
@@ -149,6 +149,16 @@ impl Script {
                 None => Survey::Queues { from: PartitionId(0) },
             }),
             "get" => Command::Take { queue: name(), no_ack: is("no_ack") },
+            // `peek q leased after=value`
+            "peek" => Command::Peek(crate::queue::Peek {
+                queue: name(),
+                state: match () {
+                    () if is("leased") => RecordState::Leased,
+                    () if is("held") => RecordState::Held,
+                    () => RecordState::Ready,
+                },
+                after: line.options.get("after").map(|value| self.leases[&(holder, value.to_string())].handle),
+            }),
             "ack" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Ack)),
             "release" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Release)),
             "reject" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Reject)),

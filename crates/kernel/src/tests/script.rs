@@ -503,6 +503,7 @@ scripts!(
     queue_logs,
     queue_restarts,
     queue_cold,
+    queue_peeks,
     queue_volatile,
     queue_scratch,
     routed_topic_logs,

@@ -51,7 +51,7 @@ impl Cost {
 
             Command::Acquire(acquire) if acquire.records_max > 0 => Cost::Fetch,
             Command::Read(_) | Command::Credit(Credit::Room { .. }) => Cost::Fetch,
-            Command::Take { .. } | Command::Consume(_) | Command::Find(_) => Cost::OrderedFetch,
+            Command::Take { .. } | Command::Peek(_) | Command::Consume(_) | Command::Find(_) => Cost::OrderedFetch,
 
             Command::Atomic(_)
             | Command::DeclareTopic(_)

@@ -368,6 +368,11 @@ impl Check {
             assert_eq!(self.ledger.is_settled(*lane, *key), is_settled, "{lane}/{key}");
             assert!(is_settled || *key >= self.ledger.floor(*lane));
         }
+        for state in [RecordState::Ready, RecordState::Leased, RecordState::Held] {
+            let peek = |after| self.ledger.peek(HolderId(0), state, after).map(|grant| grant.handle);
+            let walked = std::iter::successors(peek(None), |handle| peek(Some(*handle)));
+            assert_eq!(Vec::from_iter(walked.map(|handle| (handle.lane, handle.key))), self.plain.places_in(state));
+        }
     }
 
     /// Simulates a crash that keeps the log up to some operation.

@@ -158,6 +158,20 @@ impl Plain {
         depth
     }
 
+    /// The lanes and keys in this state, highest priority first.
+    pub fn places_in(&self, wanted: crate::queue_ledger::RecordState) -> Vec<(u8, u64)> {
+        use crate::queue_ledger::RecordState::{Held, Leased, Ready};
+        let is_wanted = |record: &Record| match record.state {
+            State::Settled => false,
+            State::Ready => wanted == Ready,
+            State::Leased { .. } | State::Leaving(_) => wanted == Leased,
+            State::Waiting(_) | State::Half => wanted == Held,
+        };
+        let mut places: Vec<_> = self.records.iter().filter(|(_, one)| is_wanted(one)).map(|(at, _)| *at).collect();
+        places.sort_by_key(|(lane, key)| (Reverse(*lane), *key));
+        places
+    }
+
     // Consumers.
 
     pub fn attach(&mut self, attach: Attach) -> Result<(), AttachError> {

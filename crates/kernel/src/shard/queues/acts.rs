@@ -70,7 +70,7 @@ impl QueueOps<'_> {
         // Volatile queues need no room in the log.
         if bytes > 0 {
             if let Err(full) = quota {
-                ctx.refused(format_args!("topic {}", route.topic), Measure::StoredBytes.name(), full);
+                ctx.refused(self.journal.describe_route(ctx, route), Measure::StoredBytes.name(), full);
                 return Err(QueueError::Full(full));
             }
             if self.journal.refuses_records() {

@@ -8,7 +8,7 @@
 //! Owns: the table of commands and the queues that each could find behind. Must not know: what a turn does.
 
 use crate::command::{Command, Ctx};
-use crate::queue::{Alter, Consume, Credit, DeclareQueue, Settle, SettleAction};
+use crate::queue::{Alter, Consume, Credit, DeclareQueue, Peek, Settle, SettleAction};
 use crate::shard::queues::QueueOps;
 use model::{Now, PartitionId};
 
@@ -33,6 +33,7 @@ impl QueueOps<'_> {
             | Command::DeleteQueue { name, .. }
             | Command::Purge { queue: name }
             | Command::Take { queue: name, .. }
+            | Command::Peek(Peek { queue: name, .. })
             | Command::Consume(Consume { queue: name, .. }) => {
                 return self.queue_id(ctx.namespace, name).into_iter().for_each(|id| self.catch_up(now, id));
             }

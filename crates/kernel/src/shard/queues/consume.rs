@@ -6,6 +6,7 @@
 
 use crate::auth::Action;
 use crate::command::Ctx;
+use crate::journal::{Starved, Taking};
 use crate::queue::{Consume, Credit, Handshake, Lease, QueueError, Settle, SettleAction};
 use crate::queue_ledger::{Attach, AttachError, ConsumerId, Release, SettleReason};
 use crate::reply::Reply;
@@ -18,13 +19,19 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A pending take.
+/// A pending take or peek.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) struct Taker {
     pub queue: PartitionId,
     pub holder: HolderId,
     pub ticket: Ticket,
-    pub no_ack: bool,
+    pub how: Taking,
+}
+
+impl Taker {
+    pub(super) fn starved(self) -> Starved {
+        Starved::Take { ticket: self.ticket, queue: self.queue, how: self.how }
+    }
 }
 
 impl QueueOps<'_> {
@@ -143,7 +150,7 @@ impl QueueOps<'_> {
         match found {
             Ok(queue) => {
                 self.queues.consumer_table.holder(ctx.holder).queues.insert(queue, ());
-                self.take_one(now, Taker { queue, holder: ctx.holder, ticket, no_ack });
+                self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how: Taking::Head { no_ack } });
             }
             Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
         }

@@ -16,7 +16,7 @@
 use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::format::v1::entry::Entry;
-use crate::journal::{Alarm, QueueIo, QueueRead, Starved};
+use crate::journal::{Alarm, QueueIo, QueueRead, Taking};
 use crate::live_queue::LiveQueue;
 use crate::log::read::{BlockRange, COLD_READ_BYTES_MAX, VerifiedBlocks};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
@@ -246,9 +246,13 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Serves a take. The queue's consumers get their turn first.
+    /// Serves a peek, or a take. The queue's consumers get their turn before a take.
     pub(super) fn take_one(&mut self, now: Now, taker: Taker) {
-        let Taker { queue: id, holder, ticket, no_ack } = taker;
+        let Taker { queue: id, holder, ticket, how } = taker;
+        let no_ack = match how {
+            Taking::Head { no_ack } => no_ack,
+            Taking::Peek { state, after } => return self.peek_one(taker, state, after),
+        };
         if let Some(live) = self.queue_with_turn(id) {
             live.used_us = now.mono_us;
             let mut records_left = TURN_RECORDS_MAX;
@@ -278,7 +282,7 @@ impl QueueOps<'_> {
         self.log_decided(id);
         self.queue_dead_letters(id, given_up);
         if purse.lacking_bytes() > 0 {
-            return self.journal.demand(holder, purse.lacking_bytes(), Starved::Take { ticket, queue: id, no_ack });
+            return self.journal.demand(holder, purse.lacking_bytes(), taker.starved());
         }
         self.journal.spend_spare(purse.spent_bytes());
         let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
@@ -468,7 +472,8 @@ impl QueueOps<'_> {
             let mut gone_us = live.used_us.saturating_add(unused_ms_max.saturating_mul(1_000));
             if gone_us <= now.mono_us {
                 // A take that waits for a disk read counts as use.
-                if !self.queues.takers.iter().any(|taker| taker.queue == id) {
+                let is_take = |taker: &Taker| taker.queue == id && matches!(taker.how, Taking::Head { .. });
+                if !self.queues.takers.iter().any(is_take) {
                     self.remove_queue(id);
                     return;
                 }

@@ -171,7 +171,7 @@ impl QueueOps<'_> {
             let checked = self.check_sender(ctx.namespace, sender, &route.topic, &route.keys);
             if let Err(QueueError::Denied { .. }) = checked {
                 let topic = sender.original.as_ref().unwrap_or(&route.topic);
-                self.journal.count_topic_drop(ctx.namespace, topic, DropReason::Denied, 1);
+                self.journal.count_denied_publish(ctx.namespace, topic, route);
             }
             checked?;
         }

@@ -33,6 +33,7 @@ mod intake;
 mod leased;
 mod logs;
 mod payloads;
+mod peek;
 mod purse;
 mod records;
 mod rights;
@@ -120,7 +121,7 @@ pub(super) struct Queues {
     reading: BTreeSet<PartitionId>,
     /// Queues whose disk read failed and must be retried.
     unread: Vec<PartitionId>,
-    /// Takes that wait for a disk read.
+    /// Takes and peeks that wait for a disk read.
     takers: VecDeque<Taker>,
     reservations: Reservations,
     /// Reusable buffer for the grants of one turn.
@@ -220,6 +221,7 @@ impl QueueOps<'_> {
             }
             Command::Credit(credit) => self.credit(ctx, credit),
             Command::Take { queue, no_ack } => self.take(now, ctx, ticket, &queue, no_ack),
+            Command::Peek(peek) => self.peek(now, ctx, ticket, &peek),
             Command::Settle(settle) => self.settle_leases(ctx, &settle),
             Command::Survey(survey) => self.survey(now, ctx, ticket, &survey),
             Command::Handshake(handshake) => {

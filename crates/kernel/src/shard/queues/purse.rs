@@ -153,12 +153,12 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Makes a take wait for the first record, which is on disk.
+    /// Makes a take or a peek wait for its record, which is on disk.
     pub(super) fn read_for_take(&mut self, taker: Taker, key: u64) {
-        let Taker { queue, holder, ticket, no_ack } = taker;
+        let Taker { queue, holder, ticket, .. } = taker;
         let (bytes, bytes_max) = (self.read_bytes(queue, key, 0), self.journal.price_max(holder, ticket));
         if bytes > bytes_max {
-            return self.journal.demand(holder, bytes + RECORD_OVERHEAD_BYTES, Starved::Take { ticket, queue, no_ack });
+            return self.journal.demand(holder, bytes + RECORD_OVERHEAD_BYTES, taker.starved());
         }
         self.journal.spend_spare(self.read_bytes(queue, key, bytes_max));
         self.queues.takers.push_back(taker);

@@ -86,8 +86,7 @@ impl QueueOps<'_> {
         if ctx.allows(resource, action) {
             return Ok(());
         }
-        let mut coordinators = self.journal.state().coordinators.values();
-        if let Some(object) = coordinators.find_map(|hosted| hosted.machine.describe_key(ctx, topic, key)) {
+        if let Some(object) = self.journal.describe_key(ctx, topic, key) {
             let is_allowed = ctx.may_as(resource, action, object);
             return require(is_allowed, || Denied::Key { topic: topic.clone(), key: key.into(), action });
         }

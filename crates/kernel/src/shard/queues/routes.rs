@@ -195,7 +195,12 @@ impl QueueOps<'_> {
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
         router.check_cost(&binding).map_err(QueueError::Bind)?;
-        self.has_memory_for(ctx, format_args!("binding of {}", source.name), Footprint::of_binding(&binding))?;
+        let own_words = || self.journal.describe_key(ctx, &source.name, &binding.key);
+        let object = std::fmt::from_fn(|out| match own_words() {
+            Some(words) => out.write_str(&words),
+            None => write!(out, "binding of {}", source.name),
+        });
+        self.has_memory_for(ctx, object, Footprint::of_binding(&binding))?;
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 

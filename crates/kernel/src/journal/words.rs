@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Names a routing key in a log line as the clients of its head know the key.
+//!
+//! Owns: the question to the coordinators. Must not know: any head's words.
+
+use crate::command::Ctx;
+use crate::journal::Journal;
+use crate::queue::Route;
+
+impl Journal {
+    /// Returns `None` unless the caller knows the key under another name.
+    pub(crate) fn describe_key(&self, ctx: &Ctx, topic: &str, key: &[u8]) -> Option<String> {
+        self.state.coordinators.values().find_map(|hosted| hosted.machine.describe_key(ctx, topic, key))
+    }
+
+    /// The destination of the caller's publish.
+    pub(crate) fn describe_route(&self, ctx: &Ctx, route: &Route) -> String {
+        let own_words = route.keys.first().and_then(|key| self.describe_key(ctx, &route.topic, key));
+        own_words.unwrap_or_else(|| format!("topic {}", route.topic))
+    }
+
+    /// Like [`Journal::describe_key`] for a publish whose client has left.
+    pub(super) fn key_in_own_words(&self, topic: &str, route: &Route) -> Option<String> {
+        let key = std::str::from_utf8(route.keys.first()?).ok()?;
+        self.state.coordinators.values().find_map(|hosted| hosted.machine.key_words()?(topic, key))
+    }
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Shows a queue's records one by one, without a lease.
+//!
+//! Owns: the right to peek, and the search for the next record. Must not know: why the caller looks.
+//! Invariant: a peek changes no ledger, logs nothing, and does not count as use or traffic of the queue.
+//!
+//! A peek waits for fetch memory and for disk reads as a take does (`purse.rs`).
+
+use crate::auth::Action;
+use crate::command::Ctx;
+use crate::demand::record_price;
+use crate::journal::Taking;
+use crate::queue::{Peek, QueueError};
+use crate::queue_ledger::{Grant, Handle, RecordLookup, RecordState, Records};
+use crate::reply::Reply;
+use crate::shard::queues::consume::Taker;
+use crate::shard::queues::{QueueOps, QueueWithRecords};
+use model::{Now, PartitionId, Ticket};
+
+/// Only damage leaves a key without its record. A peek that passes this many such keys fails as unreadable.
+const ABSENT_KEYS_MAX: usize = 4_096;
+
+impl QueueOps<'_> {
+    pub(super) fn peek(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, peek: &Peek) {
+        let how = Taking::Peek { state: peek.state, after: peek.after };
+        match self.queue_to_peek_at(ctx, peek) {
+            Ok(queue) => self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how }),
+            Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
+        }
+    }
+
+    /// An exclusive queue is closed to other clients, but not to the broker.
+    fn queue_to_peek_at(&self, ctx: &Ctx, peek: &Peek) -> Result<PartitionId, QueueError> {
+        match self.find_queue(ctx, &peek.queue, Action::Read) {
+            Err(QueueError::Locked) if !ctx.principal.is_client() => {
+                self.queue_id(ctx.namespace, &peek.queue).ok_or(QueueError::NoQueue)
+            }
+            found => found,
+        }
+    }
+
+    pub(super) fn peek_one(&mut self, taker: Taker, state: RecordState, mut after: Option<Handle>) {
+        let Taker { queue: id, holder, ticket, .. } = taker;
+        let lsn = self.queue_lsn(id);
+        let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
+            return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
+        };
+        let ready = live.ledger.depth().ready;
+        for _ in 0..ABSENT_KEYS_MAX {
+            let Some(grant) = live.ledger.peek(holder, state, after) else {
+                return self.journal.reply_after(lsn, holder, ticket, Reply::Taken(Ok(None)));
+            };
+            let Handle { lane, key, .. } = grant.handle;
+            match (queue_records.look(lane, key), queue_records.take(key)) {
+                (RecordLookup::Known(meta), Some(found)) => {
+                    let price = record_price(found.fields.bytes());
+                    if !self.journal.pay(holder, ticket, price) {
+                        return self.journal.demand(holder, price, taker.starved());
+                    }
+                    let delivery = self.delivery(id, &Grant { bytes: meta.bytes, ..grant }, &found);
+                    let after = found.lsn.max(lsn);
+                    return self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
+                }
+                (RecordLookup::Cold, _) => return self.read_for_take(taker, key),
+                _ => after = Some(grant.handle),
+            }
+        }
+        self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::Unreadable)));
+    }
+}
