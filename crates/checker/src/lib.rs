@@ -11,6 +11,7 @@ mod commits;
 pub mod history;
 pub mod linear;
 pub mod rng;
+pub mod transactions;
 pub mod value;
 
 use crate::history::{Event, History, Op};
