@@ -39,7 +39,7 @@ CHANGED = [
 NOT_RUN = {
     "Request and reply in Spring": "the starter's client reports a timeout at once, against both brokers.",
     "C# (`RocketMQ.Client`)": "only NuGet has the client, and the recorded run had no access to NuGet.",
-    "RocketMQ Dashboard": "no package registry has the program. The case `dashboard` makes its admin calls instead.",
+    "RocketMQ Dashboard": "the suite cannot install the program. The case `dashboard` makes its admin calls instead.",
 }
 COMMANDS_NOT_RUN = {
     "`clusterRT`, `startMonitoring`": "these commands never end. They make the requests of other cases.",

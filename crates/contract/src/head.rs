@@ -149,10 +149,12 @@ pub struct NodeInfo {
 pub struct Volume {
     pub total_bytes: AtomicI64,
     pub usable_bytes: AtomicI64,
+    /// Blocks that the file system reserves are neither used nor usable.
+    pub used_bytes: AtomicI64,
 }
 
 impl Default for Volume {
     fn default() -> Volume {
-        Volume { total_bytes: AtomicI64::new(-1), usable_bytes: AtomicI64::new(-1) }
+        Volume { total_bytes: AtomicI64::new(-1), usable_bytes: AtomicI64::new(-1), used_bytes: AtomicI64::new(-1) }
     }
 }

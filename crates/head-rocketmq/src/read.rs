@@ -27,6 +27,10 @@ const FILTERED_READS_MAX: u32 = 64;
 const SCAN_BYTES: u32 = 256 * 1024;
 /// A search stops at this size of matches. With one more message of 12 MiB, the answer still fits a frame.
 const FOUND_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// An estimate of sizes makes this many reads, each with these bounds.
+const SAMPLE_COUNT: u64 = 8;
+const SAMPLE_MESSAGES_MAX: u64 = 64;
+const SAMPLE_BYTES_MAX: u32 = 32 * 1024;
 
 /// A request for the messages of one queue from an offset on.
 #[derive(Clone, Copy, Debug)]
@@ -129,12 +133,42 @@ impl Broker {
 
     /// Counts the messages of the last `seconds` in these spans, one for each queue. An empty queue costs no search.
     pub async fn stored_within(&self, topic: &Topic, spans: &[Range<u64>], seconds: u64) -> Result<u64, Error> {
-        let (since, mut sum) = (LocateBy::Timestamp(self.now().wall_ms.saturating_sub(seconds * 1000) as i64), 0);
-        for (queue, span) in (0..).zip(spans).filter(|(_, span)| !span.is_empty()) {
-            let first = self.position(topic, queue, since).await?.offset;
-            sum += first.map_or(0, |first| span.end.saturating_sub(first.0));
+        Ok(message_count(&self.spans_within(topic, spans, seconds).await?))
+    }
+
+    /// Narrows each span to the messages of the last `seconds`.
+    pub async fn spans_within(
+        &self,
+        topic: &Topic,
+        spans: &[Range<u64>],
+        seconds: u64,
+    ) -> Result<Vec<Range<u64>>, Error> {
+        let since = LocateBy::Timestamp(self.now().wall_ms.saturating_sub(seconds * 1000) as i64);
+        let mut spans = spans.to_vec();
+        for (queue, span) in (0..).zip(&mut spans).filter(|(_, span)| !span.is_empty()) {
+            span.start =
+                self.position(topic, queue, since).await?.offset.map_or(span.end, |first| first.0.min(span.end));
         }
-        Ok(sum)
+        Ok(spans)
+    }
+
+    /// Estimates the size of the messages in these spans, as a pull counts sizes. The right to describe suffices.
+    ///
+    /// The messages form equal parts, and the first messages of each part stand for that part.
+    pub async fn sampled_bytes(&self, topic: &Topic, spans: &[Range<u64>]) -> Result<f64, Error> {
+        // Unchecked: only a size leaves this function.
+        let topic = &Topic { ctx: self.ctx.as_system().into(), asker: None, ..topic.clone() };
+        let (count, filter, mut bytes) = (message_count(spans), &Filter::default(), 0.0);
+        let parts = (0..SAMPLE_COUNT).map(|part| count * part / SAMPLE_COUNT..count * (part + 1) / SAMPLE_COUNT);
+        for part in parts.filter(|part| !part.is_empty()) {
+            let Some((queue, offset)) = nth_message(spans, part.start) else { break };
+            let part_count = part.end - part.start;
+            let count_max = part_count.min(SAMPLE_MESSAGES_MAX) as u32;
+            let pull = Pull { topic, queue, offset, count_max, bytes_max: SAMPLE_BYTES_MAX, filter, until_us: 0 };
+            let pulled = self.pull(pull, |_, _| {}).await?;
+            bytes += pulled.bytes as f64 / f64::from(pulled.count.max(1)) * part_count as f64;
+        }
+        Ok(bytes)
     }
 
     /// The store time of the first message at or after `offset`. The right to describe the topic suffices.
@@ -222,6 +256,21 @@ impl Broker {
 }
 
 /// Delivers the matching messages of whole batches, and moves `pulled.next` past everything examined.
+pub(crate) fn message_count(spans: &[Range<u64>]) -> u64 {
+    spans.iter().map(|span| span.end.saturating_sub(span.start)).sum()
+}
+
+/// The queue and the offset of a message, counted through all spans.
+fn nth_message(spans: &[Range<u64>], mut index: u64) -> Option<(u32, u64)> {
+    for (queue, span) in (0..).zip(spans) {
+        match index.checked_sub(span.end.saturating_sub(span.start)) {
+            Some(rest) => index = rest,
+            None => return Some((queue, span.start + index)),
+        }
+    }
+    None
+}
+
 fn scan(
     pieces: Vec<Bytes>,
     pull: &Pull<'_>,

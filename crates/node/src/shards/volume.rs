@@ -36,4 +36,5 @@ fn tell(dir: &Path, volume: &Volume) {
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(system.f_frsize)).unwrap_or(i64::MAX);
     volume.total_bytes.store(bytes(system.f_blocks), Ordering::Relaxed);
     volume.usable_bytes.store(bytes(system.f_bavail), Ordering::Relaxed);
+    volume.used_bytes.store(bytes(system.f_blocks.saturating_sub(system.f_bfree)), Ordering::Relaxed);
 }

@@ -96,6 +96,20 @@ fn a_group_shows_its_rate_whether_it_pulls_or_pops_and_whichever_connection_asks
 }
 
 #[test]
+fn the_bytes_of_the_last_minute_are_those_that_a_consumer_gets_whatever_came_before() {
+    let mut world = World::new();
+    world.write(0, (0..10).map(|_| send(&"x".repeat(10_000), "", "")));
+    world.wait(120_000);
+    for _ in 0..20 {
+        world.write(0, [send("0123456789", "", "")]);
+    }
+    world.write(1, [pull("queueOffset=10")]);
+    world.wait(1_000);
+    assert_eq!(last_minute(&mut world, "GROUP_GET_NUMS", "t@g"), 20);
+    assert_eq!(last_minute(&mut world, "TOPIC_PUT_SIZE", "t"), last_minute(&mut world, "GROUP_GET_SIZE", "t@g"));
+}
+
+#[test]
 fn pulled_messages_are_in_flight_until_a_commit_a_reset_or_the_consumers_end() {
     let mut world = World::new();
     world.write(0, (0..5).map(|_| send("a", "", "")));
@@ -152,6 +166,38 @@ fn the_running_figures_have_every_name_that_a_tool_parses() {
     assert_eq!(text("earliestMessageTimeStamp"), first_ms.to_string());
     assert_eq!(["msgPutTotalTodayNow", "msgGetTotalTodayNow", "remainHowManyDataToFlush"].map(text), ["2", "2", "0 B"]);
     assert_eq!(["getMissTps", "getTotalTps"].map(text), ["1.00 1.00 1.00", "2.00 2.00 2.00"]);
+}
+
+#[test]
+fn the_disk_ratio_leaves_the_reserved_blocks_out() {
+    let mut world = World::new();
+    let volume = &world.settings.node.volume;
+    for (figure, bytes) in [(&volume.total_bytes, 1_000), (&volume.used_bytes, 200), (&volume.usable_bytes, 300)] {
+        figure.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+    world.restart();
+    assert_eq!(body(&mut world, 28, "")["table"]["commitLogDiskRatio"], "0.4000");
+}
+
+#[test]
+fn a_query_by_key_lists_the_oldest_message_first_whatever_its_queue() {
+    let mut world = World::new();
+    for (text, queue) in [("a", 2), ("b", 0), ("c", 2), ("d", 1)] {
+        world.write(0, [send(text, "KEYS:k", &format!("queueId={queue}"))]);
+        world.wait(5);
+    }
+    let query = request(12, &format!("key=k maxNum=32 beginTimestamp=0 endTimestamp={}", i64::MAX));
+    assert_eq!(bodies(&world.ok(query)), "a b c d");
+}
+
+#[test]
+fn a_subscription_shows_the_codes_of_its_tags() {
+    let mut world = World::new();
+    let subscription = json!({"topic": "t", "subString": "a || ab", "expressionType": "TAG", "subVersion": 5});
+    let client =
+        json!({"clientID": "c", "consumerDataSet": [{"groupName": "g", "subscriptionDataSet": [subscription]}]});
+    world.write(1, [request(34, "").with_body(client.to_string())]);
+    assert_eq!(body(&mut world, 203, "")["subscriptionTable"]["t"]["codeSet"], json!([97, 3105]));
 }
 
 #[test]

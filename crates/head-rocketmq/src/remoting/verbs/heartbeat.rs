@@ -216,6 +216,7 @@ fn show(topic: &str, Subscription { kind, expression, version }: &Subscription) 
         "subString": expression,
         "expressionType": kind,
         "subVersion": version,
+        "codeSet": Value::from_iter(tags.clone().map(super::json::tag_code)),
         "tagsSet": Value::from_iter(tags),
     })
 }

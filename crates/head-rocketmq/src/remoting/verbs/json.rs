@@ -49,3 +49,8 @@ pub(super) fn page<T>(
     let version = json!({"counter": rows.len(), "timestamp": 0, "stateVersion": 0});
     Ok(respond(format_args!(r#"{{"{table}":{shown},"dataVersion":{version}}}"#))?.with(total, rows.len()))
 }
+
+/// Apache's code of a tag: Java's `String.hashCode`.
+pub(super) fn tag_code(tag: &str) -> i32 {
+    tag.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+}

@@ -2,7 +2,7 @@
 //! Finds stored messages for operators: by key, by unique id, and by physical offset.
 
 use super::call::Call;
-use super::json::respond;
+use super::json::{respond, tag_code};
 use crate::errors::Error;
 use crate::filter::Filter;
 use crate::ids;
@@ -34,7 +34,9 @@ pub(super) async fn by_key(call: Call) -> Response {
         times_ms: begin_ms..=call.number("endTimestamp")?,
         count_max: call.number::<usize>("maxNum")?.clamp(1, MATCHES_MAX),
     };
-    let matches = call.broker.search(&call.topic(Action::Read)?, search).await?;
+    let mut matches = call.broker.search(&call.topic(Action::Read)?, search).await?;
+    // Apache answers in the order of its log, and the Dashboard lists a message's trace in that order.
+    matches.sort_by_key(|one| (one.store_ms, one.queue, one.offset));
     if matches.is_empty() {
         return Err(Refusal::new(code::QUERY_NOT_FOUND, "can not find message, maybe time range not correct"));
     }
@@ -53,11 +55,10 @@ pub(super) async fn queue_entries(call: Call) -> Response {
     let (offset, count_max) = (call.number("index")?, call.number::<u32>("count")?.min(1024));
     let (partition, filter) = (topic.queue(queue)?.partition, &Filter::default());
     let list = |offset, view: &View<'_>| {
-        let java_hash = |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
         entries.push(json!({
             "physicOffset": ids::physical_offset(partition, offset),
             "physicSize": view.body.len(),
-            "tagsCode": view.tag().unwrap_or_default().encode_utf16().fold(0, java_hash),
+            "tagsCode": tag_code(view.tag().unwrap_or_default()),
         }));
     };
     let pull = Pull { topic, queue, offset, count_max, bytes_max: 1024 * 1024, filter, until_us: 0 };

@@ -11,7 +11,7 @@ use crate::meter::Rates;
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::VERSION;
 use crate::traffic::{Event, SEND_CLASS_COUNT, SEND_MS_BELOW, Traffic};
-use contract::NodeInfo;
+use contract::{NodeInfo, Volume};
 use kernel::command::{Isolation, Locate, LocateBy};
 use kernel::{Command, Reply};
 use serde_json::json;
@@ -99,9 +99,10 @@ impl Table {
         let up_s = now_ms.saturating_sub(node.started_ms) / 1000;
         let (days, hours, minutes, seconds) = (up_s / 86_400, up_s / 3_600 % 24, up_s / 60 % 60, up_s % 60);
         self.put("runtime", format_args!("[ {days} days, {hours} hours, {minutes} minutes, {seconds} seconds ]"));
-        let [total, free] =
-            [&node.volume.total_bytes, &node.volume.usable_bytes].map(|one| one.load(Ordering::Relaxed));
-        let ratio = if total > 0 && free >= 0 { 1.0 - free as f64 / total as f64 } else { -1.0 };
+        let Volume { total_bytes, usable_bytes, used_bytes } = &*node.volume;
+        let [total, free, used] = [total_bytes, usable_bytes, used_bytes].map(|one| one.load(Ordering::Relaxed));
+        // The ratio of Apache and of `df`, which leaves the reserved blocks out.
+        let ratio = if used > 0 && free >= 0 { used as f64 / (used as f64 + free as f64) } else { -1.0 };
         self.put("commitLogDiskRatio", format_args!("{ratio:.4}"));
         self.put("consumeQueueDiskRatio", format_args!("{ratio:.4}"));
         self.put("commitLogDirCapacity", format_args!("Total : {}, Free : {}.", size(total), size(free)));

@@ -10,6 +10,7 @@ use crate::coordinator::Verb;
 use crate::errors::Error;
 use crate::meter::{Period, Rates};
 use crate::progress::Position;
+use crate::read::message_count;
 use crate::remoting::refusal::Response;
 use crate::topics::Topic;
 use crate::traffic::{Event, Reading, Traffic};
@@ -17,6 +18,9 @@ use kernel::auth::Action;
 use kernel::command::LocateBy;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+
+/// A minute, an hour and a day.
+const PERIODS_S: [u64; 3] = [60, 3_600, 86_400];
 
 /// The rows of Apache's `ConsumeStats`, and their sums.
 #[derive(Default)]
@@ -107,11 +111,8 @@ pub(super) async fn rates(call: Call) -> Response {
     let periods = match (name, key) {
         ("TOPIC_PUT_NUMS", "SCHEDULE_TOPIC_XXXX") => of_event(Event::SentDelayed).await?,
         ("TOPIC_PUT_NUMS", "RMQ_SYS_TRANS_HALF_TOPIC") => of_event(Event::SentHalf).await?,
-        ("TOPIC_PUT_NUMS", _) => stored_periods(&call, &call.broker.topic(key, Action::Describe)?, 1.0).await?,
-        ("TOPIC_PUT_SIZE", _) => {
-            let topic = call.broker.topic(key, Action::Describe)?;
-            stored_periods(&call, &topic, call.broker.mean_bytes(&topic).await?).await?
-        }
+        ("TOPIC_PUT_NUMS", _) => stored_periods(&call, &call.broker.topic(key, Action::Describe)?).await?,
+        ("TOPIC_PUT_SIZE", _) => size_periods(&call, &call.broker.topic(key, Action::Describe)?).await?,
         ("BROKER_PUT_NUMS", _) if key == cluster => of_event(Event::Sent).await?,
         ("BROKER_GET_NUMS", _) if key == cluster => of_event(Event::Delivered).await?,
         ("GROUP_GET_NUMS", _) => of_meter(reading_of_key(&call, key).await?.delivered),
@@ -133,11 +134,25 @@ async fn reading(call: &Call, group: &str, topic: &Topic) -> Result<Reading<Rate
     call.broker.coordinate(Verb::Reading { group: group.to_owned(), topic_id: topic.stored.id.0 }).await
 }
 
-/// The messages of the last minute, hour and day, each with this weight.
-async fn stored_periods(call: &Call, topic: &Topic, weight: f64) -> Result<[Period; 3], Error> {
+/// The messages of the last minute, hour and day.
+async fn stored_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> {
     let (mut periods, spans) = ([Period::default(); 3], call.broker.spans(topic).await?);
-    for (period, seconds) in periods.iter_mut().zip([60, 3_600, 86_400]) {
-        let sum = call.broker.stored_within(topic, &spans, seconds).await? as f64 * weight;
+    for (period, seconds) in periods.iter_mut().zip(PERIODS_S) {
+        let sum = call.broker.stored_within(topic, &spans, seconds).await?;
+        *period = Period { sum, per_second: sum as f64 / seconds as f64 };
+    }
+    Ok(periods)
+}
+
+/// The bytes of the same periods. Older messages count with the topic's mean size, because a sample would read the disk.
+async fn size_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> {
+    let (broker, mut periods) = (&call.broker, [Period::default(); 3]);
+    let spans = broker.spans(topic).await?;
+    let recent = broker.spans_within(topic, &spans, PERIODS_S[0]).await?;
+    let (recent_bytes, mean_bytes) = (broker.sampled_bytes(topic, &recent).await?, broker.mean_bytes(topic).await?);
+    for (period, seconds) in periods.iter_mut().zip(PERIODS_S) {
+        let older_count = broker.stored_within(topic, &spans, seconds).await?.saturating_sub(message_count(&recent));
+        let sum = recent_bytes + older_count as f64 * mean_bytes;
         *period = Period { sum: sum.round() as u64, per_second: sum / seconds as f64 };
     }
     Ok(periods)
