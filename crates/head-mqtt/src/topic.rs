@@ -184,7 +184,7 @@ pub(crate) fn original_of(name: &str) -> Option<Original<'_>> {
 }
 
 /// Whether a name belongs to the queue of a session or of a share.
-pub(crate) fn is_queue(name: &str) -> bool {
+pub fn is_queue(name: &str) -> bool {
     let parts = name.strip_prefix("mqtt").and_then(|rest| rest.split_once('/'));
     matches!(parts, Some(("" | "-digest" | "-share" | "-share-digest", _)))
 }

@@ -2,7 +2,7 @@
 //! Sorts the dialects that the heads bring into the roles that `ops::admin` asks for.
 
 use kernel::auth::facts::Namespace;
-use ops::admin::dialect::{GroupDialect, LogDialect, QueueDialect, RuleDialect};
+use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
 use std::sync::Arc;
 
 /// Returns the queue dialect under the current policies of a namespace.
@@ -16,31 +16,31 @@ pub enum Dialect {
     Logs(Box<dyn LogDialect>),
     /// The consumer groups of any other head.
     Groups(Box<dyn GroupDialect>),
-    /// The rules on routing keys that the head's clients know under other names.
-    Rules(RuleDialect),
+    /// The exchanges, keys and queues that the head's clients know under other names.
+    Keys(Box<dyn KeyDialect>),
 }
 
 pub struct Dialects {
     pub queues: QueueDialectOf,
     pub logs: Box<dyn LogDialect>,
     groups: Vec<Box<dyn GroupDialect>>,
-    pub rules: Vec<RuleDialect>,
+    pub keys: Vec<Box<dyn KeyDialect>>,
 }
 
 impl Dialects {
     /// # Errors
     /// The dialect of queues or of logs is missing or occurs twice.
     pub fn sort(dialects: impl Iterator<Item = Dialect>) -> Result<Dialects, String> {
-        let (mut queues, mut logs, mut groups, mut rules) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let (mut queues, mut logs, mut groups, mut keys) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for dialect in dialects {
             match dialect {
                 Dialect::Queues(dialect) => queues.push(dialect),
                 Dialect::Logs(dialect) => logs.push(dialect),
                 Dialect::Groups(dialect) => groups.push(dialect),
-                Dialect::Rules(dialect) => rules.push(dialect),
+                Dialect::Keys(dialect) => keys.push(dialect),
             }
         }
-        Ok(Dialects { queues: only(queues, "queues")?, logs: only(logs, "logs")?, groups, rules })
+        Ok(Dialects { queues: only(queues, "queues")?, logs: only(logs, "logs")?, groups, keys })
     }
 
     /// Returns the dialect of logs first, and then the others in the order of the heads.

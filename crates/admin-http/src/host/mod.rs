@@ -20,7 +20,7 @@ use node::net::views;
 use node::shards::asker::{NoReply, ShardClient};
 use ops::admin::Result;
 use ops::admin::cluster::Cluster;
-use ops::admin::dialect::{GroupDialect, LogDialect, QueueDialect, RuleDialect};
+use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use secrets::{passwords, random};
 use std::sync::Arc;
@@ -136,7 +136,7 @@ impl Host for NodeHost {
         self.dialects.of_groups()
     }
 
-    fn rule_dialects(&self) -> &[RuleDialect] {
-        &self.dialects.rules
+    fn key_dialects(&self) -> &[Box<dyn KeyDialect>] {
+        &self.dialects.keys
     }
 }

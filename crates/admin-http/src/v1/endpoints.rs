@@ -109,9 +109,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Deletes the ready messages of a queue.
     purge_queue: DELETE "/v1/queues/{name}/messages", Manage, [NAMESPACE] =
         call.admin()?.purge_queue(call.namespace(), call.name()).await;
-    /// Takes messages from a queue, and by default returns them to the queue.
+    /// Shows messages of a queue. Only the settlements `ack` and `reject` change the queue.
     take: POST "/v1/queues/{name}/take", Manage, [NAMESPACE] (take: Take) -> Messages =
-        call.admin()?.take(call.namespace(), call.name(), &take).await;
+        call.admin()?.take_in_own_words(call.namespace(), call.name(), &take).await;
     /// Publishes one message.
     publish: POST "/v1/messages", Manage, [NAMESPACE] (message: NewMessage) -> Published =
         call.admin()?.publish(call.namespace(), message).await;
@@ -128,9 +128,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Deletes an exchange with its bindings.
     delete_exchange: DELETE "/v1/exchanges/{name}", Manage, [NAMESPACE, IF_UNUSED] =
         call.admin()?.delete_exchange(call.namespace(), call.name(), call.flag("if_unused")?).await;
-    /// Lists bindings. The name filters test the source.
+    /// Lists bindings, but not MQTT's subscriptions. The name filters test the source.
     bindings: GET "/v1/bindings", Manage, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
-        call.admin()?.bindings(call.any_namespace(), call.ends()?, &call.query()?).await;
+        call.admin()?.declared_bindings(call.any_namespace(), call.ends()?, &call.query()?).await;
     /// Binds a queue or an exchange to this exchange.
     bind: POST "/v1/exchanges/{name}/bindings", Manage, [NAMESPACE] (binding: NewBinding) -> Binding =
         call.admin()?.bind(call.namespace(), call.name(), &binding).await;

@@ -48,12 +48,11 @@ fn rule(user: &str, words: &str) -> Result<Value, &'static str> {
     if VARIABLES.iter().any(|(_, variable)| filter.contains(variable)) {
         return Err("a rule would read {username} or {client_id} as a variable");
     }
-    let mut keys = String::from_utf8_lossy(&topic::key(filter)).into_owned();
+    let mut name = filter.to_owned();
     if user == EVERYONE {
-        keys = VARIABLES.iter().fold(keys, |keys, (mark, variable)| keys.replace(mark, variable));
+        name = VARIABLES.iter().fold(name, |name, (mark, variable)| name.replace(mark, variable));
     }
-    let name = topic::exchange(filter.as_bytes());
-    Ok(json!({ "user": user, "effect": effect, "action": action, "resource": "topic", "name": name, "keys": keys }))
+    Ok(json!({ "user": user, "effect": effect, "action": action, "resource": "mqtt", "name": name }))
 }
 
 fn first_word(text: &str) -> (&str, &str) {
@@ -68,14 +67,14 @@ mod tests {
     fn each_line_becomes_one_rule_and_denials_come_first() {
         let text = "# note\ntopic read $SYS/#\n\nuser ann lee\r\ntopic a.b/+/%u\npattern write  to %c/%u\ntopic deny x";
         let shown = |(number, rule): (usize, Value)| {
-            let fields = ["user", "effect", "action", "name", "keys"].map(|field| rule[field].as_str().unwrap());
+            let fields = ["user", "effect", "action", "resource", "name"].map(|field| rule[field].as_str().unwrap());
             format!("{number}|{}", fields.join("|"))
         };
         let wanted = [
-            "7|ann lee|deny|all|amq.topic|x",
-            "2|ANONYMOUS|allow|read|mqtt.$|$SYS.#",
-            "5|ann lee|allow|all|amq.topic|a/b.*.%u",
-            "6|*|allow|write|amq.topic|to {client_id}.{username}",
+            "7|ann lee|deny|all|mqtt|x",
+            "2|ANONYMOUS|allow|read|mqtt|$SYS/#",
+            "5|ann lee|allow|all|mqtt|a.b/+/%u",
+            "6|*|allow|write|mqtt|to {client_id}/{username}",
         ];
         assert_eq!(rules(text).unwrap().into_iter().map(shown).collect::<Vec<_>>(), wanted);
     }

@@ -195,6 +195,9 @@ fn to_text(queue: &Value) -> String {
         ("policy", policies.collect::<Vec<_>>().join(", ")),
     ]);
     text += &binding::to_text(&queue["bindings"]);
+    if head_mqtt::topic::is_queue(&field("name")) {
+        text += "\nThe queue belongs to an MQTT session or share: see `polylog mqtt subscription list`.\n";
+    }
     if let Some(consumers) = queue["consumer_details"].as_array().filter(|consumers| !consumers.is_empty()) {
         text += &format!("\n{}", table(consumers, CONSUMER_COLUMNS));
     }

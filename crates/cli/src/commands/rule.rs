@@ -9,7 +9,6 @@ use crate::remote::api::{Api, in_vhost};
 use crate::terminal::output::Column;
 use clap::{ArgGroup, Args, Subcommand};
 use contract::users::ANONYMOUS;
-use head_mqtt::topic;
 use ops::admin::rules::Rule;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
@@ -162,21 +161,13 @@ impl ImportMosquitto {
     }
 }
 
-/// Shows a rule on MQTT's topics with its filter, as `--mqtt` takes the filter.
-fn sentence(rule: &Rule) -> String {
-    match topic::filter_of_rule(rule.name.as_deref(), rule.keys.as_deref()) {
-        Some(filter) => Rule { resource: "mqtt".to_owned(), name: Some(filter), keys: None, ..rule.clone() }.sentence(),
-        None => rule.sentence(),
-    }
-}
-
 impl List {
     fn print(&self) -> Result<(), CommandError> {
         let user = self.user.as_ref().map(|user| format!("&user={}", encoded(user))).unwrap_or_default();
         let rules: Vec<Rule> = self.api.rows("rules", &(in_vhost(self.vhost.as_ref()) + &user))?;
         let row = |rule: &Rule| {
             let origin = if rule.stored { "rule" } else { "permission" };
-            json!({ "VHOST": rule.namespace, "USER": rule.user, "ORIGIN": origin, "RULE": sentence(rule) })
+            json!({ "VHOST": rule.namespace, "USER": rule.user, "ORIGIN": origin, "RULE": rule.sentence() })
         };
         let columns = ["VHOST", "USER", "ORIGIN", "RULE"].map(|title| (Column::Text(title), title));
         self.api.print(&json!({ "rules": rules }), &rules.iter().map(row).collect::<Vec<_>>(), &columns)

@@ -87,10 +87,41 @@ impl DestinationKind {
 impl Admin {
     /// Lists bindings by source, destination and key. The query's filter tests the source.
     pub async fn bindings(&self, namespace: Option<&str>, ends: Ends<'_>, query: &Query) -> Result<Page<Binding>> {
+        self.bindings_where(namespace, ends, query, |_| true).await
+    }
+
+    /// Like [`Admin::bindings`] without the subscriptions of other heads, which have their own lists.
+    ///
+    /// A caller who names such a head's exchange as the source speaks of keys, and gets all bindings.
+    pub async fn declared_bindings(
+        &self,
+        namespace: Option<&str>,
+        ends: Ends<'_>,
+        query: &Query,
+    ) -> Result<Page<Binding>> {
+        let is_declared = |binding: &BindingFigures| match &binding.destination {
+            BindTo::Queue(name) => self
+                .owner_of_queue(name)
+                .is_none_or(|head| ends.source.is_some_and(|source| head.owns_exchange(source))),
+            BindTo::Topic(_) => true,
+        };
+        self.bindings_where(namespace, ends, query, is_declared).await
+    }
+
+    async fn bindings_where(
+        &self,
+        namespace: Option<&str>,
+        ends: Ends<'_>,
+        query: &Query,
+        is_wanted: impl Fn(&BindingFigures) -> bool,
+    ) -> Result<Page<Binding>> {
         let scopes = self.enter_each(namespace)?;
         let mut selector = Selector::new(query)?;
         for scope in &scopes {
             let offer = |binding: BindingFigures| {
+                if !is_wanted(&binding) {
+                    return;
+                }
                 let key = String::from_utf8_lossy(&binding.key);
                 let detail = [destination(&binding).1, &key, &id(&binding)].join("\0");
                 selector.offer(

@@ -11,8 +11,8 @@ use super::groups::{GroupAnswer, GroupSummary, Resent};
 use super::host::Pending;
 use super::policies::{AppliedPolicies, Policy, PolicyKind};
 use super::queues::NewQueue;
-use super::rules::Rule;
-use super::{Fields, Result, Scope};
+use super::rules::{NewRule, Rule};
+use super::{Admin, Fields, Result, Scope};
 use bytes::Bytes;
 use kernel::Command;
 use kernel::catalog::Topic;
@@ -20,6 +20,7 @@ use kernel::command::TopicSettings;
 use kernel::queue::{Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
 use kernel::survey::BindingFigures;
 use model::TopicId;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -92,8 +93,33 @@ pub trait QueueDialect: Send + Sync {
     fn renewed_exchange(&self, exchange: &RoutedTopic) -> Option<RoutedTopicSettings>;
 }
 
-/// Rewords a rule for a sentence. `None` for a rule that does not concern the head.
-pub type RuleDialect = fn(&Rule) -> Option<Rule>;
+/// The words of a head that keeps its clients' state in exchanges, keys and queues, which those clients never see.
+pub trait KeyDialect: Send + Sync {
+    /// Rewords a stored rule. `None` for a rule that does not concern the head.
+    fn show_rule(&self, rule: &Rule) -> Option<Rule>;
+
+    /// Reverses [`KeyDialect::show_rule`]. `None` for a rule on a resource that is not the head's.
+    fn read_rule(&self, rule: &NewRule) -> Option<Result<NewRule>>;
+
+    /// The head declares this queue and its bindings for a client.
+    fn owns_queue(&self, name: &str) -> bool;
+
+    /// The keys of this exchange are the head's names.
+    fn owns_exchange(&self, name: &str) -> bool;
+
+    /// The head's name for a key of such an exchange.
+    fn show_key(&self, key: &str) -> String;
+
+    /// The names of the head's own lists in the definitions.
+    fn definition_parts(&self) -> &'static [&'static str];
+
+    /// Returns one of those lists. Each row is an object that does not name its namespace.
+    fn export<'a>(&'a self, admin: &'a Admin, namespace: &'a str, part: &'a str) -> Pending<'a, Result<Vec<Value>>>;
+
+    /// Creates the object of an exported row.
+    fn import<'a>(&'a self, admin: &'a Admin, namespace: &'a str, part: &'a str, row: Value)
+    -> Pending<'a, Result<()>>;
+}
 
 /// New values of topic settings by name. `None` restores the default.
 pub type SettingChanges = BTreeMap<String, Option<String>>;

@@ -5,7 +5,7 @@
 
 use super::Result;
 use super::cluster::Cluster;
-use super::dialect::{GroupDialect, LogDialect, QueueDialect, RuleDialect};
+use super::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
 use kernel::auth::facts::Namespace;
@@ -85,7 +85,7 @@ pub trait Host: Send + Sync {
     /// Returns one dialect for each protocol that has consumer groups, the log dialect first.
     fn group_dialects(&self) -> Vec<&dyn GroupDialect>;
 
-    fn rule_dialects(&self) -> &[RuleDialect];
+    fn key_dialects(&self) -> &[Box<dyn KeyDialect>];
 }
 
 /// A short-lived connection to the shards. A link's commands time out a few seconds after the link opened.

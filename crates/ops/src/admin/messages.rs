@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Single messages: publishing to an exchange, taking from a queue, reading from a topic.
+//! Single messages: publishing to an exchange, looking into a queue, taking from a queue, reading from a topic.
 //!
 //! Owns: the bounds of an answer, and the moment at which taken messages are settled.
 //! Must not know: the meaning of a message's properties.
@@ -8,15 +8,17 @@
 //! to its queue.
 
 use super::dialect::Envelope;
-use super::error::{denied, not_now};
+use super::error::{denied, not_now, optional};
 use super::host::Link;
 use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
 use bytes::Bytes;
 use contract::memory::Exhausted;
 use contract::tasks::Shared;
+use kernel::auth::Principal;
 use kernel::command::{Isolation, Publish, Read};
 use kernel::error::PublishError;
-use kernel::queue::{QueueError, Route, Settle, SettleAction, TakenRecord};
+use kernel::queue::{Lease, Peek, QueueError, Route, Settle, SettleAction, TakenRecord};
+use kernel::queue_ledger::RecordState;
 use kernel::{Command, Reply};
 use model::batch::{self, Header};
 use model::{Offset, ShardId, base64};
@@ -48,12 +50,27 @@ pub enum Encoding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Settlement {
-    /// Return the messages to the queue, marked as redelivered.
+    /// Leave the messages as they are. The look does not count as a delivery.
     Requeue,
+    /// Deliver the messages and return them to the queue, as RabbitMQ's API does. Each return counts as a failure.
+    #[serde(skip)]
+    Redeliver,
     /// Delete the messages.
     Ack,
     /// Send the messages to the queue's dead letters, or delete them.
     Reject,
+}
+
+/// The messages that a look at a queue shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageState {
+    /// The messages wait for a consumer.
+    Ready,
+    /// A consumer has the messages.
+    Delivered,
+    /// The messages wait for their time, or for the second step of an acknowledgement.
+    Held,
 }
 
 /// Bytes in JSON.
@@ -70,9 +87,9 @@ pub struct Payload {
 /// A message from a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Message {
-    /// The exchange to which the message was published.
+    /// The exchange to which the message was published. Empty for an MQTT message in the queue of an MQTT session.
     pub exchange: String,
-    /// The routing key.
+    /// The routing key, or the topic name of such an MQTT message.
     pub key: String,
     /// The queue has delivered the message before.
     pub redelivered: bool,
@@ -150,14 +167,16 @@ pub struct NewMessage {
     pub encoding: Option<Encoding>,
 }
 
-/// Takes messages from the head of a queue. An answer ends early after 10,000 messages, 8 MiB or 2 seconds.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+/// Shows or takes messages from the head of a queue. An answer ends after 10,000 messages, 8 MiB or 2 seconds.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Take {
     /// The largest number of messages. The default is 1.
     pub count: Option<u64>,
     /// The fate of the messages. The default is `requeue`.
     pub settlement: Option<Settlement>,
+    /// The default is `ready`. The other states need the settlement `requeue`.
+    pub state: Option<MessageState>,
     /// The preferred encoding. A body that is not UTF-8 always comes as base64.
     pub encoding: Option<Encoding>,
     /// Truncates each body to this size.
@@ -205,9 +224,13 @@ struct Leaseholder {
 }
 
 impl Leaseholder {
-    async fn take(&mut self, scope: &Scope, queue: &str) -> Result<Option<Box<TakenRecord>>> {
-        let command = [(self.shard, Command::Take { queue: queue.into(), no_ack: false })];
-        match self.link.ask(&command).await?.pop() {
+    fn new(scope: &Scope) -> Leaseholder {
+        Leaseholder { link: scope.host.connect(&scope.ctx), shard: scope.shard() }
+    }
+
+    /// Sends a take or a peek.
+    async fn fetch(&mut self, scope: &Scope, queue: &str, command: Command) -> Result<Option<Box<TakenRecord>>> {
+        match self.link.ask(&[(self.shard, command)]).await?.pop() {
             Some(Reply::Taken(Err(QueueError::NoQueue))) if queues::stream(scope, queue).is_some() => {
                 Err(AdminError::invalid("a stream keeps its messages: read the records of its topic instead"))
             }
@@ -250,17 +273,75 @@ impl Admin {
         Ok(Published { routed })
     }
 
+    /// Like [`Admin::take`], but the queue of another head's client shows that head's names.
+    pub async fn take_in_own_words(&self, namespace: &str, queue: &str, take: &Take) -> Result<Messages> {
+        let mut taken = self.take(namespace, queue, take).await?;
+        if let Some(head) = self.owner_of_queue(queue) {
+            // Only a record from another protocol's topic is sure to name its exchange.
+            let is_own = |message: &&mut Message| message.exchange.is_empty() || head.owns_exchange(&message.exchange);
+            for message in taken.messages.iter_mut().filter(is_own) {
+                (message.exchange, message.key) = (String::new(), head.show_key(&message.key));
+                if let Some(serde_json::Value::String(key)) = message.properties.get_mut("reply_to") {
+                    *key = head.show_key(key);
+                }
+            }
+        }
+        Ok(taken)
+    }
+
+    /// The older `timestamp` property of the first ready and the first delivered message, in seconds since 1970.
+    ///
+    /// Source: RabbitMQ's `head_message_timestamp`.
+    pub async fn head_timestamp_s(&self, namespace: &str, queue: &str) -> Result<Option<u64>> {
+        let scope = self.enter(namespace)?;
+        let Some(figures) = queues::figures(&scope, queue).await? else { return Ok(None) };
+        // Unchecked: the caller may describe the queue, and the time is a figure of the queue as in RabbitMQ.
+        let scope = scope.acting_as(Principal::System);
+        let (mut holder, mut times_s) = (Leaseholder::new(&scope), Vec::new());
+        for (state, count) in [(RecordState::Ready, figures.depth.ready), (RecordState::Leased, figures.depth.leased)] {
+            let peek = Command::Peek(Peek { queue: queue.into(), state, after: None });
+            if count > 0
+                && let Some(head) = optional(holder.fetch(&scope, queue, peek).await)?.flatten()
+            {
+                let message = scope.dialect().decode_message(&head.delivery).ok_or(QueueError::Unreadable)?;
+                times_s.extend(message.properties.get("timestamp").and_then(serde_json::Value::as_u64));
+            }
+        }
+        Ok(times_s.into_iter().min())
+    }
+
     pub async fn take(&self, namespace: &str, queue: &str, take: &Take) -> Result<Messages> {
         let scope = self.enter(namespace)?;
+        let how = match take.settlement.unwrap_or(Settlement::Requeue) {
+            Settlement::Requeue => None,
+            Settlement::Redeliver => Some(SettleAction::Release),
+            Settlement::Ack => Some(SettleAction::Ack),
+            Settlement::Reject => Some(SettleAction::Reject),
+        };
+        let state = match take.state.unwrap_or(MessageState::Ready) {
+            MessageState::Ready => RecordState::Ready,
+            _ if how.is_some() => return Err(AdminError::invalid("only ready messages can be settled")),
+            MessageState::Delivered => RecordState::Leased,
+            MessageState::Held => RecordState::Held,
+        };
         let dialect = scope.dialect();
         let encoding = take.encoding.unwrap_or(Encoding::Text);
         let payload_bytes_max = take.payload_bytes_max.map_or(usize::MAX, |max| max as usize);
         let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
-        let mut holder = Leaseholder { link: self.host.connect(&scope.ctx), shard: scope.shard() };
-        let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut holder = Leaseholder::new(&scope);
+        let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::<Lease>::new(), 0);
         for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
-            let Some(taken) = holder.take(&scope, queue).await? else { break };
-            let TakenRecord { delivery, ready: remaining } = *taken;
+            let command = match how {
+                Some(_) => Command::Take { queue: queue.into(), no_ack: false },
+                None => {
+                    Command::Peek(Peek { queue: queue.into(), state, after: leases.last().map(|last| last.handle) })
+                }
+            };
+            let Some(taken) = holder.fetch(&scope, queue, command).await? else { break };
+            let TakenRecord { delivery, ready } = *taken;
+            // The messages that a look has shown are still ready.
+            let shown_count = if how.is_none() && state == RecordState::Ready { leases.len() + 1 } else { 0 };
+            let remaining = ready.saturating_sub(shown_count as u64);
             let Envelope { exchange, key, properties, body } =
                 dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
             let payload = Payload::new(&body, encoding, payload_bytes_max);
@@ -278,13 +359,10 @@ impl Admin {
                 break;
             }
         }
-        let how = match take.settlement.unwrap_or(Settlement::Requeue) {
-            Settlement::Requeue => SettleAction::Release,
-            Settlement::Ack => SettleAction::Ack,
-            Settlement::Reject => SettleAction::Reject,
-        };
-        // Nothing may fail or wait after this line, or the caller could lose settled messages.
-        holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));
+        if let Some(how) = how {
+            // Nothing may fail or wait after this line, or the caller could lose settled messages.
+            holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));
+        }
         Ok(Messages { messages })
     }
 

@@ -91,6 +91,15 @@ impl Admin {
         &self.user
     }
 
+    pub fn key_dialects(&self) -> &[Box<dyn dialect::KeyDialect>] {
+        self.host.key_dialects()
+    }
+
+    /// The dialect of the head that declared this queue for one of its clients.
+    pub fn owner_of_queue(&self, name: &str) -> Option<&dyn dialect::KeyDialect> {
+        self.key_dialects().iter().map(|dialect| &**dialect).find(|dialect| dialect.owns_queue(name))
+    }
+
     fn is_operator(&self) -> bool {
         self.skips_permissions && self.user.is_empty()
     }

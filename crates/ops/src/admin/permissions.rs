@@ -3,7 +3,7 @@
 //!
 //! Owns: the operations on grants. Must not know: how the kernel evaluates a grant.
 
-use super::dialect::RuleDialect;
+use super::dialect::KeyDialect;
 use super::listing::{Key, Row, Selector};
 use super::rules::{self, Rule};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
@@ -108,7 +108,7 @@ fn grants<'a>(
 
 fn permission(
     access: &Access,
-    dialects: &[RuleDialect],
+    dialects: &[Box<dyn KeyDialect>],
     key: Key<'_>,
     namespace: NamespaceId,
     user: &str,
@@ -126,7 +126,7 @@ fn permission(
 
 fn rules_as_permission(
     access: &Access,
-    dialects: &[RuleDialect],
+    dialects: &[Box<dyn KeyDialect>],
     key: Key<'_>,
     namespace: NamespaceId,
     user: &str,
@@ -135,10 +135,7 @@ fn rules_as_permission(
     for rule in access.rules_of(namespace, user) {
         match views::expressions_of(rule) {
             Some(expressions) => expressed.push(expressions),
-            None => {
-                let shown = Rule::show(key.namespace, rule);
-                not_expressible.push(dialects.iter().find_map(|reword| reword(&shown)).unwrap_or(shown).sentence());
-            }
+            None => not_expressible.push(Rule::show(key.namespace, rule).reworded(dialects).sentence()),
         }
     }
     let [configure, write, read] = [0, 1, 2].map(|part| {
@@ -163,7 +160,7 @@ impl Admin {
                 selector.offer(Key::within(name, rules::user_word(holder)), (found.id, holder));
             }
         }
-        Ok(selector.finish_with(|key, (id, holder)| permission(access, self.host.rule_dialects(), key, id, holder)))
+        Ok(selector.finish_with(|key, (id, holder)| permission(access, self.host.key_dialects(), key, id, holder)))
     }
 
     /// Lists key permissions. The query's filter tests the user's name.

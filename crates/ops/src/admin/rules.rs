@@ -4,6 +4,7 @@
 //! Owns: the words for the parts of a rule, and the list that shows permissions beside rules.
 //! Must not know: how the kernel evaluates a rule.
 
+use super::dialect::KeyDialect;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
 use kernel::auth::facts::Grant;
@@ -29,7 +30,7 @@ pub struct Rule {
     pub action: String,
     /// The kind of object.
     pub resource: String,
-    /// The rule covers this name only.
+    /// The rule covers this name only. For the resource `mqtt`, the name is an MQTT filter.
     pub name: Option<String>,
     /// The rule covers the names with this prefix.
     pub prefix: Option<String>,
@@ -55,9 +56,9 @@ pub struct NewRule {
     /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
     /// `replicate` or `init_producer`.
     pub action: String,
-    /// `topic` (which includes exchanges and queues), `group`, `transaction` or `namespace`.
+    /// `topic` (which includes exchanges and queues), `mqtt`, `group`, `transaction` or `namespace`.
     pub resource: String,
-    /// Covers this name only.
+    /// Covers this name only. For the resource `mqtt`, the name is an MQTT filter.
     pub name: Option<String>,
     /// Covers the names with this prefix.
     pub prefix: Option<String>,
@@ -78,7 +79,7 @@ impl Admin {
         let access = self.host.catalog().access.clone();
         let mut selector = Selector::new(query)?;
         for (name, found) in access.namespaces().filter(|(name, _)| namespace.is_none_or(|only| only == &***name)) {
-            let stored = access.rules(found.id).map(|rule| Rule::show(name, rule));
+            let stored = access.rules(found.id).map(|rule| Rule::show(name, rule).reworded(self.key_dialects()));
             let shown = access.grants_in(found.id).flat_map(|(user, grant)| show_grant(name, user, grant));
             for row in stored.chain(shown).filter(|row| user.is_none_or(|only| only == row.user)) {
                 let detail = format!("{} {}", row.sentence(), row.stored);
@@ -107,7 +108,8 @@ impl Admin {
     ) -> Result<Vec<Changed>> {
         self.require(Right::Administer)?;
         let namespace = Scope::system(&self.host, namespace)?.ctx.namespace;
-        let change = change(&rule.parse().map_err(AdminError::invalid)?, namespace);
+        let stored = self.key_dialects().iter().find_map(|dialect| dialect.read_rule(rule)).transpose()?;
+        let change = change(&stored.as_ref().unwrap_or(rule).parse().map_err(AdminError::invalid)?, namespace);
         super::registry::change_as(self, Vec::new(), vec![change]).await
     }
 }
@@ -133,6 +135,11 @@ impl Rule {
             stored: true,
             not_expressible: None,
         }
+    }
+
+    /// The rule as the clients know it whose names the rule covers.
+    pub(super) fn reworded(self, dialects: &[Box<dyn KeyDialect>]) -> Rule {
+        dialects.iter().find_map(|dialect| dialect.show_rule(&self)).unwrap_or(self)
     }
 
     /// Describes the rule without its user, for example `deny read: topic prefix "pay" from "10.0.0.0/8"`.

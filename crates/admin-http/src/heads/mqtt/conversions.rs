@@ -17,6 +17,11 @@ use ops::admin::topics::TopicChange;
 use ops::admin::{Admin, AdminError, ErrorKind, Page, Query, Result, Saved, Scope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// The lists in the definitions. RabbitMQ ignores both.
+pub const PARTS: [&str; 2] = [RECORDINGS, "polylog_mqtt_command_topics"];
+const RECORDINGS: &str = "polylog_mqtt_recordings";
 
 /// A recording of MQTT messages in a topic.
 #[derive(Serialize, JsonSchema)]
@@ -142,6 +147,29 @@ pub async fn delete_command_topic(admin: &Admin, namespace: &str, name: &str) ->
     }
     unbind_all(&scope, found).await?;
     audit(admin, namespace, name, "no longer sends commands to MQTT")
+}
+
+/// The definitions hold no topics, so each row has the size of its topic. A key then keeps its partition.
+pub async fn export(admin: &Admin, namespace: &str, part: &str) -> Result<Vec<Value>> {
+    let (scope, all) = (admin.enter(namespace)?, &Query::all());
+    let row = |topic: &str, mut row: Value| {
+        row["partition_count"] = json!(scope.catalog().by_name(&scope.ctx, topic).map(|found| found.partitions.len()));
+        row
+    };
+    Ok(match part {
+        RECORDINGS => recordings(admin, namespace, all).await?.map(|one| row(&one.topic, json!(one))).rows,
+        _ => command_topics(admin, namespace, all).await?.map(|one| row(&one.name, json!(one))).rows,
+    })
+}
+
+pub async fn import(admin: &Admin, namespace: &str, part: &str, mut row: Value) -> Result<()> {
+    let invalid = |error: serde_json::Error| AdminError::invalid(error.to_string());
+    if part == RECORDINGS {
+        return record(admin, namespace, serde_json::from_value(row).map_err(invalid)?).await.map(drop);
+    }
+    let name = row.as_object_mut().and_then(|fields| fields.remove("name")).unwrap_or_default();
+    let name = name.as_str().ok_or_else(|| AdminError::invalid("a topic of commands needs a name"))?;
+    save_command_topic(admin, namespace, name, serde_json::from_value(row).map_err(invalid)?).await.map(drop)
 }
 
 async fn bindings(scope: &Scope) -> Result<Vec<BindingFigures>> {

@@ -2,6 +2,7 @@
 //! MQTT's administration below `/v1/mqtt`, in MQTT's own words: client ids, topic names and filters.
 
 mod conversions;
+mod dialect;
 mod lists;
 mod retained;
 mod rules;
@@ -21,7 +22,7 @@ use sessions::{MqttSession, MqttShare, MqttSubscription, SESSIONS, SUBSCRIPTIONS
 use totals::{MqttTotals, TotalsExporter};
 
 pub const PLUG: Plug = Plug {
-    dialects: |_, _| vec![Dialect::Rules(rules::in_own_words)],
+    dialects: |_, _| vec![Dialect::Keys(Box::new(dialect::MqttDialect))],
     endpoints: ENDPOINTS,
     exporter: Some(|_| Box::new(TotalsExporter::default())),
     foreign_api: None,

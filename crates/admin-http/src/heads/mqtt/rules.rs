@@ -3,10 +3,13 @@
 
 use head_mqtt::topic;
 use ops::admin::listing::{Key, Row, Selector};
-use ops::admin::rules::{NewRule, Rule};
+use ops::admin::rules::NewRule;
 use ops::admin::{Admin, AdminError, Page, Query, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// The resource of a rule whose name is an MQTT filter.
+pub const RESOURCE: &str = "mqtt";
 
 /// A rule on the MQTT topics that match a filter.
 #[derive(Serialize, JsonSchema)]
@@ -45,14 +48,9 @@ impl Row for MqttRule {
 
 impl NewMqttRule {
     /// # Errors
-    /// The filter is invalid.
+    /// The action or a variable is invalid.
     pub fn into_rule(self) -> Result<NewRule> {
         let NewMqttRule { user, effect, action, filter, source } = self;
-        if !topic::is_filter(&filter) {
-            return Err(AdminError::invalid(
-                "the filter is invalid: + stands for one level, and # for all last levels",
-            ));
-        }
         if !matches!(&*action, "read" | "write" | "all") {
             return Err(AdminError::invalid("a rule on MQTT topics takes the action read, write or all"));
         }
@@ -63,22 +61,29 @@ impl NewMqttRule {
         if let Some(level) = filter.split('/').find(is_misspelled) {
             return Err(AdminError::invalid(format!("{level} is no variable: write {{username}} or {{client_id}}")));
         }
-        let name = Some(topic::exchange(filter.as_bytes()).to_owned());
-        let keys = Some(String::from_utf8_lossy(&topic::key(&filter)).into_owned());
-        Ok(NewRule { user, effect, action, resource: "topic".to_owned(), name, prefix: None, keys, source })
+        let (resource, name) = (RESOURCE.to_owned(), Some(filter));
+        Ok(NewRule { user, effect, action, resource, name, prefix: None, keys: None, source })
     }
 }
 
-/// The rule with its MQTT filter, if the rule is about MQTT's topics.
-pub fn in_own_words(rule: &Rule) -> Option<Rule> {
-    let filter = topic::filter_of_rule(rule.name.as_deref(), rule.keys.as_deref())?;
-    Some(Rule { resource: "mqtt".to_owned(), name: Some(filter), keys: None, ..rule.clone() })
+/// Translates a rule on the resource `mqtt`. An import must accept every rule that an export shows, so only the filter
+/// is checked here.
+pub fn with_keys(rule: &NewRule) -> Result<NewRule> {
+    let (Some(filter), None, None) = (&rule.name, &rule.prefix, &rule.keys) else {
+        return Err(AdminError::invalid("a rule on MQTT topics has a filter as its name, and no prefix or keys"));
+    };
+    if !topic::is_filter(filter) {
+        return Err(AdminError::invalid("the filter is invalid: + stands for one level, and # for all last levels"));
+    }
+    let name = Some(topic::exchange(filter.as_bytes()).to_owned());
+    let keys = Some(String::from_utf8_lossy(&topic::key(filter)).into_owned());
+    Ok(NewRule { resource: "topic".to_owned(), name, keys, ..rule.clone() })
 }
 
 pub fn list(admin: &Admin, namespace: &str, query: &Query) -> Result<Page<MqttRule>> {
     let mut selector = Selector::new(query)?;
     for rule in admin.rules(Some(namespace), None, &Query::all())?.rows {
-        let Some(filter) = topic::filter_of_rule(rule.name.as_deref(), rule.keys.as_deref()) else { continue };
+        let Some(filter) = rule.name.clone().filter(|_| rule.resource == RESOURCE) else { continue };
         let (detail, user) = (rule.sentence(), rule.user.clone());
         let row = MqttRule { user: rule.user, effect: rule.effect, action: rule.action, filter, source: rule.source };
         selector.offer(Key { detail: &detail, ..Key::named(&user) }, row);

@@ -16,15 +16,15 @@ use std::net::TcpStream;
 const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
 const EVERYTHING: &str = r#"{"configure":".*","write":".*","read":".*"}"#;
 
-struct Broker {
-    node: Node,
-    _dir: TestDir,
+pub(super) struct Broker {
+    pub node: Node,
+    pub dir: TestDir,
 }
 
 impl Broker {
-    fn start() -> Broker {
+    pub fn start() -> Broker {
         let dir = TestDir::new();
-        Broker { node: Node::start(&dir.data()), _dir: dir }
+        Broker { node: Node::start(&dir.data()), dir }
     }
 
     /// Sends `VERB path [body]`. A user's password is the user's name, and the empty user sends no credentials.
@@ -44,17 +44,21 @@ impl Broker {
         (text[9..12].parse().unwrap(), if body.is_empty() { Value::Null } else { serde_json::from_str(body).unwrap() })
     }
 
-    fn status(&self, user: &str, request: &str) -> u16 {
+    pub fn status(&self, user: &str, request: &str) -> u16 {
         self.send(user, JSON, request).0
     }
 
-    fn ok(&self, request: &str) -> Value {
-        let (status, answer) = self.send("guest", JSON, request);
+    pub fn ok(&self, request: &str) -> Value {
+        self.ok_as("guest", request)
+    }
+
+    pub fn ok_as(&self, user: &str, request: &str) -> Value {
+        let (status, answer) = self.send(user, JSON, request);
         assert!(status < 300, "{request}: {status} {answer}");
         answer
     }
 
-    fn add_user(&self, name: &str, tag: &str, permission: &str) {
+    pub fn add_user(&self, name: &str, tag: &str, permission: &str) {
         self.ok(&format!("PUT /v1/users/{name} {}", json!({ "password": name, "tags": [tag] })));
         self.ok(&format!("PUT /v1/permissions/{name} {permission}"));
     }

@@ -3,4 +3,5 @@
 
 mod admin;
 mod http;
+mod looks;
 pub mod management;

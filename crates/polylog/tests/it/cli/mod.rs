@@ -5,6 +5,7 @@ mod addresses;
 mod groups;
 mod help;
 mod mqtt_sessions;
+mod mqtt_words;
 mod queues;
 mod records;
 mod status;

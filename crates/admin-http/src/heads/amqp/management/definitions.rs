@@ -12,7 +12,8 @@ use super::parameters::{self, OPERATOR_POLICY, VHOST_LIMITS};
 use super::request::{Answer, Request, done, merged, not_found};
 use super::{bindings, exchanges, limits, permissions, policies, queues, users, vhosts};
 use crate::answer;
-use ops::admin::bindings::{DestinationKind, Ends, NewBinding};
+use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
+use ops::admin::exchanges::Exchange;
 use ops::admin::limits::Limited;
 use ops::admin::namespaces::QUEUE_TYPES;
 use ops::admin::policies::PolicyKind;
@@ -37,7 +38,9 @@ pub(super) async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     }
 }
 
-/// Returns the objects of one vhost, or of the whole broker together with its users. Exclusive queues stay out.
+/// Returns the objects of one vhost, or of the whole broker together with its users.
+///
+/// Exclusive queues stay out, and so do the queues that another head declares for its clients.
 pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
     // Other users can export only the objects that they may see in one vhost.
     let unrestricted = admin.unrestricted().ok();
@@ -47,7 +50,7 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
     let mut queues = admin.queues(vhost, all).await?.rows;
     let mut exchanges = admin.exchanges(vhost, all).await?.rows;
     let mut bindings = admin.bindings(vhost, Ends::default(), all).await?.rows;
-    queues.retain(|queue| queue.owner.is_none());
+    queues.retain(|queue| queue.owner.is_none() && admin.owner_of_queue(&queue.name).is_none());
     exchanges.retain(|exchange| !exchange.name.is_empty());
     let queue_names: HashSet<_> = queues.iter().map(|queue| (&queue.namespace, &queue.name)).collect();
     let exchange_names: HashSet<_> = exchanges.iter().map(|exchange| (&exchange.namespace, &exchange.name)).collect();
@@ -57,7 +60,14 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         exchange_names.contains(&(&binding.namespace, &binding.source))
             && destinations.contains(&(&binding.namespace, &binding.destination))
     });
-    exchanges.retain(|exchange| !exchange.name.starts_with("amq."));
+    // Another head declares its exchanges by itself, but perhaps only after the import of a binding.
+    let is_needed = |exchange: &Exchange| {
+        let is_end = |binding: &Binding| {
+            binding.namespace == exchange.namespace && [&binding.source, &binding.destination].contains(&&exchange.name)
+        };
+        !admin.key_dialects().iter().any(|head| head.owns_exchange(&exchange.name)) || bindings.iter().any(is_end)
+    };
+    exchanges.retain(|exchange| !exchange.name.starts_with("amq.") && is_needed(exchange));
     let version = head_amqp::Settings::default().version;
     let objects = json!({
         "rabbit_version": &*version,
@@ -70,7 +80,29 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         "policies": rows(&admin.policies(vhost, PolicyKind::Regular, all)?.rows, policies::row),
         "parameters": parameters::rows(admin, vhost)?,
     });
-    Ok(merged(objects, access))
+    Ok(merged(merged(objects, access), export_heads(admin, vhost).await?))
+}
+
+/// The other heads' own lists, as far as they have rows.
+async fn export_heads(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
+    let vhosts = match vhost {
+        Some(name) => vec![name.to_owned()],
+        None => admin.namespaces(&Query::all())?.map(|vhost| vhost.name).rows,
+    };
+    let mut parts = json!({});
+    for head in admin.key_dialects() {
+        for part in head.definition_parts() {
+            let mut rows = Vec::new();
+            for vhost in &vhosts {
+                let own = head.export(admin, vhost, part).await?;
+                rows.extend(own.into_iter().map(|row| merged(row, json!({ "vhost": vhost }))));
+            }
+            if !rows.is_empty() {
+                parts[part] = rows.into();
+            }
+        }
+    }
+    Ok(parts)
 }
 
 fn rows<T>(objects: &[T], row: fn(&T) -> Value) -> Value {
@@ -123,7 +155,8 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
     let parts = document.as_object().ok_or_else(|| AdminError::invalid("the definitions are not a JSON object"))?;
     let origin = Body(document).text("original_vhost_name");
     let mut import = Import { admin, vhost, origin, skipped: Vec::new(), absent: HashSet::new() };
-    let order = if vhost.is_none() { [&BROKER_PARTS[..], &VHOST_PARTS].concat() } else { VHOST_PARTS.to_vec() };
+    let mut order = if vhost.is_none() { [&BROKER_PARTS[..], &VHOST_PARTS].concat() } else { VHOST_PARTS.to_vec() };
+    order.extend(admin.key_dialects().iter().flat_map(|head| head.definition_parts()));
     for (part, rows) in parts {
         if !order.contains(&part.as_str()) && rows.as_array().is_some_and(|rows| !rows.is_empty()) {
             import.skip(part.clone());
@@ -149,7 +182,7 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
 
 /// Adds the row to an error, because a document may have thousands of rows.
 fn located(error: AdminError, part: &str, row: Body<'_>) -> AdminError {
-    let name = ["name", "user", "source"].into_iter().find_map(|field| row.text(field)).unwrap_or_default();
+    let name = ["name", "user", "source", "filter"].into_iter().find_map(|field| row.text(field)).unwrap_or_default();
     let vhost = row.text("vhost").map(|vhost| format!(" in vhost {vhost:?}")).unwrap_or_default();
     AdminError::new(error.kind, format!("the import stopped in {part} at {name:?}{vhost}: {}", error.text))
 }
@@ -190,6 +223,11 @@ impl Import<'_> {
         let admin = self.admin;
         let (vhost, name) =
             (self.vhost.or(row.text("vhost")).or(self.origin).ok_or_else(|| missing("vhost")), row.required("name"));
+        if let Some(head) = admin.key_dialects().iter().find(|head| head.definition_parts().contains(&part)) {
+            let mut fields = row.0.as_object().cloned().unwrap_or_default();
+            fields.remove("vhost");
+            return head.import(admin, vhost?, part, fields.into()).await;
+        }
         match (part, row.text("component").unwrap_or_default()) {
             ("users", _) => {
                 match users::foreign_algorithm(row) {

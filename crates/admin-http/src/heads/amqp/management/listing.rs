@@ -41,6 +41,18 @@ impl Listing {
         self.get(name)?.parse().ok().map(Duration::from_secs)
     }
 
+    /// The request selects this column, or sorts by it.
+    pub fn names_column(&self, name: &str) -> bool {
+        self.get("sort") == Some(name) || self.get("columns").is_some_and(|all| all.split(',').any(|one| one == name))
+    }
+
+    /// False if the request's columns leave out every rate.
+    pub fn shows_rates(&self) -> bool {
+        let is_rate = |text: &str| ["_details", "_stats", "_totals", "_rates"].iter().any(|end| text.contains(end));
+        !self.flag("disable_stats")
+            && (self.get("columns").is_none_or(is_rate) || self.get("sort").is_some_and(is_rate))
+    }
+
     /// Answers with the requested columns of one row.
     pub fn one(&self, row: Value) -> Answer {
         Ok(answer::json(&self.project(row)))

@@ -45,7 +45,7 @@ fn encoding(name: Option<&str>) -> Result<Option<Encoding>> {
 
 fn read_take(body: Body<'_>) -> Result<Take> {
     let settlement = match body.text("ackmode") {
-        Some("ack_requeue_true" | "reject_requeue_true") => Settlement::Requeue,
+        Some("ack_requeue_true" | "reject_requeue_true") => Settlement::Redeliver,
         Some("ack_requeue_false") => Settlement::Ack,
         Some("reject_requeue_false") => Settlement::Reject,
         _ => {
@@ -57,6 +57,7 @@ fn read_take(body: Body<'_>) -> Result<Take> {
     Ok(Take {
         count: Some(body.scalar("count")?.ok_or_else(|| missing("count"))?),
         settlement: Some(settlement),
+        state: None,
         encoding: encoding(body.text("encoding"))?,
         payload_bytes_max: body.scalar("truncate")?,
     })
@@ -87,7 +88,7 @@ async fn test_aliveness(request: &Request<'_>, vhost: &str) -> Answer {
     let (key, payload) = (Some(ALIVENESS_QUEUE.to_owned()), "test_message".to_owned());
     let published =
         admin.publish(vhost, NewMessage { exchange: None, key, properties: None, payload, encoding: None }).await?;
-    let take = Take { count: None, settlement: Some(Settlement::Ack), encoding: None, payload_bytes_max: None };
+    let take = Take { settlement: Some(Settlement::Ack), ..Take::default() };
     if !published.routed || admin.take(vhost, ALIVENESS_QUEUE, &take).await?.messages.is_empty() {
         return Err(AdminError::unavailable("the test message did not arrive"));
     }

@@ -43,6 +43,7 @@ use request::{Answer, Request};
 use serde_json::{Value, json};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Serves every path below `/api/`.
 pub fn router(pages: Arc<Pages>) -> Router {
@@ -79,6 +80,7 @@ async fn run(pages: &Pages, rates: &Rates, request: axum::extract::Request) -> A
         headers: &head.headers,
         listing,
         body: Body(&body),
+        lacks_sample: false.into(),
     };
     turn.run(request.dispatch(&names)).await
 }
@@ -90,7 +92,14 @@ impl Request<'_> {
     async fn dispatch(&self, path: &[&str]) -> Answer {
         let (right, handler) = self.find(path);
         self.admin.require(right)?;
-        handler.await
+        let answer = handler.await?;
+        if self.verb != "GET" || !self.lacks_sample.load(Ordering::Relaxed) || !self.listing.shows_rates() {
+            return Ok(answer);
+        }
+        // The request keeps its turn, so the bounds of `turns.rs` cover the wait.
+        drop(answer);
+        tokio::time::sleep(rates::APART_MIN).await;
+        self.find(path).1.await
     }
 
     /// Each path names the right that all its requests need. An operation may ask for more.

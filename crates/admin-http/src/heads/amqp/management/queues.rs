@@ -12,6 +12,7 @@ use ops::admin::{Query, Result};
 use ops::text::moment::write_rfc3339;
 use serde_json::{Value, json};
 
+const HEAD_TIMESTAMP: &str = "head_message_timestamp";
 /// The columns by which a page can be chosen before any row exists.
 const MEASURES: &[(&str, QueueMeasure)] = &[
     ("messages", QueueMeasure::Records),
@@ -26,8 +27,18 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     match (request.verb, path) {
         ("GET", [] | [_]) => {
             let (vhost, homes) = (path.first().copied().filter(|vhost| *vhost != "detailed"), request.homes()?);
-            let fetch = |query| async move { admin.queues(vhost, &query).await };
-            listing.list(MEASURES, fetch, |queue| row(request, queue, homes.get(&queue.namespace))).await
+            // Like RabbitMQ's, a plain list reads no messages.
+            let has_heads = path == ["detailed"] || listing.names_column(HEAD_TIMESTAMP);
+            let fetch = |query| async move {
+                let mut page = admin.queues(vhost, &query).await?.map(|queue| (queue, Value::Null));
+                for (queue, head) in page.rows.iter_mut().filter(|_| has_heads) {
+                    *head = head_fields(request, queue).await;
+                }
+                Ok(page)
+            };
+            let row =
+                |(queue, head): &(Queue, Value)| merged(row(request, queue, homes.get(&queue.namespace)), head.clone());
+            listing.list(MEASURES, fetch, row).await
         }
         ("GET", [vhost, name]) => listing.one(detailed_row(request, &admin.queue(vhost, name).await?).await?),
         ("PUT", [vhost, name]) => admin.declare_queue(vhost, name, &read(request.body, false)?).await.map(saved),
@@ -96,8 +107,19 @@ fn row(request: &Request<'_>, queue: &Queue, node: Option<&String>) -> Value {
     merged(definition(queue), merged(state, lengths))
 }
 
+/// Only a classic queue has the field. An unreadable first message costs the operator no other figure.
+async fn head_fields(request: &Request<'_>, queue: &Queue) -> Value {
+    let time_s = match queue.ready + queue.unacknowledged {
+        _ if queue.r#type != "classic" => return Value::Null,
+        0 => Ok(None),
+        _ => request.admin.head_timestamp_s(&queue.namespace, &queue.name).await,
+    };
+    time_s.map_or(Value::Null, |time_s| json!({ HEAD_TIMESTAMP: time_s }))
+}
+
 async fn detailed_row(request: &Request<'_>, queue: &Queue) -> Result<Value> {
-    let mut row = row(request, queue, request.homes()?.get(&queue.namespace));
+    let row = row(request, queue, request.homes()?.get(&queue.namespace));
+    let mut row = merged(row, head_fields(request, queue).await);
     let consumers = request.admin.consumers(Some(&queue.namespace), Some(&queue.name), &Query::all()).await?.rows;
     row["consumer_details"] = consumers.iter().map(|consumer| connections::consumer_row(request, consumer)).collect();
     let tag = |is_it: fn(&Consumer) -> bool| json!(consumers.iter().find(|found| is_it(found)).map(|found| &found.tag));

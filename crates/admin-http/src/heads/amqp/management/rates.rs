@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Figures with their change per second since the previous request, under `NAME_details`.
 //!
-//! Dashboards ask every few seconds, so the node needs no sampling timer. A first request shows the rate 0. A request
-//! that names an age also gets the samples that earlier such requests took.
+//! Dashboards ask every few seconds, so the node needs no sampling timer. A request that finds no recent sample runs
+//! twice, a second apart. A request that names an age also gets the samples that earlier such requests took.
 
 use ops::admin::queues::Traffic;
 use parking_lot::Mutex;
@@ -15,7 +15,9 @@ const SAMPLES_MAX: usize = 100_000;
 /// Maximum samples of one subject. The oldest sample leaves first.
 const HISTORY_MAX: usize = 120;
 /// Requests less than this far apart show the same rate.
-const APART_MIN: Duration = Duration::from_secs(1);
+pub const APART_MIN: Duration = Duration::from_secs(1);
+/// The mean over a longer time says too little about the present. Scrapers usually ask once a minute.
+const APART_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Subject {
@@ -55,6 +57,8 @@ struct Sample {
     at: Duration,
     /// Each figure with its rate.
     values: Vec<(u64, f64)>,
+    /// No recent sample precedes this one, so its rates are not those of the present.
+    is_first: bool,
 }
 
 #[derive(Default)]
@@ -86,8 +90,8 @@ pub fn lengths(ready: u64, unacknowledged: u64) -> [(&'static str, u64); 3] {
 }
 
 impl Rates {
-    /// Lists each figure with its details.
-    pub(super) fn detailed(&self, key: (Subject, Figures), figures: &[(&str, u64)], now: Moment) -> Value {
+    /// Lists each figure with its details. The flag is true if a counter's rate needs another sample.
+    pub(super) fn detailed(&self, key: (Subject, Figures), figures: &[(&str, u64)], now: Moment) -> (Value, bool) {
         let mut table = self.0.lock();
         if table.sample_count >= SAMPLES_MAX {
             *table = Table::default();
@@ -102,7 +106,8 @@ impl Rates {
             stats[name] = value.into();
             stats[format!("{name}_details")] = details(history, index, now);
         }
-        stats
+        // A counter that is 0 has not moved, and no length changes without a counter.
+        (stats, history[0].is_first && kind == Figures::Counters && figures.iter().any(|(_, value)| *value > 0))
     }
 }
 
@@ -117,7 +122,8 @@ fn take_sample(history: &mut VecDeque<Sample>, kind: Figures, figures: &[(&str, 
             .map_or(0.0, |last| (value as f64 - last.values[index].0 as f64) / (now.uptime - last.at).as_secs_f64());
         (value, if kind == Figures::Counters { rate.max(0.0) } else { rate })
     });
-    let sample = Sample { at: now.uptime, values: values.collect() };
+    let is_first = last.is_none_or(|last| now.uptime - last.at > APART_MAX);
+    let sample = Sample { at: now.uptime, values: values.collect(), is_first };
     // Only a request for a history makes the history longer.
     history.truncate(if now.age.is_some() { HISTORY_MAX - 1 } else { history.len().saturating_sub(1) });
     history.push_front(sample);
@@ -147,7 +153,7 @@ mod tests {
 
     fn ask(rates: &Rates, kind: Figures, value: u64, ms: u64, age_s: Option<u64>) -> Value {
         let now = Moment { uptime: Duration::from_millis(ms), started_at_ms: 7, age: age_s.map(Duration::from_secs) };
-        rates.detailed((Subject::Churn, kind), &[("n", value)], now)["n_details"].take()
+        rates.detailed((Subject::Churn, kind), &[("n", value)], now).0["n_details"].take()
     }
 
     #[test]
@@ -159,6 +165,17 @@ mod tests {
             assert_eq!(found, [0.0, 0.0, 100.0, 100.0, last]);
             assert_eq!(rates.0.lock().sample_count, 1);
         }
+    }
+
+    #[test]
+    fn a_counter_that_has_moved_needs_a_recent_sample() {
+        let rates = Rates::default();
+        let lacks = |(value, ms)| {
+            let now = Moment { uptime: Duration::from_millis(ms), started_at_ms: 0, age: None };
+            rates.detailed((Subject::Churn, Figures::Counters), &[("n", value)], now).1
+        };
+        let found = [(0, 0), (5, 500), (6, 1_500), (7, 61_000), (8, 200_000), (9, 201_000)].map(lacks);
+        assert_eq!(found, [false, true, false, false, true, false]);
     }
 
     #[test]

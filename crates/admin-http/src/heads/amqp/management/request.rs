@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use ops::admin::{Admin, AdminError, ErrorKind, Result, Saved};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub struct Request<'a> {
     pub pages: &'a Pages,
@@ -19,6 +20,8 @@ pub struct Request<'a> {
     pub headers: &'a HeaderMap,
     pub listing: Listing,
     pub body: Body<'a>,
+    /// The answer has a rate that only a second sample can give.
+    pub lacks_sample: AtomicBool,
 }
 
 pub type Answer = Result<Response>;
@@ -28,7 +31,10 @@ impl Request<'_> {
     pub fn with_rates(&self, subject: Subject, kind: Figures, figures: &[(&str, u64)]) -> Value {
         let age = self.listing.seconds(if kind == Figures::Lengths { "lengths_age" } else { "msg_rates_age" });
         let (uptime, started_at_ms) = (self.pages.about.started.elapsed(), self.pages.about.started_at_ms);
-        self.rates.detailed((subject, kind), figures, Moment { uptime, started_at_ms, age })
+        let (stats, lacks_sample) =
+            self.rates.detailed((subject, kind), figures, Moment { uptime, started_at_ms, age });
+        self.lacks_sample.fetch_or(lacks_sample, Ordering::Relaxed);
+        stats
     }
 
     /// The name of the node that serves each vhost. A vhost is missing while no node serves that vhost.
