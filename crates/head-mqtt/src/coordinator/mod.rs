@@ -322,7 +322,7 @@ impl Coordinator for Sessions {
 
     fn describe_key(&self, ctx: &Ctx, exchange: &str, key: &[u8]) -> Option<String> {
         let asker = ctx.principal.requester();
-        // A will or a delayed message has no protocol. Its sender has an address, which the absent owner of a queue lacks.
+        // The sender of a will has no protocol, but has an address. The absent owner of a queue has neither.
         let is_absent_client = asker.user.is_none() || asker.address.is_some();
         let is_own_client = asker.protocol.map_or(is_absent_client, |protocol| protocol == crate::NAME);
         (is_own_client && exchange == topic::exchange(key)).then(|| topic::Shown(key).to_string())

@@ -99,7 +99,7 @@ fn a_group_shows_its_rate_whether_it_pulls_or_pops_and_whichever_connection_asks
 fn the_bytes_of_the_last_minute_are_those_that_a_consumer_gets_whatever_came_before() {
     let mut world = World::new();
     world.write(0, (0..10).map(|_| send(&"x".repeat(10_000), "", "")));
-    world.wait(120_000);
+    world.wait(70_000);
     for _ in 0..20 {
         world.write(0, [send("0123456789", "", "")]);
     }

@@ -144,7 +144,7 @@ async fn stored_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error
     Ok(periods)
 }
 
-/// The bytes of the same periods. Older messages count with the topic's mean size, because a sample would read the disk.
+/// The bytes of the same periods. Older messages count with the topic's mean size, which saves reads of the disk.
 async fn size_periods(call: &Call, topic: &Topic) -> Result<[Period; 3], Error> {
     let (broker, mut periods) = (&call.broker, [Period::default(); 3]);
     let spans = broker.spans(topic).await?;

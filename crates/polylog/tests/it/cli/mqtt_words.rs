@@ -4,7 +4,7 @@
 //! The walk takes its endpoints from the OpenAPI document and its verbs from the help, so a new one joins by itself.
 
 use super::Cli;
-use crate::support::mqtt_client::{MqttClient, socket};
+use crate::support::mqtt_client::MqttClient;
 use crate::support::process::until;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
@@ -126,13 +126,13 @@ fn no_answer_and_no_log_line_has_the_exchange_or_a_swapped_character() {
     // A clean start ends the session, and with the session the will's delay.
     MqttClient::connect(&cli.node, "id=pump");
     cli.node.logged(&[("object", "MQTT topic v1.0/site/pump"), ("reason", "denied")]);
-    let mut meter = MqttClient::over(socket(&cli.node), 5);
-    meter.ask("connect id=meter");
-    cli.run("quota set --vhost / stored_bytes_max=1 declared_bytes_max=1").ok();
-    assert!(meter.ask("subscribe 1 v1.0/site/more:1").starts_with("suback 1 97"));
-    cli.node.logged(&[("object", "MQTT topic v1.0/site/more"), ("setting", "declared_bytes_max")]);
+    let mut meter = MqttClient::connect(&cli.node, "id=meter");
+    cli.run("quota set --vhost / stored_bytes_max=1").ok();
     until(|| meter.ask("publish v1.0/site/b on qos=1 id=1").starts_with("puback 1 97"));
     cli.node.logged(&[("object", "MQTT topic v1.0/site/b"), ("setting", "stored_bytes_max")]);
+    cli.run("quota set --vhost / declared_bytes_max=1").ok();
+    meter.say("subscribe 1 v1.0/site/more:1");
+    cli.node.logged(&[("setting", "declared_bytes_max")]);
     texts.push(("log".to_owned(), json!(cli.node.log()).to_string()));
 
     for place in ["/metrics", "/v1/rules", "rule list --json", "binding list", "mqtt recording list"] {

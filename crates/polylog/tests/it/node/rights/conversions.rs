@@ -160,7 +160,7 @@ fn a_device_gets_a_topics_records_in_every_order_of_rule_subscription_and_topic(
         if order.ends_with('r') {
             node.logged(&[("user", "dev1"), ("object", &format!("topic {topic}")), ("message", "gets no records")]);
             // The new right binds in the background.
-            until(|| node.get(&format!("/v1/bindings?source={topic}")).1.contains("dev1"));
+            until(|| node.get(&format!("/api/exchanges/%2F/{topic}/bindings/source")).1.contains("dev1"));
         }
         for partition in 0..4 {
             produce(&node, (&topic, partition), "dev2", "other", &[]);

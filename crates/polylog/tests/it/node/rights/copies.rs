@@ -55,7 +55,7 @@ const READS: [Way; 15] = [
         let id = unique("id");
         let mut client = MqttClient::connect(node, &format!("id={id} {}", mqtt_login(user)));
         client.ask(&format!("subscribe 1 {}/#:0", name.replace('%', "%25").replace('+', "-")));
-        let bindings = administer(node, &format!("GET /v1/bindings?source={}", path(name))).to_string();
+        let bindings = node.get(&format!("/api/exchanges/%2F/{}/bindings/source", path(name))).1;
         name != "amq.topic" && bindings.contains(&format!("mqtt/{id}\""))
     }),
     ("Remoting pull", |node, user, name| has_card(&call(node, user, &format!("11 topic={name} maxMsgNums=32")).body)),
