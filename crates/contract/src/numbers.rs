@@ -16,5 +16,6 @@ pub enum CoordinatorNumber {
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,
+    Writers = kernel::writers::WRITERS,
     Holdings = kernel::holdings::HOLDINGS,
 }

@@ -11,6 +11,7 @@ use kernel::error::{
 use kernel::find::FindError;
 use kernel::lease::LeaseError;
 use kernel::queue::QueueError;
+use kernel::transaction::TransactionError;
 use kernel::{Catalog, Reply};
 
 /// True if a shard of a cluster could not serve the command. The command may or may not have had its effect.
@@ -31,6 +32,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Described(result) => matches!(result, Err(DescribeError::NotOwner | DescribeError::LogFailed)),
         Reply::Producer(result) => matches!(result, Err(ProducerError::NotOwner | ProducerError::LogFailed)),
         Reply::Coordinated(result) => matches!(result, Err(CoordinatorError::NotOwner | CoordinatorError::LogFailed)),
+        Reply::Transaction(result) => matches!(result, Err(TransactionError::NotOwner | TransactionError::LogFailed)),
         Reply::Acquired(result) => is_lease_unserved(result),
         Reply::Resolved(result) => is_lease_unserved(result),
         Reply::Ledgers(result) => is_lease_unserved(result),

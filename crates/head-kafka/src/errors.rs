@@ -8,8 +8,9 @@
 use crate::wire::{ApiKey, ErrorCode};
 use kernel::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
-    PublishError, ReadError, TrimError,
+    PublishError, ReadError, TrimError, WriterError,
 };
+use kernel::transaction::TransactionError;
 use model::batch::BatchError;
 
 fn epoch(mismatch: &EpochMismatch) -> ErrorCode {
@@ -26,7 +27,11 @@ pub fn deciding_setting(key: ApiKey, error_code: i16) -> Option<&'static str> {
         ApiKey::JoinGroup if is(ErrorCode::GroupMaxSizeReached) => Some("kafka.group_members_max"),
         ApiKey::JoinGroup if is(ErrorCode::InvalidSessionTimeout) => Some("kafka.group_session_timeout_ms_min or _max"),
         ApiKey::JoinGroup | ApiKey::SyncGroup if is(ErrorCode::MessageTooLarge) => Some("size of a group member"),
-        ApiKey::OffsetCommit if is(ErrorCode::OffsetMetadataTooLarge) => Some("kafka.offset_metadata_bytes_max"),
+        ApiKey::InitProducerId if is(ErrorCode::InvalidTransactionTimeout) => Some("kafka.transaction_timeout_ms_max"),
+        ApiKey::TxnOffsetCommit if is(ErrorCode::InvalidCommitOffsetSize) => Some("size of a transaction's offsets"),
+        ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit if is(ErrorCode::OffsetMetadataTooLarge) => {
+            Some("kafka.offset_metadata_bytes_max")
+        }
         ApiKey::OffsetCommit if is(ErrorCode::InvalidCommitOffsetSize) => Some("size of a group's offsets"),
         _ => None,
     }
@@ -50,6 +55,7 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         // The verb replaces this code with its own reason for the rejection.
         PublishError::NotStored => ErrorCode::InvalidRecord,
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
+        PublishError::UnknownWriter => ErrorCode::InvalidProducerIdMapping,
         // Every client retries this code as "not appended". The response's throttle time sets the backoff.
         PublishError::Overloaded { .. } => ErrorCode::NotEnoughReplicas,
         // Clients give up at once and show the text. A retry would only hide the quota behind a timeout.
@@ -165,7 +171,7 @@ pub fn describe(error: &DescribeError) -> ErrorCode {
 /// Broker and group configs.
 pub fn configs(error: &CoordinatorError) -> ErrorCode {
     match error {
-        CoordinatorError::Denied => ErrorCode::ClusterAuthorizationFailed,
+        CoordinatorError::Denied | CoordinatorError::Writer(_) => ErrorCode::ClusterAuthorizationFailed,
         CoordinatorError::NotFound => ErrorCode::CoordinatorNotAvailable,
         CoordinatorError::NotOwner => ErrorCode::NotController,
         CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::PolicyViolation,
@@ -201,6 +207,9 @@ pub fn producer(error: &ProducerError) -> ErrorCode {
 pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::GroupAuthorizationFailed,
+        // In TxnOffsetCommit, only these two codes are known to every client.
+        CoordinatorError::Writer(WriterError::Challenged) => ErrorCode::CoordinatorLoadInProgress,
+        CoordinatorError::Writer(error) => fenced_in(writer(*error), false),
         CoordinatorError::NotFound | CoordinatorError::NotOwner => ErrorCode::NotCoordinator,
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
         // Clients simply back off and retry.
@@ -216,6 +225,7 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::InvalidCommitOffsetSize,
         CoordinatorError::Denied
+        | CoordinatorError::Writer(_)
         | CoordinatorError::NotFound
         | CoordinatorError::NotOwner
         | CoordinatorError::Overloaded { .. }
@@ -225,6 +235,46 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
 }
 
 /// A batch that failed validation in the head.
+fn writer(error: WriterError) -> ErrorCode {
+    match error {
+        WriterError::Denied => ErrorCode::TransactionalIdAuthorizationFailed,
+        WriterError::Unknown => ErrorCode::InvalidProducerIdMapping,
+        WriterError::Fenced => ErrorCode::ProducerFenced,
+        WriterError::NotOpen => ErrorCode::InvalidTxnState,
+        WriterError::Challenged => ErrorCode::ConcurrentTransactions,
+    }
+}
+
+pub fn transaction(error: &TransactionError) -> ErrorCode {
+    match error {
+        TransactionError::Writer(error) => writer(*error),
+        TransactionError::Name => ErrorCode::InvalidRequest,
+        TransactionError::NoPartition => ErrorCode::UnknownTopicOrPartition,
+        TransactionError::TooLarge | TransactionError::Full(_) => ErrorCode::PolicyViolation,
+        // Clients retry this code at once, on the same connection.
+        TransactionError::Unconfirmed | TransactionError::Overloaded => ErrorCode::ConcurrentTransactions,
+        // The outcome may be in doubt, but every request is safe to repeat.
+        TransactionError::StorageFull | TransactionError::LogFailed => ErrorCode::CoordinatorNotAvailable,
+        TransactionError::NotOwner => ErrorCode::NotCoordinator,
+    }
+}
+
+/// The code for WriteTxnMarkers, which tools send to a partition's leader.
+pub fn abort(error: &TransactionError) -> ErrorCode {
+    match transaction(error) {
+        ErrorCode::TransactionalIdAuthorizationFailed => ErrorCode::ClusterAuthorizationFailed,
+        ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => {
+            ErrorCode::NotLeaderOrFollower
+        }
+        code => fenced_in(code, false),
+    }
+}
+
+/// Older versions of a request know PRODUCER_FENCED as INVALID_PRODUCER_EPOCH (KIP-588).
+pub fn fenced_in(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
+    if code == ErrorCode::ProducerFenced && !knows_fenced { ErrorCode::InvalidProducerEpoch } else { code }
+}
+
 pub fn batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length | BatchError::Crc => ErrorCode::CorruptMessage,

@@ -25,11 +25,12 @@ use kernel::command::{
 };
 use kernel::error::PublishError;
 use kernel::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
+use kernel::transaction::{Identity, InTransaction};
 use kernel::{Catalog, Command, Ctx};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
 use model::random::Random;
-use model::{LeaderEpoch, Now, Offset, PartitionId, ShardId, TopicId, crc};
+use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, crc};
 use std::sync::Arc;
 
 /// A partition's id, shard and leader epoch.
@@ -145,7 +146,7 @@ pub fn publish(
     topic: &Topic,
     place: &PartitionRef,
     records: Option<&Bytes>,
-    version: i16,
+    (version, transactional_id): (i16, Option<&Arc<str>>),
     now: Now,
     inflated_left: &mut usize,
 ) -> Result<PreparedPublish, Refusal> {
@@ -193,7 +194,9 @@ pub fn publish(
             None => condition = Some(Condition::Keyed),
         }
     }
+    let writer = |name: &Arc<str>| Box::new(InTransaction { name: name.clone(), joins: version >= 12 });
     let publish = Publish {
+        writer: transactional_id.filter(|_| batch.header().transactional()).map(writer),
         partition: place.partition,
         leader_epoch: None,
         batch,
@@ -367,7 +370,7 @@ pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> Partitio
     let next = next_offset(&reply.pieces).map_or(from, |next| next.max(from));
     let end = if isolation.committed_only { reply.stable } else { reply.high };
     let aborted = isolation.committed_only.then(|| {
-        let transaction = |(producer, first): &(model::ProducerId, Offset)| AbortedTransaction {
+        let transaction = |(producer, first): &(ProducerId, Offset)| AbortedTransaction {
             producer_id: producer.0,
             first_offset: offset(*first),
         };
@@ -381,7 +384,7 @@ pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> Partitio
             high_watermark: offset(reply.high),
         },
         aborted,
-        caught_up_at: (next >= end.0).then_some(next),
+        caught_up_at: (reply.next >= end).then_some(next),
         pieces: reply.pieces,
     }
 }
@@ -617,7 +620,7 @@ pub fn describe(place: &PartitionRef, producers_max: u32) -> (ShardId, Command) 
     (place.shard, Command::Describe(Describe { partition: place.partition, producers_max }))
 }
 
-/// Converts a partition's producer states. No producer has an open transaction.
+/// Converts a partition's producer states.
 pub fn producers(described: &Described) -> Vec<ProducerState> {
     let producer = |producer: &DescribedProducer| ProducerState {
         producer_id: producer.id.0,
@@ -625,7 +628,7 @@ pub fn producers(described: &Described) -> Vec<ProducerState> {
         last_sequence: producer.last_sequence,
         last_timestamp: i64::try_from(producer.last_ms).unwrap_or(i64::MAX),
         coordinator_epoch: -1,
-        current_txn_start_offset: -1,
+        current_txn_start_offset: producer.open_from.map_or(-1, offset),
     };
     described.producers.iter().map(producer).collect()
 }
@@ -640,6 +643,30 @@ pub fn init_producer() -> (ShardId, Command) {
 /// The new producer's id and epoch.
 pub fn producer(ready: ProducerReady) -> (i64, i16) {
     (ready.id.0, ready.epoch.0)
+}
+
+// Transactions
+
+/// Converts a request's producer id and epoch.
+pub fn identity((id, epoch): (i64, i16)) -> Identity {
+    Identity { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+}
+
+/// Whether the client may perform `action` on a transactional id.
+pub fn may_transaction(who: &Ctx, name: &str, action: Action) -> bool {
+    who.may(Resource::Transaction { namespace: who.namespace, name }, action)
+}
+
+/// The shard and command for a request to the group coordinator inside a transaction.
+pub fn ask_in(
+    catalog: &Catalog,
+    who: &Ctx,
+    writer: InTransaction,
+    producer: Identity,
+    ask: &Ask,
+) -> (ShardId, Command) {
+    let (transaction, which, input) = (Box::new(writer), coordinator::GROUPS, ask.encode());
+    (catalog.cell(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
 }
 
 // Groups

@@ -48,6 +48,9 @@ contract::declare_settings! {
         "A connection without a request for this long is closed.";
     login_lifetime_ms_max: u64 = "kafka.login_lifetime_ms_max", Kind::Time { min_ms: 0, max_ms: 24 * DAY }, "0", None,
         "A SASL client must log in again within this time (connections.max.reauth.ms). 0 = only when a token expires.";
+    transaction_timeout_ms_max: u64 = "kafka.transaction_timeout_ms_max",
+        Kind::Time { min_ms: 1, max_ms: 24 * DAY }, "1h", None,
+        "Maximum timeout that a transactional producer may ask for (transaction.max.timeout.ms). Flink asks for 1h.";
     group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min",
         Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
         "Minimum session timeout of a consumer group member (group.min.session.timeout.ms).";
@@ -104,6 +107,8 @@ pub struct Settings {
     pub idle_ms_max: u64,
     /// A SASL client must log in again within this time.
     pub login_lifetime_ms_max: Option<u64>,
+    /// A transactional producer may ask for a timeout up to this.
+    pub transaction_timeout_ms_max: u32,
     /// Cached Metadata responses for all topics.
     pub metadata_cache: MetadataCache,
     /// The log directory reported to clients, and its volume.
@@ -135,6 +140,7 @@ impl Default for Settings {
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
             login_lifetime_ms_max: None,
+            transaction_timeout_ms_max: 3_600_000,
             metadata_cache: MetadataCache::default(),
             log_dir: Arc::from("/polylog-data"),
             volume: Arc::default(),
@@ -160,6 +166,7 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         unsent_bytes_max: declared.output_bytes_max as usize,
         idle_ms_max: declared.idle_ms_max,
         login_lifetime_ms_max: Some(declared.login_lifetime_ms_max).filter(|ms| *ms > 0),
+        transaction_timeout_ms_max: declared.transaction_timeout_ms_max as u32,
         log_dir: node.location.clone(),
         volume: node.volume.clone(),
         broker_config: broker_config(declared, values),
@@ -184,7 +191,7 @@ pub fn group_settings(declared: &Declared) -> GroupSettings {
 fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<str>)]> {
     // A limit that follows from the machine appears as Apache Kafka's default.
     let limit = |name| values.get::<Option<u64>>(name).unwrap_or(i32::MAX as u64);
-    let entries: [(&str, u64); 11] = [
+    let entries: [(&str, u64); _] = [
         ("group.initial.rebalance.delay.ms", 0),
         ("group.max.session.timeout.ms", declared.group_session_timeout_ms_max),
         ("group.max.size", declared.group_members_max),
@@ -196,6 +203,8 @@ fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<st
         ("offsets.retention.check.interval.ms", declared.offsets_check_ms),
         ("offsets.retention.minutes", declared.offsets_retention_ms / 60_000),
         ("producer.id.expiration.ms", values.get("producer.expiry_ms")),
+        ("transaction.max.timeout.ms", declared.transaction_timeout_ms_max),
+        ("transactional.id.expiration.ms", values.get("producer.transactional_id_expiry_ms")),
     ];
     entries.iter().map(|(name, value)| (Arc::from(*name), Arc::from(value.to_string()))).collect()
 }

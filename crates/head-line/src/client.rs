@@ -207,7 +207,15 @@ impl Client {
                 let (origin, value) = (Line::PROTOCOL.origin, Some(text.into()));
                 let record = NewRecord { timestamp_ms: now.wall_ms as i64, key: None, value, headers: Vec::new() };
                 let (batch, leader_epoch) = (batch::build(&[record], origin.numbering()), None);
-                let publish = Publish { partition, leader_epoch, batch, has_keys: false, origin, feeds_queues: true };
+                let publish = Publish {
+                    partition,
+                    leader_epoch,
+                    batch,
+                    has_keys: false,
+                    origin,
+                    feeds_queues: true,
+                    writer: None,
+                };
                 (shard, Command::Publish(publish))
             }
             Verb::Sub { topic, offset } => {
@@ -227,7 +235,7 @@ impl Client {
         let (call, due) =
             self.state.subscriptions.iter_mut().find(|(_, one)| is_idle && one.is_due && !one.is_reading)?;
         (due.is_due, due.is_reading) = (false, true);
-        let (Placement { shard, partition, .. }, isolation) = (due.at, Isolation::Stable);
+        let (Placement { shard, partition, .. }, isolation) = (due.at, Isolation::Committed);
         let read = Read { partition, from: due.from, bytes_max: 16_384, isolation, leader_epoch: None, watch: Some(0) };
         Some(Submission { shard, ctx: due.ctx.clone(), ticket: Ticket(call.0), command: Command::Read(read) })
     }
@@ -235,7 +243,7 @@ impl Client {
     fn deliver(&mut self, catalog: &Catalog, call: CallId, read: ReadReply) -> Outcome {
         let subscription = self.state.subscriptions.get_mut(&call).ok_or("Cancelled")?;
         subscription.is_reading = false;
-        subscription.is_due |= !read.pieces.is_empty();
+        subscription.is_due |= read.next > subscription.from;
         let renewed = login::renew(&subscription.ctx, &catalog.access).map_err(named)?;
         if std::mem::replace(&mut subscription.ctx, renewed) != subscription.ctx {
             // The user's rights have changed, so the kernel must authorize the read again.
@@ -247,14 +255,14 @@ impl Client {
                 for record in Records::of(&records, &header) {
                     let record = record.map_err(named)?;
                     let offset = header.base_offset.plus(record.offset_delta as u64);
-                    if offset >= subscription.from && !header.control() {
+                    if offset >= subscription.from {
                         let answer = format!("MSG {} {}", offset.0, record.value.unwrap_or_default().escape_ascii());
                         self.state.answers.push_back(Part { call, answer, is_last: false });
                     }
                 }
-                subscription.from = subscription.from.max(header.next_offset());
             }
         }
+        subscription.from = subscription.from.max(read.next);
         Ok(None)
     }
 

@@ -73,6 +73,6 @@ fn of_coordinator(error: &CoordinatorError) -> Reason {
             Reason::QUOTA_EXCEEDED
         }
         CoordinatorError::NotOwner => Reason::USE_ANOTHER_SERVER,
-        CoordinatorError::NotFound | CoordinatorError::LogFailed => Reason::UNSPECIFIED,
+        CoordinatorError::NotFound | CoordinatorError::Writer(_) | CoordinatorError::LogFailed => Reason::UNSPECIFIED,
     }
 }

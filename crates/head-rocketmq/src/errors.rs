@@ -128,6 +128,7 @@ impl From<PublishError> for Error {
             | PublishError::ProducerFenced
             | PublishError::Malformed
             | PublishError::NotStored
+            | PublishError::UnknownWriter
             | PublishError::NotInTransaction
             | PublishError::LogFailed => Error::failed(error),
         }
@@ -218,9 +219,10 @@ impl From<CoordinatorError> for Error {
             CoordinatorError::Overloaded { .. } | CoordinatorError::NotOwner => Error::Busy,
             CoordinatorError::Full(full) => full.into(),
             CoordinatorError::StorageFull => Error::StorageFull,
-            CoordinatorError::NotFound | CoordinatorError::TooLarge | CoordinatorError::LogFailed => {
-                Error::failed(error)
-            }
+            CoordinatorError::NotFound
+            | CoordinatorError::Writer(_)
+            | CoordinatorError::TooLarge
+            | CoordinatorError::LogFailed => Error::failed(error),
         }
     }
 }

@@ -15,6 +15,7 @@ use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::error::ReadError;
 use kernel::find::{Find, FindError, TermKind};
 use kernel::origin::Origin;
+use kernel::reply::ReadReply;
 use kernel::{Command, Ctx, Reply};
 use model::Offset;
 use model::batch::{self, Header, Record, Records};
@@ -92,7 +93,7 @@ impl Broker {
             let woken = watch.map(|number| self.watch(number));
             let bytes_max = if filtered_reads == 0 { pull.bytes_max } else { SCAN_BYTES };
             let (partition, from) = (at.partition, Offset(pulled.next));
-            let read = Read { partition, from, bytes_max, isolation: Isolation::Stable, leader_epoch: None, watch };
+            let read = Read { partition, from, bytes_max, isolation: Isolation::Committed, leader_epoch: None, watch };
             let read = match reader.ask(at.shard, Command::Read(read)).await {
                 Reply::Read(Err(ReadError::OutOfRange { start, high })) => {
                     let next = pulled.next.max(start.0).min(high.0);
@@ -102,7 +103,7 @@ impl Broker {
                 _ => return Err(Error::unexpected()),
             };
             (pulled.min, pulled.max) = (read.start.0, read.stable.0);
-            scan(read.pieces, &pull, asker.as_ref(), &mut pulled, &mut deliver);
+            scan(read, &pull, asker.as_ref(), &mut pulled, &mut deliver);
             let has_advanced = pulled.next > from.0;
             if pulled.count > 0 || filtered_reads == FILTERED_READS_MAX {
                 return Ok(pulled);
@@ -236,7 +237,7 @@ impl Broker {
 
     async fn position(&self, topic: &Topic, queue: u32, by: LocateBy) -> Result<kernel::reply::Located, Error> {
         let at = topic.queue(queue)?;
-        let locate = Locate { partition: at.partition, by, isolation: Isolation::Stable, leader_epoch: None };
+        let locate = Locate { partition: at.partition, by, isolation: Isolation::Committed, leader_epoch: None };
         match self.acting_as(topic.ctx.clone()).ask(at.shard, Command::Locate(locate)).await {
             Reply::Located(located) => Ok(located?),
             _ => Err(Error::unexpected()),
@@ -272,17 +273,17 @@ fn nth_message(spans: &[Range<u64>], mut index: u64) -> Option<(u32, u64)> {
 }
 
 fn scan(
-    pieces: Vec<Bytes>,
+    read: ReadReply,
     pull: &Pull<'_>,
     asker: Option<&Arc<Ctx>>,
     pulled: &mut Pulled,
     deliver: &mut impl FnMut(u64, &View<'_>),
 ) {
-    for mut piece in pieces {
+    for mut piece in read.pieces {
         while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
             // The broker stores compressed batches unchecked. A batch that does not inflate must not block the queue.
             let inflated = batch::inflate(&piece.split_to(header.bytes), &header).unwrap_or_default();
-            let mut records = Records::of(if header.control() { &[] } else { &inflated }, &header);
+            let mut records = Records::of(&inflated, &header);
             if header.record_count - 1 == header.last_offset_delta {
                 records.pass(pulled.next.saturating_sub(header.base_offset.0) as u32);
             }
@@ -304,9 +305,9 @@ fn scan(
                 }
                 pulled.next = offset + 1;
             }
-            pulled.next = pulled.next.max(header.next_offset().0);
         }
     }
+    pulled.next = pulled.next.max(read.next.0);
 }
 
 fn search_error(error: FindError, topic: &Topic) -> Error {

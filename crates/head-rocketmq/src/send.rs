@@ -78,7 +78,15 @@ impl Timing {
 /// The command that appends the builder's records.
 pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Command {
     let batch = builder.finish(ORIGIN.numbering());
-    Command::Publish(Publish { partition, leader_epoch: None, batch, has_keys, origin: ORIGIN, feeds_queues: true })
+    Command::Publish(Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys,
+        origin: ORIGIN,
+        feeds_queues: true,
+        writer: None,
+    })
 }
 
 /// Reads the reply to a [`publish`].

@@ -6,19 +6,20 @@
 //! Bounds: a fetch requests `ANSWER_BYTES` in total and `PARTITION_BYTES` per partition. A single larger batch
 //! still arrives whole.
 //!
-//! The fetcher verifies each batch's checksum, decompresses within the model's limits and skips transaction markers.
+//! The fetcher verifies each batch's checksum, and decompresses within the model's limits. It reads only committed
+//! records: no open transaction, no aborted batch and no marker.
 
 use crate::client::{Client, Retries};
 use crate::connection::Wait;
 use crate::error::{ClientError, is_ok};
-use crate::topics::{EARLIEST, LATEST, Topic, millis};
+use crate::topics::{EARLIEST, LATEST, READ_COMMITTED, Topic, millis};
 use bytes::Bytes;
 use head_kafka::wire::error_names::is_retriable;
-use head_kafka::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use head_kafka::wire::messages::fetch::{AbortedTransaction, FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use head_kafka::wire::{ErrorCode, Text};
 use model::batch::{self, CRC_START, HEADER_BYTES, Header, Record, inflate};
 use model::crc::crc32c;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub enum Visit {
 pub struct Fetched {
     pub partition: i32,
     records: Vec<Bytes>,
+    aborted: Vec<AbortedTransaction>,
 }
 
 /// A jump of a position that lay outside its partition. A jump forward has skipped records that are gone.
@@ -119,7 +121,8 @@ impl Fetcher {
                 } else if !is_ok(error_code) {
                     refused = Some((partition, error_code));
                 } else if !data.records.0.is_empty() {
-                    fetched.push(Fetched { partition, records: data.records.0 });
+                    let aborted = data.aborted_transactions.unwrap_or_default();
+                    fetched.push(Fetched { partition, records: data.records.0, aborted });
                 }
             }
             let Some((partition, error_code)) = refused.filter(|_| fetched.is_empty()) else {
@@ -175,7 +178,7 @@ impl Fetcher {
                 max_wait_ms: millis(wait),
                 min_bytes: 1,
                 max_bytes: ANSWER_BYTES,
-                isolation_level: 0,
+                isolation_level: READ_COMMITTED,
                 session_id: 0,
                 session_epoch: -1,
                 topics: vec![FetchTopic {
@@ -251,6 +254,10 @@ impl Fetcher {
         fetched: &Fetched,
         visit: &mut impl FnMut(i64, &Record<'_>) -> Result<Visit, E>,
     ) -> Result<(), E> {
+        // A listed transaction covers its producer's batches from its first offset to the producer's next marker.
+        let mut listed: Vec<_> = fetched.aborted.iter().map(|one| (one.first_offset, one.producer_id)).collect();
+        listed.sort_unstable_by(|a, b| b.cmp(a));
+        let mut aborting = BTreeSet::new();
         for piece in &fetched.records {
             let mut rest = piece.clone();
             while let Some(header) = Header::read(&rest) {
@@ -272,7 +279,14 @@ impl Fetcher {
                     return Err(damaged("checksum mismatch").into());
                 }
                 let next = header.next_offset().0 as i64;
-                if !header.control() && next > *position {
+                while let Some((_, producer)) = listed.pop_if(|(first, _)| *first < next) {
+                    aborting.insert(producer);
+                }
+                if header.control() {
+                    aborting.remove(&header.producer_id.0);
+                }
+                let is_aborted = header.transactional() && aborting.contains(&header.producer_id.0);
+                if !header.control() && !is_aborted && next > *position {
                     let inflated = inflate(&bytes, &header).map_err(|_| damaged("decompression failed"))?;
                     for record in batch::Records::of(&inflated, &header) {
                         let record = record.map_err(|why| damaged(&why.to_string()))?;

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
+/// The isolation level at which a partition ends before its first open transaction.
+pub(crate) const READ_COMMITTED: i8 = 1;
 /// ListOffsets timestamp for the start offset.
 pub const EARLIEST: i64 = -2;
 
@@ -140,7 +142,7 @@ impl Client {
                 }
                 let request = ListOffsetsRequest {
                     replica_id: -1,
-                    isolation_level: 0,
+                    isolation_level: READ_COMMITTED,
                     topics: vec![ListOffsetsTopic { name: topic.name.as_str().into(), partitions }],
                     timeout_ms: millis(self.timeout()),
                 };

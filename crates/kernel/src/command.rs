@@ -12,6 +12,7 @@ use crate::queue::{
 };
 use crate::queue_ledger::ConsumerId;
 use crate::survey::Survey;
+use crate::transaction::{self, Identity, InTransaction};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
@@ -146,6 +147,10 @@ pub enum Command {
     /// Like `Coordinator`, for a request that carries records. The request waits for room in line with publishes, so
     /// the coordinator may get the request after the holder's `Gone`.
     PublishVia { which: u8, input: Bytes },
+    /// Like `Coordinator`, but the coordinator stages its notes until this writer's transaction ends.
+    CoordinatorIn { transaction: Box<InTransaction>, producer: Identity, which: u8, input: Bytes },
+    /// Begins, joins, ends or lists transactions, in the namespace's cell. Replies with [`crate::Reply::Transaction`].
+    Transaction(Box<transaction::Request>),
     /// The holder has disconnected: ends its watches, releases its leases and deletes its exclusive queues. No reply.
     Gone,
     /// Finds records by key or message id. Replies with [`crate::Reply::Found`].
@@ -255,6 +260,8 @@ impl Command {
             | Command::AlterTopic(_)
             | Command::DeleteTopic { .. }
             | Command::Coordinator { .. }
+            | Command::CoordinatorIn { .. }
+            | Command::Transaction(_)
             | Command::DeclareRoutedTopic(_)
             | Command::DeclareQueue(_)
             | Command::AlterRoutedTopic(_)
@@ -304,6 +311,8 @@ pub struct Publish {
     pub origin: Origin,
     /// The kernel also routes the records to the queues that are bound to the topic.
     pub feeds_queues: bool,
+    /// The writer of a transactional batch. The batch's header has the producer id and the epoch.
+    pub writer: Option<Box<InTransaction>>,
 }
 
 /// A precondition of a publish that the head cannot check itself.
@@ -334,10 +343,13 @@ pub struct Read {
 /// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Isolation {
-    /// All durable records, including those of open transactions.
+    /// All durable batches, including those of open and aborted transactions. Only for a client that asks for them.
     High,
-    /// Records before the first open transaction. The reply lists aborted records.
+    /// All batches before the first open transaction. The reply lists the aborted transactions, and the *client*
+    /// removes their batches.
     Stable,
+    /// Like `Stable`, but the kernel removes markers and aborted batches. A head that decodes records uses this level.
+    Committed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -59,6 +59,10 @@ pub struct ShardConfig {
     pub producer_expiry_ms: u64,
     /// Maximum producer windows in the shard, one per producer and partition. The longest idle are evicted first.
     pub producers_max: u32,
+    /// The random part of this cluster's producer ids (`catalog/meta.rs`).
+    pub producer_prefix: u16,
+    /// A writer without a transaction expires after this time.
+    pub writer_expiry_ms: u64,
 }
 
 impl Default for ShardConfig {
@@ -83,6 +87,8 @@ impl Default for ShardConfig {
             scratch_bytes_max: 0,
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,
+            producer_prefix: 0,
+            writer_expiry_ms: 7 * 24 * 60 * 60 * 1000,
         }
     }
 }

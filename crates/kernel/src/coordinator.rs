@@ -26,8 +26,8 @@ use crate::reply::Reply;
 use crate::room::Room;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::batch::Batch;
-use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
+use model::batch::{Batch, Marker};
+use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,6 +48,15 @@ pub trait Coordinator: Any + Send {
     /// notes to `apply` before the next call and before it releases the replies. A rejected decision does not roll back
     /// volatile state: see [`DECISION_BYTES_MAX`].
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision;
+    /// Like `handle`, for a request inside this producer's open transaction. The notes must keep the request without
+    /// effect until [`Coordinator::ended`], and stay within [`crate::transaction::STAGED_BYTES_MAX`].
+    fn stage(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _producer: ProducerId, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+    /// Gives the staged requests of a transaction their effect, or drops them. The notes share the outcome's frame.
+    fn ended(&mut self, _now: Now, _producer: ProducerId, _marker: Marker) -> Decision {
+        Decision::default()
+    }
     /// Handles the expiry of the coordinator's timer.
     fn handle_timeout(&mut self, _now: Now) -> Decision {
         Decision::default()

@@ -45,9 +45,11 @@ impl Reply {
             }
             Reply::Taken(taken) => taken.iter().flatten().map(|taken| record_price(taken.delivery.record.len())).sum(),
             Reply::Coordinated(answer) => answer.as_ref().map_or(0, |answer| unless_free(answer.len())),
-            Reply::Described(_) | Reply::Ledgers(_) | Reply::Surveyed(_) | Reply::Received(_) => {
-                unless_free(borsh::object_length(self).unwrap_or(usize::MAX))
-            }
+            Reply::Described(_)
+            | Reply::Ledgers(_)
+            | Reply::Surveyed(_)
+            | Reply::Received(_)
+            | Reply::Transaction(_) => unless_free(borsh::object_length(self).unwrap_or(usize::MAX)),
             // These replies have a fixed size, or are no larger than their command.
             Reply::Published(_)
             | Reply::Located(_)

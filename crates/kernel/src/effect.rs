@@ -5,9 +5,11 @@ use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
 use crate::outbox::Stage;
+use crate::payer::Payer;
 use crate::queue::{Delivery, Notice};
 use crate::reply::Reply;
 use crate::segments::Work;
+use crate::transaction::{Identity, TransactionError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::storage::{BlobOp, BlobTag, StorageError, WalOp};
 use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
@@ -70,6 +72,10 @@ pub enum ShardMessage {
     Resync { epoch: ShardEpoch },
     /// To every sibling: the sender's bytes in namespaces that have a quota of stored bytes.
     Stored { sums: Vec<(model::NamespaceId, u64)> },
+    /// Owner to cell: a batch waits until its partition, given by id and by topic and index, joins this transaction.
+    Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), payer: Payer },
+    /// Cell to owner: the partition has not joined.
+    JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
 }
 
 impl ShardMessage {
@@ -84,6 +90,8 @@ impl ShardMessage {
             | Self::Resync { .. }
             | Self::Transfer { .. }
             | Self::Confirm { .. }
+            | Self::Join { .. }
+            | Self::JoinRefused { .. }
             | Self::Stored { .. } => None,
         }
     }

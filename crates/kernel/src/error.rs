@@ -78,6 +78,8 @@ pub enum PublishError {
     NotStored,
     /// No transaction is open on this partition.
     NotInTransaction,
+    /// No writer has the publish's name together with the batch's producer id.
+    UnknownWriter,
     /// A bound is reached, and nothing was appended. Retry after the given time.
     Overloaded {
         retry_after_ms: u32,
@@ -212,6 +214,8 @@ pub enum CoordinatorError {
     Denied,
     /// This shard hosts no coordinator with that number.
     NotFound,
+    /// The writer of a [`crate::Command::CoordinatorIn`] has no such transaction, so the coordinator was not called.
+    Writer(WriterError),
     /// The decision exceeds [`crate::coordinator::DECISION_BYTES_MAX`].
     TooLarge,
     /// The caller has no room for the decision, which had no effect.
@@ -227,6 +231,21 @@ pub enum CoordinatorError {
     NotOwner,
 }
 
+/// The reason why a writer may not use its transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum WriterError {
+    /// The caller may not write the writer's name.
+    Denied,
+    /// No writer has this name, or the writer has another producer id.
+    Unknown,
+    /// The writer has another epoch: a successor has begun, or the transaction was aborted for the writer.
+    Fenced,
+    /// No transaction is open, or the last transaction has the other outcome.
+    NotOpen,
+    /// The request may be a delayed copy from an abandoned connection. The same holder's retry passes.
+    Challenged,
+}
+
 impl PublishError {
     /// Classifies the error by who must act.
     pub fn kind(&self) -> ErrorKind {
@@ -240,6 +259,7 @@ impl PublishError {
             | PublishError::KeyMissing { .. }
             | PublishError::Malformed
             | PublishError::NotStored
+            | PublishError::UnknownWriter
             | PublishError::NotInTransaction => ErrorKind::Invalid,
             PublishError::Overloaded { .. } | PublishError::KeysUnknown | PublishError::NotOwner => {
                 ErrorKind::Unavailable

@@ -81,6 +81,20 @@ pub struct ShardFigures {
     pub queue_churn: Churn,
     /// Totals over all queues and topics, including deleted ones.
     pub drops: Drops,
+    pub transactions: TransactionFigures,
+}
+
+/// The transactions that a shard decides as a cell.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionFigures {
+    pub writers: u64,
+    pub open: u64,
+    /// Wall-clock start of the oldest open transaction.
+    pub oldest_since_ms: Option<u64>,
+    pub committed: u64,
+    /// Includes the transactions that timed out.
+    pub aborted: u64,
+    pub timed_out: u64,
 }
 
 /// Counts the changes to a shard's set of queues.

@@ -18,6 +18,12 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
     if partition.stable() > partition.high {
         return Err("stable is beyond high");
     }
+    if partition.stable() > partition.decided_stable().max(partition.visible_start) {
+        return Err("stable is beyond an open transaction");
+    }
+    if partition.owed_from().is_some_and(|from| from < partition.start) {
+        return Err("trimmed records are owed");
+    }
     if partition.visible_start > partition.high {
         return Err("the visible start is beyond high");
     }
@@ -82,6 +88,10 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     let live_bytes: u64 = segments.usages().map(|(_, usage)| usage.live_bytes).sum();
     if live_bytes != segments.live_bytes() || run_bytes != live_bytes {
         return Err(format!("the runs hold {run_bytes} bytes, the counter says {live_bytes}"));
+    }
+    let lists = state.partitions.iter().filter_map(|partition| partition.transactions.as_ref());
+    if lists.map(|lists| lists.counted_bytes).sum::<u64>() != state.transactions.bytes {
+        return Err("the memory of transactions is miscounted".into());
     }
     let producers: usize = state.partitions.iter().map(|partition| partition.producers.len()).sum();
     if producers as u64 != state.producer_count {

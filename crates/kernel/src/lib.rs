@@ -44,6 +44,8 @@ pub mod state;
 pub mod survey;
 pub mod timer;
 mod trail;
+pub mod transaction;
+pub mod writers;
 
 #[cfg(test)]
 mod tests;

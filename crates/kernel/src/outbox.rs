@@ -16,7 +16,7 @@
 //! ```
 //! Invariant: a shard's transfer numbers only grow, even across a salvage, because each number starts with the epoch.
 
-pub use crate::format::v1::transfer::{Stage, Transfer};
+pub use crate::format::v1::transfer::{Stage, Step, Transfer};
 
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};

@@ -3,12 +3,13 @@
 
 use crate::command::Ctx;
 use crate::footprint::{Footprint, Tally};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::NamespaceId;
 use std::sync::Arc;
 
 /// The namespace and the user that some state counts against.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Payer {
     pub namespace: NamespaceId,
     pub user: Option<Arc<str>>,

@@ -11,6 +11,7 @@ use crate::find::{FindError, Found};
 use crate::lease::{Acquired, LeaseError, LedgerFigures, Resolved};
 use crate::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
 use crate::survey::Surveyed;
+use crate::transaction::{self, TransactionError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
@@ -32,6 +33,7 @@ pub enum Reply {
     Described(Result<Described, DescribeError>),
     Producer(Result<ProducerReady, ProducerError>),
     Coordinated(Result<Bytes, CoordinatorError>),
+    Transaction(Result<transaction::Answer, TransactionError>),
     RoutedTopic(Result<queue::Declared<RoutedTopic>, QueueError>),
     Queue(Result<queue::Declared<Queue>, QueueError>),
     /// The number of records settled or removed, where that applies.
@@ -66,7 +68,8 @@ impl Reply {
             Command::DeleteTopic { .. } => Reply::Deleted(Err(DeleteError::NotOwner)),
             Command::Describe(_) => Reply::Described(Err(DescribeError::NotOwner)),
             Command::InitProducer => Reply::Producer(Err(ProducerError::NotOwner)),
-            Command::Coordinator { .. } | Command::PublishVia { .. } => {
+            Command::Transaction(_) => Reply::Transaction(Err(TransactionError::NotOwner)),
+            Command::Coordinator { .. } | Command::CoordinatorIn { .. } | Command::PublishVia { .. } => {
                 Reply::Coordinated(Err(CoordinatorError::NotOwner))
             }
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::NotOwner)),
@@ -113,11 +116,13 @@ pub struct ReadReply {
     pub pieces: Vec<Bytes>,
     /// Total size of `pieces`.
     pub bytes: usize,
+    /// The offset of the next read. A reply without pieces can still advance, past markers and aborted batches.
+    pub next: Offset,
     pub start: Offset,
     pub stable: Offset,
     pub high: Offset,
-    /// Aborted transactions in range: producer and first offset. Empty at isolation
-    /// [`crate::command::Isolation::High`].
+    /// Aborted transactions in range: producer and first offset. Filled only at isolation
+    /// [`crate::command::Isolation::Stable`].
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
@@ -172,6 +177,8 @@ pub struct DescribedProducer {
     pub last_sequence: i32,
     /// Wall-clock time of the last append.
     pub last_ms: u64,
+    /// The first offset of the producer's open transaction.
+    pub open_from: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -197,6 +204,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Deleted(_) => Reply::Deleted(Err(DeleteError::LogFailed)),
         Reply::Producer(_) => Reply::Producer(Err(ProducerError::LogFailed)),
         Reply::Coordinated(_) => Reply::Coordinated(Err(CoordinatorError::LogFailed)),
+        Reply::Transaction(_) => Reply::Transaction(Err(TransactionError::LogFailed)),
         Reply::RoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::LogFailed)),
         Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
         Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),

@@ -518,6 +518,7 @@ fn object_text(object: &Object) -> String {
             let Binding { source, destination, key, .. } = binding;
             format!("from {source} to {destination:?}, key {:?}", String::from_utf8_lossy(key))
         }
+        Object::Aborted(id, page) => format!("partition {id}, {}", count(page.len() as u64, "aborted transaction")),
         Object::Spill { segment_next } => format!("next segment {segment_next}"),
         Object::Note { which, key, value } => coordinator::note_text(*which, key, value)
             .unwrap_or_else(|| format!("coordinator {which}, key of {} B, value of {} B", key.len(), value.len())),

@@ -241,6 +241,7 @@ impl Broker {
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            writer: None,
         };
         match self.ask(shard, Command::Publish(publish)) {
             Reply::Published(Ok(published)) => assert_eq!(published.base_offset, Offset(first)),
@@ -287,6 +288,7 @@ impl Broker {
         let partition = CommitPartition { partition, offset: offset as i64, leader_epoch: 1, metadata };
         let topic_id = topic_id(name).0;
         let commit = Commit {
+            is_staged: false,
             group: Text::from(group),
             generation_id: -1,
             member_id: Text::EMPTY,
@@ -301,7 +303,13 @@ impl Broker {
 
     /// A group's commits: topic, partition, offset and metadata.
     fn committed(&mut self, group: &str) -> BTreeSet<(TopicId, i32, i64, String)> {
-        let fetch = FetchOffsets { group: Text::from(group), topics: None, member_id: Text::EMPTY, member_epoch: -1 };
+        let fetch = FetchOffsets {
+            group: Text::from(group),
+            topics: None,
+            member_id: Text::EMPTY,
+            member_epoch: -1,
+            require_stable: false,
+        };
         let Answer::FetchedOffsets(fetched) = self.ask_groups(Ask::FetchOffsets(fetch)) else { panic!() };
         let rows = fetched.topics.into_iter().flat_map(|topic| {
             let id = TopicId(topic.topic_id);

@@ -613,6 +613,8 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",
         ShardMessage::Stored { .. } => "stored",
+        ShardMessage::Join { .. } => "join",
+        ShardMessage::JoinRefused { .. } => "join refused",
     }
 }
 

@@ -32,7 +32,7 @@ fn read() -> Command {
 
 fn records(bytes: usize) -> Reply {
     let (start, stable, high) = (Offset(0), Offset(0), Offset(0));
-    Reply::Read(Ok(ReadReply { pieces: Vec::new(), bytes, start, stable, high, aborted: Vec::new() }))
+    Reply::Read(Ok(ReadReply { pieces: Vec::new(), bytes, next: start, start, stable, high, aborted: Vec::new() }))
 }
 
 fn outcomes<T>(tasks: &mut Tasks<T>) -> Vec<T> {

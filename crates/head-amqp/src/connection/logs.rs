@@ -140,7 +140,7 @@ impl Connection {
         self.logs.partitions.extend(reader.places.iter().map(|place| place.partition));
         self.logs.readers.insert(consumer, reader);
         for (at, placement) in topic.partitions.iter().enumerate() {
-            let (by, isolation) = (from.by, Isolation::Stable);
+            let (by, isolation) = (from.by, Isolation::Committed);
             let locate = Locate { partition: placement.partition, by, isolation, leader_epoch: None };
             self.ask_of(placement.shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
         }
@@ -167,7 +167,7 @@ impl Connection {
         if let Some(since_ms) = from.since_ms {
             place.next = found;
             let (shard, by) = (place.shard, LocateBy::Timestamp(since_ms));
-            let locate = Locate { partition: place.partition, by, isolation: Isolation::Stable, leader_epoch: None };
+            let locate = Locate { partition: place.partition, by, isolation: Isolation::Committed, leader_epoch: None };
             let from = StartPosition { by, since_ms: None, ..from };
             return self.ask_of(shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
         }
@@ -192,7 +192,7 @@ impl Connection {
         let place = &mut reader.places[at];
         match reply {
             Reply::Read(Ok(read)) => {
-                place.state = if read.pieces.is_empty() { State::AtEnd } else { State::Ready };
+                place.state = if read.next > place.next { State::Ready } else { State::AtEnd };
                 reader.waiting_bytes += take(place, read, &mut reader.waiting);
             }
             // Retention has deleted the offset, or the requested start lies beyond the end.
@@ -318,7 +318,7 @@ impl Connection {
                 partition: place.partition,
                 from: place.next,
                 bytes_max: READ_BYTES_MAX,
-                isolation: Isolation::Stable,
+                isolation: Isolation::Committed,
                 leader_epoch: None,
                 watch: Some(place.partition.0),
             };
@@ -372,9 +372,7 @@ fn take(place: &mut PartitionCursor, read: ReadReply, waiting: &mut VecDeque<Buf
         while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
             let whole = piece.slice(..header.bytes);
             piece.advance(header.bytes);
-            if let Ok(records) = batch::inflate(&whole, &header)
-                && !header.control()
-            {
+            if let Ok(records) = batch::inflate(&whole, &header) {
                 let origin = Origin::of_stored(&header);
                 for record in Records::of(&records, &header).map_while(Result::ok) {
                     let offset = header.base_offset.plus(record.offset_delta as u64);
@@ -392,8 +390,8 @@ fn take(place: &mut PartitionCursor, read: ReadReply, waiting: &mut VecDeque<Buf
                     }
                 }
             }
-            place.next = place.next.max(header.next_offset());
         }
     }
+    place.next = place.next.max(read.next);
     bytes
 }

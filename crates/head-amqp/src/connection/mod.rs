@@ -427,7 +427,15 @@ impl Connection {
         };
         // Every record has a key: the topic's name or the `x-key` header.
         let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
-        let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues: false };
+        let publish = command::Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys,
+            origin,
+            feeds_queues: false,
+            writer: None,
+        };
         self.ask_of(placement.shard, Command::Publish(publish), PendingReply::Log(ticket, topic.name.clone()));
     }
 

@@ -91,6 +91,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         | PublishError::KeyMissing { .. }
         | PublishError::Malformed
         | PublishError::NotStored
+        | PublishError::UnknownWriter
         | PublishError::NotInTransaction => return None,
     })
 }

@@ -144,7 +144,15 @@ impl PlainKernel {
                     self.watches.insert((read.partition, me));
                 }
                 let (bytes, start) = (pieces.iter().map(Bytes::len).sum(), Offset(0));
-                Reply::Read(Ok(ReadReply { pieces, bytes, start, stable: high, high, aborted: Vec::new() }))
+                Reply::Read(Ok(ReadReply {
+                    pieces,
+                    bytes,
+                    next: high.max(read.from),
+                    start,
+                    stable: high,
+                    high,
+                    aborted: Vec::new(),
+                }))
             }
             other => panic!("{other:?}"),
         };

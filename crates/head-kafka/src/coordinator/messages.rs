@@ -121,6 +121,8 @@ crate::wire::field::messages! {
         member_id: Text,
         group_instance_id: Option<Text>,
         topics: Vec<CommitTopic>,
+        /// The commit belongs to a transaction (`staged.rs`).
+        is_staged: bool,
     }
 
     CommitTopic {
@@ -161,6 +163,8 @@ crate::wire::field::messages! {
         /// Sent from version 9. Classic groups ignore it.
         member_id: Text,
         member_epoch: i32,
+        /// A partition with a staged offset gets UNSTABLE_OFFSET_COMMIT.
+        require_stable: bool,
     }
 
     PartitionsOfTopic {
@@ -184,6 +188,7 @@ crate::wire::field::messages! {
         offset: i64,
         leader_epoch: i32,
         metadata: Text,
+        error_code: i16,
     }
 
     DeleteOffsets {

@@ -32,6 +32,7 @@ mod notes;
 mod offsets;
 mod rebalance;
 mod settings;
+mod staged;
 mod stored;
 mod subscription;
 mod timers;
@@ -50,14 +51,16 @@ use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use kernel::room::{Bound, Room};
+use kernel::transaction::{Marker, STAGED_BYTES_MAX};
 use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
     Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
-use model::{HolderId, Now, Offset, Ticket, TopicId};
+use model::{HolderId, Now, Offset, ProducerId, Ticket, TopicId};
 use notes::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
+use staged::Staged;
 use std::collections::BTreeSet;
 use stored::Stored;
 use timers::{Alarm, Timer, Timers};
@@ -86,6 +89,7 @@ const _: () = assert!(CHECK_NOTES_BYTES_MAX + offsets::NOTES_BYTES_MAX < DECISIO
 pub struct Groups {
     settings: GroupSettings,
     stored: Stored,
+    staged: Staged,
     topics: Topics,
     configs: GroupConfigs,
     timers: Timers,
@@ -104,6 +108,7 @@ impl Groups {
         Groups {
             settings,
             stored: Stored::default(),
+            staged: Staged::default(),
             topics: Topics::default(),
             configs: GroupConfigs::default(),
             timers: Timers::default(),
@@ -164,6 +169,7 @@ impl Groups {
                 configs: &self.configs,
                 offsets: &group.offsets,
                 offset_bytes: group.offset_bytes,
+                staged_count: self.staged.count_of(&group.name),
                 topic_names,
                 room,
             });
@@ -204,7 +210,11 @@ impl Groups {
             Ask::FetchOffsets(fetch) => {
                 let number = self.stored.number(&name(&fetch.group));
                 let group = number.and_then(|number| self.stored.get(number));
-                answer(out, requester, &offsets::fetch(group, &fetch));
+                let mut fetched = offsets::fetch(group, &fetch);
+                if fetch.require_stable {
+                    self.staged.withhold(&name(&fetch.group), &mut fetched);
+                }
+                answer(out, requester, &fetched);
             }
             Ask::DeleteOffsets(delete) => self.delete_offsets(now, who, requester, &delete, out),
             Ask::Describe(describe) => match self.number_for(&name(&describe.group), Kind::Classic) {
@@ -396,7 +406,32 @@ impl Coordinator for Groups {
             // The request is malformed. The sender detects the empty answer.
             Err(_) => out.replies.push((ctx.holder, ticket, Bytes::new())),
         }
+        self.staged.supersede(&mut out);
         out
+    }
+
+    fn stage(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, producer: ProducerId, input: &Bytes) -> Decision {
+        self.wake_up(now);
+        let (mut out, requester) = (Decision::default(), Requester { holder: ctx.holder, ticket });
+        let Ok(Ask::Commit(commit)) = Ask::decode(input.clone()) else {
+            return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..out };
+        };
+        let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
+        self.commit(now, &name, requester, &commit, &mut out);
+        let more_bytes = self.staged.stage(producer, &mut out.notes);
+        let object = format_args!("group {}", commit.group.as_str());
+        if self.staged.frame_bytes(producer) + more_bytes > STAGED_BYTES_MAX
+            || self.room.check(object, more_bytes as u64 * COPIES).is_err()
+        {
+            out.notes.retain(|note| !staged::is_staged(&note.key));
+            out.replies.retain(|(holder, of, _)| (*holder, *of) != (ctx.holder, ticket));
+            answer(&mut out, requester, &offsets::commit_codes(&commit, |_, _| ErrorCode::InvalidCommitOffsetSize));
+        }
+        out
+    }
+
+    fn ended(&mut self, _now: Now, producer: ProducerId, marker: Marker) -> Decision {
+        self.staged.end(producer, marker)
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
@@ -456,11 +491,12 @@ impl Coordinator for Groups {
     }
 
     fn held_bytes(&self) -> u64 {
-        self.stored.bytes as u64 * COPIES
+        (self.stored.bytes + self.staged.bytes) as u64 * COPIES
     }
 
-    fn note_bytes(&self, _key: &[u8], value: &[u8]) -> u64 {
-        (stored::OFFSET_BYTES + value.len()) as u64 * COPIES
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        let staged_bytes = if staged::is_staged(key) { stored::OFFSET_BYTES + key.len() } else { 0 };
+        (stored::OFFSET_BYTES + staged_bytes + value.len()) as u64 * COPIES
     }
 
     fn set_room(&mut self, room: &Room) -> bool {
@@ -469,10 +505,13 @@ impl Coordinator for Groups {
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        notes::is_known(key, value)
+        notes::is_known(key, value) || staged::is_known(key, value)
     }
 
     fn apply(&mut self, note: &Note) {
+        if staged::is_staged(&note.key) {
+            return self.staged.apply(note);
+        }
         self.asleep.extend(self.stored.apply(note));
     }
 
@@ -490,14 +529,15 @@ impl Coordinator for Groups {
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
-        self.stored.forget_topic(topic)
+        [self.stored.forget_topic(topic), self.staged.forget_topic(topic)].concat()
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
         self.stored.snapshot(emit);
+        self.staged.snapshot(emit);
     }
 
     fn note(&self, key: &Bytes) -> Option<Bytes> {
-        self.stored.note(key)
+        if staged::is_staged(key) { self.staged.note(key) } else { self.stored.note(key) }
     }
 }

@@ -17,6 +17,7 @@ use super::messages::{
 };
 use super::notes::{self, Key};
 use super::rebalance::GroupContext;
+use super::staged;
 use super::stored::{Committed, Group, offset_note, topic_note};
 use crate::wire::{ErrorCode, Text};
 use kernel::Ctx;
@@ -35,6 +36,7 @@ impl GroupContext<'_> {
     /// OffsetCommit.
     pub fn commit(&mut self, requester: Requester, commit: &Commit) {
         let refused = if planted(Bug::FencedCommitAccepted) { None } else { self.check_commit(commit).err() };
+        let refused = if commit.is_staged { staged::refusal(commit, refused) } else { refused };
         let done = match refused {
             Some(_) if planted(Bug::KnownOutcomeUnknown) => commit_codes(commit, |_, _| ErrorCode::UnknownServerError),
             Some(code) => commit_codes(commit, |_, _| code),
@@ -105,7 +107,7 @@ impl GroupContext<'_> {
         let new_count = put.len() - known.len();
         let before: usize = known.into_iter().map(Committed::bytes).sum();
         let more_bytes = put.values().sum::<usize>().saturating_sub(before);
-        let offset_count = self.offsets.len() + new_count;
+        let offset_count = self.offsets.len() + self.staged_count + new_count;
         let are_too_many = offset_count * notes::tombstone_bytes(&self.name.group) > NOTES_BYTES_MAX
             || offset_count > self.settings.offsets_max as usize;
         // The shard keeps the key of each offset, which contains the group id.
@@ -224,6 +226,7 @@ pub fn fetch(group: Option<&Group>, fetch: &FetchOffsets) -> Answer {
         offset: committed.map_or(-1, |committed| committed.offset),
         leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
         metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
+        error_code: 0,
     };
     let topics = match &fetch.topics {
         Some(topics) => {

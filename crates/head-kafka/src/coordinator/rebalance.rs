@@ -49,6 +49,8 @@ pub struct GroupContext<'a> {
     /// The group's committed offsets.
     pub offsets: &'a BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
+    /// The offsets that open transactions may add to the group.
+    pub staged_count: usize,
     /// The names of all topics with committed offsets.
     pub topic_names: &'a BTreeMap<TopicId, Text>,
     /// The caller's room.

@@ -125,6 +125,7 @@ fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
     let reply = ReadReply {
         pieces: vec![],
         bytes: 0,
+        next: Offset(3),
         start: Offset(0),
         stable: Offset(3),
         high: Offset(3),
@@ -226,6 +227,7 @@ fn append(client: &mut Client, index: usize, value: &str) {
         has_keys: false,
         origin: kernel::command::Origin::VERBATIM,
         feeds_queues: true,
+        writer: None,
     };
     client.kernel.take(model::Ticket(u64::MAX), Command::Publish(publish));
     client.run();

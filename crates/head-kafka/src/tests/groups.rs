@@ -656,8 +656,13 @@ fn an_answer_about_many_groups_stops_growing() {
     assert!(groups[told..].iter().all(|group| group.error_code == 44 && group.error_message.is_some()));
     client.kernel.instead.clear();
 
-    let partition =
-        OffsetOfPartition { partition: 0, offset: 1, leader_epoch: 1, metadata: Text::from("m".repeat(32_000)) };
+    let partition = OffsetOfPartition {
+        error_code: 0,
+        partition: 0,
+        offset: 1,
+        leader_epoch: 1,
+        metadata: Text::from("m".repeat(32_000)),
+    };
     let topics = (0..160).map(|_| OffsetsOfTopic { topic_id: [7; 16], partitions: vec![partition.clone()] }).collect();
     let large = Answer::FetchedOffsets(FetchedOffsets { error_code: 0, topics }).encode();
     answers(&mut client, &large);

@@ -207,7 +207,7 @@ impl PlainKernel {
         {
             self.watches.insert((read.partition, watch));
         }
-        Ok(ReadReply { pieces, bytes, start, stable, high, aborted: Vec::new() })
+        Ok(ReadReply { pieces, bytes, next: reached, start, stable, high, aborted: Vec::new() })
     }
 
     fn locate(&mut self, locate: &kernel::command::Locate) -> Result<Located, LocateError> {

@@ -14,7 +14,7 @@ use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
 use contract::memory::ClientMemory;
-use kernel::{Catalog, Command, Ctx};
+use kernel::{Catalog, Command, Ctx, transaction};
 use model::random::Random;
 use model::{Now, ShardId, Ticket};
 use std::collections::VecDeque;
@@ -90,6 +90,11 @@ impl Cx<'_> {
     /// Sends this request's only command to the group coordinator.
     pub fn ask(&mut self, ask: &Ask) {
         self.send(0, map::ask(self.catalog, self.who, ask));
+    }
+
+    /// Sends a request about transactions to the namespace's cell.
+    pub fn transact(&mut self, part: u32, request: transaction::Request) {
+        self.send(part, (self.catalog.cell(self.who.namespace), Command::Transaction(Box::new(request))));
     }
 
     pub fn answer(&self, body: &impl Field, error_code: i16) -> Outcome {

@@ -1,8 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! FindCoordinator: returns the leader of the namespace's cell. Every other broker forwards group requests.
-//!
-//! Transactional ids and share partitions get the same answer, although both are unsupported. The client then fails
-//! fast on the missing API instead of searching for a coordinator forever.
+//! FindCoordinator: returns the leader of the namespace's cell. Every other broker forwards its requests there.
 
 use super::context::Cx;
 use super::outcome::{Outcome, first_error};

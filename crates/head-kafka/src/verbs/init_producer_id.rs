@@ -1,35 +1,46 @@
 // SPDX-License-Identifier: Apache-2.0
-//! InitProducerId for idempotent producers. Always returns a new id with epoch 0, because Kafka bumps epochs only for
-//! transactional ids.
-//!
-//! A transactional id fails with UNSUPPORTED_VERSION, which describes the situation and which no client retries.
+//! InitProducerId. An idempotent producer always gets a new id with epoch 0. A transactional id begins a writer, which
+//! fences the id's earlier producers, and aborts their open transaction.
 
 use super::context::Cx;
-use super::outcome::{Outcome, Started};
+use super::outcome::{Outcome, Started, unexpected_reply};
 use crate::errors;
 use crate::map;
-use crate::wire::ErrorCode;
 use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use kernel::auth::{Action, Resource};
+use crate::wire::{ErrorCode, Text};
+use kernel::auth::Action;
 use kernel::error::ProducerError;
 use kernel::reply::ProducerReady;
+use kernel::transaction::{Answer, Request, TransactionError};
 
 pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Started<()> {
-    let may_write = |name: &str| cx.who.may(Resource::Transaction { namespace: cx.who.namespace, name }, Action::Write);
-    match &request.transactional_id {
-        Some(id) if !may_write(id.as_str()) => {
-            return Started::Done(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed));
-        }
-        Some(id) if id.as_str().is_empty() => return Started::Done(refuse(cx, ErrorCode::InvalidRequest)),
-        Some(_) => return Started::Done(refuse(cx, ErrorCode::UnsupportedVersion)),
-        None => {}
+    let name = request.transactional_id.as_ref().map(Text::as_str);
+    if name.is_some_and(|name| !map::may_transaction(cx.who, name, Action::Write)) {
+        return Started::Done(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed));
     }
     // Id and epoch must be both set or both unset.
-    if (request.producer_id == -1) != (request.producer_epoch == -1) {
+    if (request.producer_id == -1) != (request.producer_epoch == -1) || name == Some("") {
         return Started::Done(refuse(cx, ErrorCode::InvalidRequest));
     }
-    cx.send(0, map::init_producer());
+    let Some(name) = name else {
+        cx.send(0, map::init_producer());
+        return Started::Running(());
+    };
+    let allowed = 1..=cx.settings.transaction_timeout_ms_max;
+    let Some(timeout_ms) = u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| allowed.contains(ms)) else {
+        return Started::Done(refuse(cx, ErrorCode::InvalidTransactionTimeout));
+    };
+    let seen = (request.producer_id != -1).then(|| map::identity((request.producer_id, request.producer_epoch)));
+    cx.transact(0, Request::Begin { name: name.into(), timeout_ms, seen });
     Started::Running(())
+}
+
+pub fn begun(cx: &Cx<'_>, result: Result<Answer, TransactionError>) -> Outcome {
+    match result {
+        Ok(Answer::Done(producer)) => answer(cx, ErrorCode::None, producer.id.0, producer.epoch.0),
+        Ok(Answer::Listed(_)) => unexpected_reply(),
+        Err(error) => refuse(cx, errors::fenced_in(errors::transaction(&error), cx.format.version >= 4)),
+    }
 }
 
 pub fn reply(cx: &mut Cx<'_>, result: Result<ProducerReady, ProducerError>) -> Outcome {

@@ -58,6 +58,8 @@ mod scram_credentials;
 mod sent;
 pub mod sync_group;
 pub mod topic_defaults;
+mod transaction;
+mod transaction_tools;
 
 pub use context::{Cx, Sender};
 pub use outcome::{Outcome, Started};
@@ -104,6 +106,8 @@ pub enum Running {
     SaslAuthenticate(sasl::Running),
     ScramCredentials(scram_credentials::Running),
     SyncGroup,
+    Transaction(transaction::Running),
+    TransactionTool(transaction_tools::Running),
 }
 
 /// Starts a request.
@@ -112,6 +116,17 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
         return Started::Done(close);
     }
     match request {
+        Request::AddOffsetsToTxn(request) => transaction::add_offsets(cx, &request).map(Running::Transaction),
+        Request::AddPartitionsToTxn(request) => transaction::add_partitions(cx, request).map(Running::Transaction),
+        Request::EndTxn(request) => transaction::end(cx, &request).map(Running::Transaction),
+        Request::TxnOffsetCommit(request) => {
+            offset_commit::start_in_transaction(cx, request).map(Running::OffsetCommit)
+        }
+        Request::DescribeTransactions(request) => {
+            transaction_tools::describe(cx, request).map(Running::TransactionTool)
+        }
+        Request::ListTransactions(request) => transaction_tools::list(cx, request).map(Running::TransactionTool),
+        Request::WriteTxnMarkers(request) => transaction_tools::abort(cx, request).map(Running::TransactionTool),
         Request::AlterClientQuotas(request) => client_quotas::alter(cx, request).map(Running::AlterClientQuotas),
         Request::AlterConfigs(request) => alter_configs::start(cx, request).map(Running::ConfigChanges),
         Request::AlterPartitionReassignments(request) => {
@@ -183,6 +198,9 @@ impl Running {
             (Running::DeleteTopics(running), Reply::Deleted(result)) => running.reply(cx, part, result),
             (Running::Fetch(running), Reply::Read(result)) => running.reply(cx, part, result),
             (Running::InitProducerId, Reply::Producer(result)) => Some(init_producer_id::reply(cx, result)),
+            (Running::InitProducerId, Reply::Transaction(result)) => Some(init_producer_id::begun(cx, result)),
+            (Running::Transaction(running), Reply::Transaction(result)) => Some(running.reply(cx, result)),
+            (Running::TransactionTool(running), Reply::Transaction(result)) => running.reply(cx, part, result),
             (Running::ListOffsets(running), Reply::Located(result)) => running.reply(cx, part, result),
             (Running::Metadata(running), Reply::Declared(result)) => running.reply(cx, part, result),
             (Running::Metadata(running), Reply::Coordinated(result)) => running.defaults(cx, result),

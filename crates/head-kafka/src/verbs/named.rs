@@ -35,7 +35,16 @@ impl Request {
             | Request::Heartbeat(_)
             | Request::SaslAuthenticate(_)
             | Request::SaslHandshake(_)
+            | Request::AddOffsetsToTxn(_)
+            | Request::EndTxn(_)
             | Request::InitProducerId(_) => 0,
+            Request::AddPartitionsToTxn(request) => with(&request.topics, |topic| topic.partitions.len()),
+            Request::DescribeTransactions(request) => request.transactional_ids.len(),
+            Request::ListTransactions(request) => request.state_filters.len() + request.producer_id_filters.len(),
+            Request::TxnOffsetCommit(request) => with(&request.topics, |topic| topic.partitions.len()),
+            Request::WriteTxnMarkers(request) => {
+                with(&request.markers, |marker| with(&marker.topics, |topic| topic.partitions.len()))
+            }
             Request::AlterConfigs(request) => with(&request.resources, |resource| resource.configs.len()),
             Request::AlterPartitionReassignments(request) => with(&request.topics, |topic| {
                 with(&topic.partitions, |partition| partition.replicas.as_ref().map_or(0, Vec::len))

@@ -1,18 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetCommit. Unknown partitions fail individually; the rest commit atomically.
+//! OffsetCommit and TxnOffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
 use super::asks::GroupReply;
 use super::context::Cx;
 use super::outcome::{Outcome, Started, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
-use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
+use crate::wire::messages::transactions::{
+    PartitionCode, PartitionCodesResponse, TopicCodes, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
+};
+use crate::wire::{ApiKey, ErrorCode};
 use crate::{errors, map};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
+use kernel::transaction::{Identity, InTransaction};
 
 /// An OffsetCommit request in flight.
 pub struct Running {
@@ -22,14 +26,53 @@ pub struct Running {
 }
 
 pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Started<Running> {
+    commit(cx, request, None)
+}
+
+/// Stages the offsets, which take effect if the producer's transaction commits (KIP-447).
+pub fn start_in_transaction(cx: &mut Cx<'_>, request: TxnOffsetCommitRequest) -> Started<Running> {
+    let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        committed_metadata: partition.committed_metadata,
+    };
+    let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
+        name: topic.name,
+        topic_id: [0; 16],
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    let plain = OffsetCommitRequest {
+        group_id: request.group_id,
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        retention_time_ms: -1,
+        topics: topics.collect(),
+    };
+    let writer = InTransaction { name: request.transactional_id.as_str().into(), joins: cx.format.version >= 5 };
+    commit(cx, plain, Some((writer, map::identity((request.producer_id, request.producer_epoch)))))
+}
+
+fn commit(
+    cx: &mut Cx<'_>,
+    request: OffsetCommitRequest,
+    writer: Option<(InTransaction, Identity)>,
+) -> Started<Running> {
     let mut running = Running {
         response: OffsetCommitResponse { throttle_time_ms: 0, topics: Vec::with_capacity(request.topics.len()) },
         asked: Vec::new(),
     };
     let mut topics = Vec::new();
-    let may_commit = cx.who.may_group(request.group_id.as_str(), Action::Read);
+    let permitted = match &writer {
+        Some((writer, _)) if !map::may_transaction(cx.who, &writer.name, Action::Write) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
+        _ if !cx.who.may_group(request.group_id.as_str(), Action::Read) => Err(ErrorCode::GroupAuthorizationFailed),
+        _ => Ok(()),
+    };
     for topic in request.topics {
-        let found = if may_commit { find(cx, &topic) } else { Err(ErrorCode::GroupAuthorizationFailed) };
+        let found = permitted.and_then(|()| find(cx, &topic));
         let asked = running.add(cx, topic, found);
         topics.extend(asked);
     }
@@ -42,8 +85,12 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Started<Running> 
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         topics,
+        is_staged: writer.is_some(),
     });
-    cx.ask(&ask);
+    match writer {
+        None => cx.ask(&ask),
+        Some((writer, producer)) => cx.send(0, map::ask_in(cx.catalog, cx.who, writer, producer, &ask)),
+    }
     Started::Running(running)
 }
 
@@ -113,7 +160,20 @@ impl Running {
 
     fn answer(&self, cx: &Cx<'_>) -> Outcome {
         let partitions = self.response.topics.iter().flat_map(|topic| &topic.partitions);
-        cx.answer(&self.response, first_error(partitions.map(|partition| partition.error_code)))
+        let first = first_error(partitions.map(|partition| partition.error_code));
+        if cx.key == ApiKey::OffsetCommit {
+            return cx.answer(&self.response, first);
+        }
+        let code = |one: &OffsetCommitResponsePartition| PartitionCode {
+            partition_index: one.partition_index,
+            error_code: one.error_code,
+        };
+        let topic = |topic: &OffsetCommitResponseTopic| TopicCodes {
+            name: topic.name.clone(),
+            partitions: topic.partitions.iter().map(code).collect(),
+        };
+        let topics = self.response.topics.iter().map(topic).collect();
+        cx.answer(&PartitionCodesResponse { throttle_time_ms: 0, topics }, first)
     }
 }
 
@@ -126,7 +186,7 @@ fn committed(partition: OffsetCommitRequestPartition) -> CommitPartition {
     }
 }
 
-/// Before version 9, a missing group is reported as ILLEGAL_GENERATION.
+/// Before version 9, and so in every TxnOffsetCommit, a missing group is reported as ILLEGAL_GENERATION.
 fn code_in(version: i16, code: i16) -> i16 {
     if version < 9 && code == ErrorCode::GroupIdNotFound.number() {
         return ErrorCode::IllegalGeneration.number();

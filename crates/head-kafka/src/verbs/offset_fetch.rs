@@ -2,7 +2,7 @@
 //! OffsetFetch: returns committed offsets for one group, or for several from version 8.
 //!
 //! A missing commit, topic or partition yields offset -1 without an error. An unknown topic id yields UNKNOWN_TOPIC_ID.
-//! `require_stable` is ignored, because no transactional commits exist.
+//! With `require_stable`, a partition whose offset an open transaction will change yields UNSTABLE_OFFSET_COMMIT.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
 use super::context::Cx;
@@ -65,7 +65,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
     };
     let (mut asked, mut asks) = (Vec::with_capacity(groups.len()), Vec::with_capacity(groups.len()));
     for group in groups {
-        let (group, ask) = ask(cx, group);
+        let (group, ask) = ask(cx, group, request.require_stable);
         asked.push(group);
         asks.push(ask);
     }
@@ -76,7 +76,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Started<Running> {
     }
 }
 
-fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
+fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup, require_stable: bool) -> (Group, Ask) {
     let mut asked = Vec::new();
     let mut find = |topic: OffsetFetchRequestTopics| {
         let found = if cx.format.version >= 10 {
@@ -104,6 +104,7 @@ fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
         topics: matches!(wanted, TopicSelection::These(_)).then_some(asked),
         member_id: group.member_id.unwrap_or_default(),
         member_epoch: group.member_epoch,
+        require_stable,
     });
     (Group { id: group.group_id, wanted, error_code: 0, topics: Vec::new() }, ask)
 }
@@ -232,6 +233,6 @@ fn partition(offset: OffsetOfPartition) -> OffsetFetchResponsePartition {
         committed_offset: offset.offset,
         committed_leader_epoch: offset.leader_epoch,
         metadata: Some(offset.metadata),
-        error_code: 0,
+        error_code: offset.error_code,
     }
 }

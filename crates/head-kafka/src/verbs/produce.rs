@@ -20,7 +20,8 @@ use kernel::auth::Action;
 use kernel::command::Condition;
 use kernel::error::PublishError;
 use kernel::reply::Published;
-use model::batch::Header;
+use model::batch::{self, Header};
+use std::sync::Arc;
 
 /// A Produce request in flight.
 pub struct Running {
@@ -52,12 +53,20 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
         holds_back: false,
         must_reconnect: false,
     };
+    let name: Option<Arc<str>> = request.transactional_id.as_ref().map(|id| id.as_str().into());
+    let may_write = || name.as_ref().is_some_and(|name| map::may_transaction(cx.who, name, Action::Write));
+    let refused = if has_transactional_batch(&request) && !may_write() {
+        Some(ErrorCode::TransactionalIdAuthorizationFailed)
+    } else {
+        (!matches!(running.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks)
+    };
     for topic in request.topic_data {
-        let partition_responses = if matches!(running.acks, -1..=1) {
-            running.send(cx, &topic)
-        } else {
-            let refuse = |index| map::unpublished(index, Refusal::new(ErrorCode::InvalidRequiredAcks, ""));
-            topic.partition_data.iter().map(|partition| refuse(partition.index)).collect()
+        let partition_responses = match refused {
+            None => running.send(cx, &topic, name.as_ref()),
+            Some(code) => {
+                let refuse = |index| map::unpublished(index, Refusal::new(code, ""));
+                topic.partition_data.iter().map(|partition| refuse(partition.index)).collect()
+            }
         };
         let response = TopicProduceResponse { name: topic.name, topic_id: topic.topic_id, partition_responses };
         running.response.responses.push(response);
@@ -68,13 +77,24 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
     }
 }
 
+/// Reads only the attributes, because every plain request passes here.
+fn has_transactional_batch(request: &ProduceRequest) -> bool {
+    let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    partitions.any(|partition| partition.records.as_deref().is_some_and(batch::is_transactional))
+}
+
 impl Running {
     /// Whether a key check was offloaded. Later batches must wait, or they could overtake this batch.
     pub fn holds_back(&self) -> bool {
         self.holds_back
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, topic: &TopicProduceData) -> Vec<PartitionProduceResponse> {
+    fn send(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topic: &TopicProduceData,
+        transactional_id: Option<&Arc<str>>,
+    ) -> Vec<PartitionProduceResponse> {
         let found = if cx.format.version >= 13 {
             map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Write)
         } else {
@@ -93,7 +113,8 @@ impl Running {
                 Ok((topic, place)) => {
                     let (records, left) = (partition.records.as_ref(), &mut self.inflated_left);
                     let left_before = *left;
-                    let prepared = map::publish(topic, &place, records, cx.format.version, cx.now, left);
+                    let prepared =
+                        map::publish(topic, &place, records, (cx.format.version, transactional_id), cx.now, left);
                     cx.memory.spend(left_before - *left);
                     if prepared.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::MessageTooLarge) {
                         let object = format_args!("topic {}", topic.name);

@@ -9,6 +9,8 @@ use bytes::Bytes;
 
 /// A decoded request.
 pub enum Request {
+    AddOffsetsToTxn(wire::transactions::AddOffsetsToTxnRequest),
+    AddPartitionsToTxn(wire::transactions::AddPartitionsToTxnRequest),
     AlterClientQuotas(wire::client_quotas::AlterClientQuotasRequest),
     AlterConfigs(wire::alter_configs::AlterConfigsRequest),
     AlterPartitionReassignments(wire::alter_partition_reassignments::AlterPartitionReassignmentsRequest),
@@ -31,8 +33,10 @@ pub enum Request {
     DescribeProducers(wire::describe_producers::DescribeProducersRequest),
     DescribeQuorum(wire::describe_quorum::DescribeQuorumRequest),
     DescribeTopicPartitions(wire::describe_topic_partitions::DescribeTopicPartitionsRequest),
+    DescribeTransactions(wire::transactions::DescribeTransactionsRequest),
     DescribeUserScramCredentials(wire::describe_user_scram_credentials::DescribeUserScramCredentialsRequest),
     ElectLeaders(wire::elect_leaders::ElectLeadersRequest),
+    EndTxn(wire::transactions::EndTxnRequest),
     Fetch(wire::fetch::FetchRequest),
     FindCoordinator(wire::find_coordinator::FindCoordinatorRequest),
     Heartbeat(wire::heartbeat::HeartbeatRequest),
@@ -44,6 +48,7 @@ pub enum Request {
     ListGroups(wire::list_groups::ListGroupsRequest),
     ListOffsets(wire::list_offsets::ListOffsetsRequest),
     ListPartitionReassignments(wire::list_partition_reassignments::ListPartitionReassignmentsRequest),
+    ListTransactions(wire::transactions::ListTransactionsRequest),
     Metadata(wire::metadata::MetadataRequest),
     OffsetCommit(wire::offset_commit::OffsetCommitRequest),
     OffsetDelete(wire::offset_delete::OffsetDeleteRequest),
@@ -53,7 +58,9 @@ pub enum Request {
     SaslHandshake(wire::sasl_handshake::SaslHandshakeRequest),
     SaslAuthenticate(wire::sasl_authenticate::SaslAuthenticateRequest),
     SyncGroup(wire::sync_group::SyncGroupRequest),
+    TxnOffsetCommit(wire::transactions::TxnOffsetCommitRequest),
     UpdateFeatures(wire::update_features::UpdateFeaturesRequest),
+    WriteTxnMarkers(wire::transactions::WriteTxnMarkersRequest),
 }
 
 impl Request {
@@ -72,6 +79,8 @@ impl Request {
                 return Ok((Request::ApiVersions(None), 0));
             }
             ApiKey::ApiVersions => Request::ApiVersions(Some(Field::read(reader, format)?)),
+            ApiKey::AddOffsetsToTxn => Request::AddOffsetsToTxn(Field::read(reader, format)?),
+            ApiKey::AddPartitionsToTxn => Request::AddPartitionsToTxn(Field::read(reader, format)?),
             ApiKey::AlterClientQuotas => Request::AlterClientQuotas(Field::read(reader, format)?),
             ApiKey::AlterConfigs => Request::AlterConfigs(Field::read(reader, format)?),
             ApiKey::AlterPartitionReassignments => Request::AlterPartitionReassignments(Field::read(reader, format)?),
@@ -93,8 +102,10 @@ impl Request {
             ApiKey::DescribeProducers => Request::DescribeProducers(Field::read(reader, format)?),
             ApiKey::DescribeQuorum => Request::DescribeQuorum(Field::read(reader, format)?),
             ApiKey::DescribeTopicPartitions => Request::DescribeTopicPartitions(Field::read(reader, format)?),
+            ApiKey::DescribeTransactions => Request::DescribeTransactions(Field::read(reader, format)?),
             ApiKey::DescribeUserScramCredentials => Request::DescribeUserScramCredentials(Field::read(reader, format)?),
             ApiKey::ElectLeaders => Request::ElectLeaders(Field::read(reader, format)?),
+            ApiKey::EndTxn => Request::EndTxn(Field::read(reader, format)?),
             ApiKey::Fetch => Request::Fetch(Field::read(reader, format)?),
             ApiKey::FindCoordinator => Request::FindCoordinator(Field::read(reader, format)?),
             ApiKey::Heartbeat => Request::Heartbeat(Field::read(reader, format)?),
@@ -106,6 +117,7 @@ impl Request {
             ApiKey::ListGroups => Request::ListGroups(Field::read(reader, format)?),
             ApiKey::ListOffsets => Request::ListOffsets(Field::read(reader, format)?),
             ApiKey::ListPartitionReassignments => Request::ListPartitionReassignments(Field::read(reader, format)?),
+            ApiKey::ListTransactions => Request::ListTransactions(Field::read(reader, format)?),
             ApiKey::Metadata => Request::Metadata(Field::read(reader, format)?),
             ApiKey::OffsetCommit => Request::OffsetCommit(Field::read(reader, format)?),
             ApiKey::OffsetDelete => Request::OffsetDelete(Field::read(reader, format)?),
@@ -115,7 +127,9 @@ impl Request {
             ApiKey::SaslHandshake => Request::SaslHandshake(Field::read(reader, format)?),
             ApiKey::SaslAuthenticate => Request::SaslAuthenticate(Field::read(reader, format)?),
             ApiKey::SyncGroup => Request::SyncGroup(Field::read(reader, format)?),
+            ApiKey::TxnOffsetCommit => Request::TxnOffsetCommit(Field::read(reader, format)?),
             ApiKey::UpdateFeatures => Request::UpdateFeatures(Field::read(reader, format)?),
+            ApiKey::WriteTxnMarkers => Request::WriteTxnMarkers(Field::read(reader, format)?),
         };
         Ok((request, reader.decoded_bytes()))
     }

@@ -59,6 +59,11 @@ api_keys! {
     DeleteRecords = 21, 0..=2, 2;
     InitProducerId = 22, 0..=5, 2;
     OffsetForLeaderEpoch = 23, 2..=4, 4;
+    AddPartitionsToTxn = 24, 0..=3, 3;
+    AddOffsetsToTxn = 25, 0..=4, 3;
+    EndTxn = 26, 0..=5, 3;
+    WriteTxnMarkers = 27, 1..=2, 1;
+    TxnOffsetCommit = 28, 0..=5, 3;
     DescribeAcls = 29, 1..=3, 2;
     CreateAcls = 30, 1..=3, 2;
     DeleteAcls = 31, 1..=3, 2;
@@ -82,6 +87,8 @@ api_keys! {
     UpdateFeatures = 57, 0..=2, 0;
     DescribeCluster = 60, 0..=2, 0;
     DescribeProducers = 61, 0..=0, 0;
+    DescribeTransactions = 65, 0..=0, 0;
+    ListTransactions = 66, 0..=2, 0;
     ListConfigResources = 74, 0..=1, 0;
     DescribeTopicPartitions = 75, 0..=0, 0;
 }
@@ -109,6 +116,11 @@ impl ApiKey {
         ApiKey::DeleteRecords,
         ApiKey::InitProducerId,
         ApiKey::OffsetForLeaderEpoch,
+        ApiKey::AddPartitionsToTxn,
+        ApiKey::AddOffsetsToTxn,
+        ApiKey::EndTxn,
+        ApiKey::WriteTxnMarkers,
+        ApiKey::TxnOffsetCommit,
         ApiKey::DescribeAcls,
         ApiKey::CreateAcls,
         ApiKey::DeleteAcls,
@@ -132,6 +144,8 @@ impl ApiKey {
         ApiKey::UpdateFeatures,
         ApiKey::DescribeCluster,
         ApiKey::DescribeProducers,
+        ApiKey::DescribeTransactions,
+        ApiKey::ListTransactions,
         ApiKey::ListConfigResources,
         ApiKey::DescribeTopicPartitions,
     ];

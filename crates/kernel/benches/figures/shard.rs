@@ -148,6 +148,7 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            writer: None,
         };
         bench.shard.submit(bench.now, &holder, Ticket(number), Command::Publish(publish));
         if number % a_drain == a_drain - 1 {
@@ -219,6 +220,7 @@ pub fn reading_the_tail() {
             has_keys: false,
             origin: Origin::VERBATIM,
             feeds_queues: true,
+            writer: None,
         };
         bench.shard.submit(bench.now, &ctx(1), Ticket(number), Command::Publish(publish));
         if number % 10 == 9 {

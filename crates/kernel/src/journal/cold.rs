@@ -9,7 +9,7 @@
 //! its own budget and starts only under light load, so it never delays a requested read.
 //! Reads of evicted segments have a lane of their own with these bounds, so a slow bucket delays no other read.
 
-use crate::command::Read;
+use crate::command::{Isolation, Read};
 use crate::effect::Effect;
 use crate::error::{LocateError, ReadError};
 use crate::log::locate::{self, TimeSearch};
@@ -25,7 +25,6 @@ use crate::journal::find_line::FindRead;
 use crate::journal::read_ahead::{PrefetchState, Prefetched, ReadAhead};
 use crate::journal::searches::Search;
 use crate::journal::upkeep::Timer;
-use model::batch::Header;
 use model::{Corrupt, HolderId, Now, Offset, PartitionId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -45,6 +44,7 @@ pub(super) enum FetchPurpose {
     Search {
         time: TimeSearch,
         from: Offset,
+        end: Option<Offset>,
     },
     /// A queue's ledger waits for the record at `key`.
     Queue {
@@ -54,6 +54,8 @@ pub(super) enum FetchPurpose {
     Ledger {
         offset: u64,
     },
+    /// The bound queues wait for owed records.
+    Owed,
     Find(FindRead),
 }
 
@@ -75,6 +77,11 @@ pub(crate) enum QueueIo {
     Blocks {
         range: BlockRange,
         key: u64,
+        checked: VerifiedBlocks,
+    },
+    /// Blocks of a partition that owes records to its bound queues.
+    Owed {
+        range: BlockRange,
         checked: VerifiedBlocks,
     },
     ScratchPut {
@@ -125,7 +132,8 @@ pub(crate) struct Fetch {
 impl Fetch {
     /// The search that this fetch serves.
     fn search(&self) -> Search {
-        Search { holder: self.holder, ticket: self.ticket, partition: self.range.partition }
+        let end = if let FetchPurpose::Search { end, .. } = self.ask { end } else { None };
+        Search { holder: self.holder, ticket: self.ticket, partition: self.range.partition, end }
     }
 }
 
@@ -282,6 +290,15 @@ impl Cold {
         self.under_way.values().all(may_be_left) && self.waiting().next().is_none()
     }
 
+    /// True if a requested read of such blocks is queued or in flight.
+    pub(crate) fn fetches(&self, matches: impl Fn(&BlockRange) -> bool) -> bool {
+        let under_way = self.under_way.values().filter_map(|what| match what {
+            BlobUse::Fetch(fetch) => Some(fetch),
+            _ => None,
+        });
+        under_way.chain(self.waiting()).any(|fetch| matches(&fetch.range))
+    }
+
     /// True if a read of this segment is queued or in flight.
     pub(crate) fn reads(&self, segment: u64) -> bool {
         let under_way = self.under_way.values().any(|what| match what {
@@ -347,6 +364,12 @@ impl Journal {
         let blocks = |partition| read::blocks_from(partition, &self.segments, Offset(offset), COLD_READ_BYTES_MAX / 4);
         let Some(range) = self.state.partitions.get(id).and_then(blocks) else { return QueueRead::NothingStored };
         self.fetch_for(range, FetchPurpose::Ledger { offset })
+    }
+
+    /// Reads a partition's owed records from segments; [`QueueIo::Owed`] follows.
+    pub(crate) fn read_owed(&mut self, id: PartitionId, from: Offset, bytes_max: u64) -> QueueRead {
+        let Some(range) = self.queue_blocks(id, from.0, bytes_max) else { return QueueRead::NothingStored };
+        self.fetch_for(range, FetchPurpose::Owed)
     }
 
     /// Starts a fetch that belongs to no holder.
@@ -523,6 +546,7 @@ impl Journal {
             FetchPurpose::Ledger { offset } => {
                 self.ledger_events.push_back(LedgerEvent::Read { range: fetch.range, offset, checked });
             }
+            FetchPurpose::Owed => return Some(QueueIo::Owed { range: fetch.range, checked }),
             FetchPurpose::Find(read) => self.find_read_done(read, &fetch.range, checked),
             FetchPurpose::Read(_) | FetchPurpose::Search { .. } => self.fetched(now, fetch, checked),
         }
@@ -544,14 +568,28 @@ impl Journal {
             return match fetch.ask {
                 FetchPurpose::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
                 FetchPurpose::Search { ref time, .. } => self.search(fetch.search(), time.clone(), start),
-                FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_) => {}
+                FetchPurpose::Queue { .. }
+                | FetchPurpose::Ledger { .. }
+                | FetchPurpose::Owed
+                | FetchPurpose::Find(_) => {}
             };
         }
+        let trim = |read: &Read| {
+            // No limit at `high`, because a stored batch beyond that offset is damage.
+            let end = Some(read::end_of(found, read.isolation)).filter(|end| *end < high);
+            read::trim_to(&checked.pieces, read.from, end.unwrap_or(Offset(u64::MAX)), read.bytes_max as usize)
+        };
         // An error truncates the reply. It is reported only if no valid batch precedes it.
         match fetch.ask {
-            FetchPurpose::Read(ref read) => match read::trim_to(&checked.pieces, read.from, read.bytes_max as usize) {
+            FetchPurpose::Read(ref read) => match trim(read) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
-                Ok((pieces, _)) if pieces.is_empty() => match checked.stopped {
+                // A trim during the read has taken the outcomes of these batches with it.
+                Ok((pieces, _))
+                    if read.from < start && read.isolation != Isolation::High && read::has_transactions(&pieces) =>
+                {
+                    self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high });
+                }
+                Ok((pieces, next)) if pieces.is_empty() && next == read.from => match checked.stopped {
                     Some(error) => self.answer_stopped(&fetch, error),
                     None => self.read_on(fetch),
                 },
@@ -562,20 +600,20 @@ impl Journal {
                     self.answer_corrupt(&fetch, Corrupt { name, at, why });
                 }
                 Ok((pieces, next)) => {
-                    let reply = read::reply(found, pieces);
-                    self.answer_read(fetch.holder, fetch.ticket, read, reply, next);
+                    let reply = read::reply(found, read, pieces, next);
+                    self.answer_read(fetch.holder, fetch.ticket, read, reply);
                     let held = Prefetched { range: fetch.range, checked, ahead_bytes: fetch.ahead_bytes };
                     self.prefetch_after(now, fetch.goes_on, next, held);
                 }
             },
-            FetchPurpose::Search { ref time, from } => match locate::batches(&checked.pieces, from) {
+            FetchPurpose::Search { ref time, from, .. } => match locate::batches(&checked.pieces, from) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 Ok(batches) => {
                     let task = ScanFor::Time { batches, time: time.clone(), from };
                     self.look_for_time(fetch.search(), task, fetch.range.end, checked.stopped);
                 }
             },
-            FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_) => {}
+            FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed | FetchPurpose::Find(_) => {}
         }
     }
 
@@ -599,8 +637,10 @@ impl Journal {
     fn read_on(&mut self, fetch: Fetch) {
         let FetchPurpose::Read(read) = fetch.ask else { return };
         let Some(partition) = self.state.partitions.get(read.partition) else { return };
-        let from = fetch.range.end;
-        if let Some(range) = read::blocks_from(partition, &self.segments, from, u64::from(read.bytes_max)) {
+        let end = read::end_of(partition, read.isolation);
+        let from = fetch.range.end.min(end).max(read.from);
+        let range = read::blocks_from(partition, &self.segments, from, u64::from(read.bytes_max));
+        if let Some(range) = range.filter(|_| from < end) {
             return self.fetch(Fetch {
                 range,
                 ask: FetchPurpose::Read(Read { from, ..read }),
@@ -610,7 +650,7 @@ impl Journal {
         }
         let read = Read { from, ..read };
         let reply = read::from_tail(partition, &self.tail, &read);
-        self.answer_tail_read(fetch.holder, fetch.ticket, &read, reply);
+        self.answer_read(fetch.holder, fetch.ticket, &read, reply);
     }
 
     /// Continues a search by timestamp at `from`.
@@ -628,12 +668,12 @@ impl Journal {
                 self.look_for_time(search, task, header.next_offset(), None);
             }
             locate::Step::Block(range) => {
-                let Search { holder, ticket, .. } = search;
+                let Search { holder, ticket, end, .. } = search;
                 self.fetch(Fetch {
                     holder,
                     ticket,
                     range,
-                    ask: FetchPurpose::Search { time, from },
+                    ask: FetchPurpose::Search { time, from, end },
                     goes_on: false,
                     ahead_bytes: 0,
                 });
@@ -641,16 +681,9 @@ impl Journal {
         }
     }
 
-    /// Sends the reply to a tail read.
-    pub(super) fn answer_tail_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply) {
-        // A slice of the tail is one batch.
-        let last = reply.pieces.last().and_then(|piece| Header::read(piece));
-        let next = last.map_or(read.from, |header| header.next_offset());
-        self.answer_read(holder, ticket, read, reply, next);
-    }
-
-    /// Sends a read reply that ends at `next`, and sets the watch if the reader has caught up.
-    fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply, next: Offset) {
+    /// Sends a read reply, and sets the watch if the reader has caught up.
+    pub(super) fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply) {
+        let next = reply.next;
         assert!(
             reply.pieces.is_empty() || next <= reply.high || any_planted(),
             "nothing is sent beyond the durable mark"
@@ -679,7 +712,10 @@ impl Journal {
 
     fn answer_fetch_error(&mut self, fetch: &Fetch, error: ReadError) {
         match (&fetch.ask, error) {
-            (FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_), _) => {
+            (
+                FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed | FetchPurpose::Find(_),
+                _,
+            ) => {
                 debug_assert!(false, "a fetch without a holder reports its error through hand_over")
             }
             (FetchPurpose::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),

@@ -79,7 +79,7 @@ impl Journal {
         self.drops.forget(id);
     }
 
-    /// Counts the unfinished offsets of the slowest group that retention removes. Call this before the trims.
+    /// Counts the unfinished offsets of the slowest reader that retention removes. Call this before the trims.
     pub(super) fn count_unread(&mut self, removals: &[(PartitionId, Range<Offset>)]) {
         let place = |id: PartitionId| self.state.partitions.get(id).map(|found| (found.hosted.topic, found.index));
         let topics: BTreeSet<TopicId> = removals.iter().filter_map(|(id, _)| Some(place(*id)?.0)).collect();
@@ -95,7 +95,8 @@ impl Journal {
             let committed = slowest.get(&(partition.hosted.topic, partition.index)).copied();
             let unread = committed.map(|position| removed.end.0.saturating_sub(position.max(removed.start.0)));
             let unsettled = ledgers.map(|hosted| hosted.ledger.unsettled_within(removed.start.0..removed.end.0));
-            if let Some(count) = unsettled.chain(unread).max() {
+            let owed = partition.owed_from().map(|from| removed.end.0.saturating_sub(from.0));
+            if let Some(count) = unsettled.chain(unread).chain(owed).max() {
                 self.count_partition_drop(*id, DropReason::Retention, count);
             }
         }

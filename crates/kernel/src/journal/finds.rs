@@ -12,7 +12,7 @@ use crate::journal::find_line::{Asker, FindRead};
 use crate::journal::{Journal, Starved};
 use crate::log::append::allowed;
 use crate::log::partition::Partition;
-use crate::log::read::{BlockRange, VerifiedBlocks};
+use crate::log::read::{self, BlockRange, VerifiedBlocks};
 use crate::log::scan::{Scan, ScanFor};
 use crate::log::term_search::{Step, TermSearch};
 use crate::reply::Reply;
@@ -85,6 +85,8 @@ impl Journal {
     }
 
     fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset) {
+        let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
+        let pieces = partition.map_or_else(Vec::new, |partition| read::committed(partition, pieces));
         let task = ScanFor::Term { search, pieces, first };
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }

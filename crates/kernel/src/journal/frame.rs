@@ -219,7 +219,12 @@ impl Journal {
         let touched: Vec<Touched> = touched
             .into_iter()
             .filter_map(|id| self.state.partitions.get(id))
-            .map(|partition| Touched { partition: partition.id, start: partition.start, next: partition.next })
+            .map(|partition| Touched {
+                partition: partition.id,
+                start: partition.start,
+                stable: partition.decided_stable(),
+                next: partition.next,
+            })
             .collect();
         if planted(Bug::ReadBeforeDurable) {
             self.make_visible(lsn, &touched);

@@ -11,6 +11,7 @@ use crate::journal::cold::LedgerEvent;
 use crate::journal::watches::POLLS;
 use crate::journal::{Journal, LoggedRecords};
 use crate::live_queue::LiveQueue;
+use crate::log::transactions::Transactions;
 use model::PartitionId;
 use std::sync::Arc;
 
@@ -21,6 +22,9 @@ pub(crate) struct LedgerSource<'a> {
     pub end: u64,
     pub records: LoggedRecords<'a>,
     pub queue: Option<&'a LiveQueue>,
+    pub transactions: Option<&'a Transactions>,
+    /// See [`crate::state::transactions::TransactionIndex::forget_count`].
+    pub forget_count: u64,
 }
 
 impl Journal {
@@ -35,7 +39,8 @@ impl Journal {
         let (end, queue) = (partition.stable().0, partition.queue.as_deref());
         let records = LoggedRecords { entries: &partition.tail, runs: &partition.runs, frames: &self.tail, open: &[] };
         let hosted = partition.ledgers.as_mut()?.get_mut(group)?;
-        Some((&mut hosted.ledger, LedgerSource { id, end, records, queue }))
+        let (transactions, forget_count) = (partition.transactions.as_deref(), self.state.transactions.forget_count);
+        Some((&mut hosted.ledger, LedgerSource { id, end, records, queue, transactions, forget_count }))
     }
 
     /// Logs a delta that the ledger has already applied.

@@ -39,6 +39,7 @@ use crate::recalls::Recalls;
 use crate::segments::table::Segments;
 use crate::state::State;
 use crate::timer::Wheel;
+use crate::writers::Writers;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, WalOpened};
 use model::{Corrupt, Now, PartitionId, ShardId};
@@ -57,8 +58,13 @@ pub(crate) fn open(
     let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
     let key_words = coordinators.iter().filter_map(|coordinator| coordinator.key_words()).collect();
     let registry = Registry::new(config.shard_count).with_originals(originals).with_key_words(key_words);
-    let own: [Box<dyn Coordinator>; _] =
-        [Box::new(registry), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch)), Box::<Holdings>::default()];
+    let own: [Box<dyn Coordinator>; _] = [
+        Box::new(registry),
+        Box::<Recalls>::default(),
+        Box::new(Outbox::new(wal.epoch)),
+        Box::<Writers>::default(),
+        Box::<Holdings>::default(),
+    ];
     let coordinators = coordinators.into_iter().chain(own);
     let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();
@@ -228,6 +234,7 @@ fn settle_partitions(config: &ShardConfig, state: &mut State, segments: &mut Seg
             partition.start = partition.start.min(run.first);
         }
         (partition.visible_start, partition.high) = (partition.start, partition.next);
+        state.transactions.recovered(partition);
         state.spread_bytes -= partition.release(|run| segments.release(run));
     }
 }

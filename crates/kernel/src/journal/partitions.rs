@@ -4,7 +4,7 @@
 //! Owns: which frame each answer waits for. Must not know: the rules of each verb (`log/`), queues, other shards.
 
 use crate::auth::Action;
-use crate::command::{Command, Ctx, Describe, Locate, LocateBy, Read, Trim};
+use crate::command::{Command, Ctx, Describe, Isolation, Locate, LocateBy, Read, Trim};
 use crate::drops::DropReason;
 use crate::error::{DescribeError, LocateError, ReadError, TrimError};
 use crate::format::v1::entry::Entry;
@@ -32,7 +32,7 @@ impl Journal {
             return self.demand(ctx.holder, bytes, Starved::Command(ticket, again));
         }
         match source {
-            read::Source::Now(reply) => self.answer_tail_read(ctx.holder, ticket, &read, reply),
+            read::Source::Now(reply) => self.answer_read(ctx.holder, ticket, &read, reply),
             read::Source::Blocks(range) => self.read_blocks(now, ctx.holder, ticket, range, read),
         }
     }
@@ -63,7 +63,8 @@ impl Journal {
         if offset.is_none()
             && let Some(time) = locate::search(locate.by)
         {
-            let search = Search { holder: ctx.holder, ticket, partition: locate.partition };
+            let end = (locate.isolation != Isolation::High).then(|| partition.stable());
+            let search = Search { holder: ctx.holder, ticket, partition: locate.partition, end };
             return self.begin_search(search, time);
         }
         let located = Located { offset, timestamp_ms: None, leader_epoch };
@@ -112,7 +113,7 @@ impl Journal {
                     stored_bytes: trim::stored_bytes(partition, &self.segments),
                     pinned_bytes: trim::pinned_bytes(partition, &self.segments),
                     drops: self.drops_of(partition.id),
-                    producers: producers::described(&partition.producers, describe.producers_max as usize),
+                    producers: producers::described(partition, describe.producers_max as usize),
                 };
                 (Ok(described), partition.last_lsn)
             }

@@ -30,6 +30,7 @@ pub(super) struct ClosedFrame {
 pub(super) struct Touched {
     pub partition: PartitionId,
     pub start: Offset,
+    pub stable: Offset,
     pub next: Offset,
 }
 
@@ -252,6 +253,7 @@ impl Journal {
                 self.state.spread_bytes -= partition.release(|run| segments.release(run));
                 self.cold.ahead.forget_before(touched.partition, touched.start);
             }
+            self.state.transactions.make_visible(partition, touched.stable);
         }
     }
 

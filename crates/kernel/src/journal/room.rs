@@ -7,6 +7,7 @@
 //! | kind | stops when the node uses | and when its coordinator uses |
 //! |---|---|---|
 //! | stored messages: retained, half, waiting replies | 3/4 of the budget | 3/8 |
+//! | the partitions' open and aborted transactions | | 1/4 |
 //! | topics, queues, routed topics, bindings | 15/16 | |
 //! | sessions, members, offsets, ledgers, settings | all | 1/2 |
 //!
@@ -23,6 +24,7 @@ use crate::footprint::{Footprint, Tally};
 use crate::format::v1::entry::Entry;
 use crate::holdings::{HOLDINGS, Holdings, Life, has_payers};
 use crate::journal::Journal;
+use crate::log::partition::Partition;
 use crate::payer::Payer;
 use crate::room::{Bound, Left, Owned, Room};
 use model::{NamespaceId, PartitionId};
@@ -32,10 +34,11 @@ use std::sync::Arc;
 const SETTING: &str = "memory.declared_bytes_max";
 
 impl Journal {
-    /// The memory of this shard's objects, coordinators and group ledgers.
+    /// The memory of this shard's objects, coordinators, group ledgers and partitions' transactions.
     pub(crate) fn declared_bytes(&self) -> u64 {
         let coordinators = self.state.coordinators.values().map(|hosted| hosted.machine.held_bytes());
-        self.tallies().into_iter().map(Tally::bytes).chain(coordinators).sum::<u64>() + self.state.ledgers.bytes
+        let of_partitions = self.state.ledgers.bytes + self.state.transactions.bytes;
+        self.tallies().into_iter().map(Tally::bytes).chain(coordinators).sum::<u64>() + of_partitions
     }
 
     /// Shows this shard's usage to the other shards.
@@ -71,12 +74,27 @@ impl Journal {
 
     /// The room of a caller in a coordinator.
     pub(crate) fn coordinator_room(&self, ctx: &Ctx, which: u8) -> Room {
-        let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
-        let tally = self.state.holdings().and_then(|holdings| holdings.tally(which));
         // No share or quota may keep an operator from changing users and quotas.
-        let payer = has_payers(which).then(|| Payer::of(ctx));
-        let room = self.room(payer.as_ref(), held_bytes, tally);
+        let room = self.payer_room(has_payers(which).then(|| Payer::of(ctx)).as_ref(), which);
         Room { principal: ctx.principal.clone(), stored: self.check_stored(ctx.namespace).err(), ..room }
+    }
+
+    /// The room of a payer in a coordinator.
+    pub(crate) fn payer_room(&self, payer: Option<&Payer>, which: u8) -> Room {
+        let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
+        self.room(payer, held_bytes, self.state.holdings().and_then(|holdings| holdings.tally(which)))
+    }
+
+    /// Checks that a partition has memory to remember one more aborted transaction.
+    ///
+    /// The lists of all partitions may take a quarter of the budget, of which one partition gets a user's share.
+    pub(crate) fn check_transaction_room(&self, ctx: &Ctx, partition: &Partition) -> Result<(), Full> {
+        let bytes_max = self.config.declared.bytes_max / 4;
+        let bound = Bound { setting: SETTING, bytes_max, used_bytes: self.state.transactions.bytes };
+        let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.counted_bytes);
+        let left = Left::ALL.within(bound, Owned { namespace: None, user: Some(own_bytes) }, Full::Memory);
+        let object = format_args!("transactions of topic {}, partition {}", partition.hosted.name, partition.index);
+        left.check(&ctx.principal, object, 1)
     }
 
     /// The room of a payer among the group ledgers.

@@ -26,6 +26,8 @@ pub(super) struct Search {
     pub holder: HolderId,
     pub ticket: Ticket,
     pub partition: PartitionId,
+    /// A record from this offset on is no match.
+    pub end: Option<Offset>,
 }
 
 /// A scan under way. If the scan finds nothing, the search continues at `end`, or fails with `stopped`.
@@ -93,6 +95,7 @@ impl Journal {
     }
 
     pub(super) fn answer_search(&mut self, search: Search, found: Option<TimeMatch>) {
+        let found = found.filter(|found| search.end.is_none_or(|end| found.offset < end));
         let current = self.state.partitions.get(search.partition).map(|partition| partition.leader_epoch(self.epoch));
         let located = Located {
             offset: found.map(|found| found.offset),

@@ -39,7 +39,6 @@ fn a_read_that_passes_the_high_watermark_panics() {
     with_undurable_batch(|journal, _| {
         journal.close_frame();
         let partition = journal.state.partitions.get(PARTITION).expect("the partition");
-        let reply = read::reply(partition, journal.tail.batch(&partition.tail[0]).into_iter().collect());
         let read = Read {
             partition: PARTITION,
             leader_epoch: None,
@@ -48,7 +47,9 @@ fn a_read_that_passes_the_high_watermark_panics() {
             isolation: Isolation::High,
             watch: None,
         };
-        journal.answer_tail_read(HolderId(1), Ticket(2), &read, reply);
+        let pieces = journal.tail.batch(&partition.tail[0]).into_iter().collect();
+        let reply = read::reply(partition, &read, pieces, partition.next);
+        journal.answer_read(HolderId(1), Ticket(2), &read, reply);
     });
 }
 

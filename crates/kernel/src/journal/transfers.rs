@@ -63,9 +63,9 @@ impl Journal {
         !self.any_full_link(|full, _| full.stage == stage)
     }
 
-    /// True if a link is full but still moves, so that waiting helps.
+    /// True if a link of records is full but still moves, so that waiting helps.
     pub(crate) fn is_outbox_congested(&self) -> bool {
-        self.any_full_link(|_, backlog| !backlog.is_stalled)
+        self.any_full_link(|link, backlog| !backlog.is_stalled && link.stage != Stage::Transaction)
     }
 
     /// Logs a transfer, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
@@ -82,6 +82,18 @@ impl Journal {
         let message = ShardMessage::Transfer { stage, previous, number, bytes };
         self.emit_after(after, Effect::Send { shard: sibling, message });
         lsn
+    }
+
+    /// The number of the latest transfer on any link.
+    pub(crate) fn last_transfer(&self) -> u64 {
+        self.outbox().number_last
+    }
+
+    /// True if the sibling has confirmed every transfer of the link up to this number.
+    pub(crate) fn is_confirmed(&self, link: Link, number: u64) -> bool {
+        let backlog = self.outbox().backlogs.get(&link);
+        let first = backlog.and_then(|backlog| backlog.transfers.range(backlog.confirmed + 1..).next());
+        first.is_none_or(|(first, _)| *first > number)
     }
 
     /// Resends every transfer for a sibling.

@@ -11,6 +11,7 @@
 use crate::effect::Effect;
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
+use crate::log::partition::Partition;
 use crate::log::trim::{self, Removal};
 use model::storage::WalOp;
 use model::time::JumpGuard;
@@ -95,7 +96,12 @@ impl Journal {
         for id in &ids {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
-            let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, &mut pieces);
+            // Retention waits for the bound queues, unless only retention can free the disk.
+            let owed_from = partition.owed_from().filter(|_| !self.is_storage_full());
+            let kept_from = owed_from.map_or(partition.high, |from| from.min(partition.high));
+            let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut pieces);
+            // This check repeats a failed read of owed records.
+            self.state.transactions.due.extend(partition.owed_from().map(|_| *id));
             if let Some(Removal { before, bytes }) = removal {
                 removals.push((*id, partition.start..before));
                 self.figures.retention_bytes += bytes;
@@ -159,9 +165,15 @@ impl Journal {
     fn forget_longest_idle(&mut self, before_ms: u64) {
         let Some((entered_ms, id, producer)) = self.state.producers_idle.pop_first() else { return };
         let partition = self.state.partitions.get_mut(id);
-        let Some(known) = partition.and_then(|partition| partition.producers.get_mut(producer)) else { return };
+        let Some(Partition { producers, transactions, .. }) = partition else { return };
+        let Some(known) = producers.get_mut(producer) else { return };
         let last_ms = known.last_ms;
-        if last_ms > entered_ms || last_ms >= before_ms {
+        if transactions.as_ref().is_some_and(|transactions| transactions.open().contains_key(&producer)) {
+            // A producer with an open transaction goes to the end of the index.
+            let newest_ms = self.state.producers_idle.last().map_or(entered_ms, |(newest_ms, ..)| *newest_ms);
+            known.indexed_ms = newest_ms.saturating_add(1).max(if before_ms < u64::MAX { before_ms } else { 0 });
+            self.state.producers_idle.insert((known.indexed_ms, id, producer));
+        } else if last_ms > entered_ms || last_ms >= before_ms {
             known.indexed_ms = last_ms;
             self.state.producers_idle.insert((last_ms, id, producer));
         } else {

@@ -32,8 +32,10 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
         return Decision::Refuse(PublishError::Epoch(mismatch));
     }
     let header = publish.batch.header();
-    if header.transactional() {
-        return Decision::Refuse(PublishError::NotInTransaction);
+    if let Some(writer) = &publish.writer
+        && !ctx.may(Resource::Transaction { namespace: ctx.namespace, name: &writer.name }, Action::Write)
+    {
+        return Decision::Refuse(PublishError::Denied);
     }
     let bytes_max = partition.hosted.batch_bytes_max;
     if publish.batch.bytes().len() > bytes_max as usize {
@@ -45,9 +47,27 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
         producers::Verdict::Append if partition.hosted.compaction.is_some() && !publish.has_keys => {
             Decision::Refuse(PublishError::KeysUnknown)
         }
-        producers::Verdict::Append => Decision::Append(partition.next, leader_epoch),
+        producers::Verdict::Append => match check_transaction(partition, publish) {
+            Ok(()) => Decision::Append(partition.next, leader_epoch),
+            Err(error) => Decision::Refuse(error),
+        },
         producers::Verdict::Repeat(offset) => Decision::Repeat(offset),
         producers::Verdict::Refuse(error) => Decision::Refuse(error),
+    }
+}
+
+/// A transactional batch needs its writer's open transaction, and no other batch may use an open producer id.
+fn check_transaction(partition: &Partition, publish: &Publish) -> Result<(), PublishError> {
+    let header = publish.batch.header();
+    let open = partition.transactions.as_ref().and_then(|transactions| transactions.open().get(&header.producer_id));
+    let Some(open) = open else {
+        return if header.transactional() { Err(PublishError::NotInTransaction) } else { Ok(()) };
+    };
+    match publish.writer.as_ref().filter(|_| header.transactional()) {
+        Some(writer) if writer.name != open.name => Err(PublishError::UnknownWriter),
+        _ if header.producer_epoch < open.epoch => Err(PublishError::ProducerFenced),
+        Some(_) if header.producer_epoch == open.epoch => Ok(()),
+        _ => Err(PublishError::NotInTransaction),
     }
 }
 

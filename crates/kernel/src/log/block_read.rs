@@ -329,7 +329,7 @@ mod tests {
     }
 
     fn served(checked: &VerifiedBlocks, from: u64, bytes_max: usize) -> (Vec<u8>, u64) {
-        let (pieces, next) = trim_to(&checked.pieces, Offset(from), bytes_max).unwrap();
+        let (pieces, next) = trim_to(&checked.pieces, Offset(from), Offset(u64::MAX), bytes_max).unwrap();
         (pieces.concat(), next.0)
     }
 

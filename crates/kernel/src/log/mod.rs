@@ -18,4 +18,5 @@ pub mod read;
 pub mod scan;
 pub mod tail;
 pub mod term_search;
+pub mod transactions;
 pub mod trim;

@@ -5,9 +5,9 @@
 //! Must not know: other partitions.
 //!
 //! ```text
-//!       visible_start    start                  high = stable          next
-//! offsets ---|-------------|------------------------|--------------------|
-//!         durable trim   decided trim          durable appends     decided appends
+//!       visible_start    start          stable            high              next
+//! offsets ---|-------------|---------------|----------------|-----------------|
+//!         durable trim   decided trim   first open     durable appends   decided appends
 //!            [ runs, in segments          ][ tail entries, in frames     ]
 //! ```
 //! Invariants (`invariants::partition`):
@@ -22,7 +22,9 @@ use crate::live_queue::LiveQueue;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
+use crate::log::transactions::Transactions;
 use crate::payer::Payer;
+use model::batch::Header;
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -79,6 +81,7 @@ pub struct Partition {
     pub queue: Option<Box<LiveQueue>>,
     /// The groups that lease records of this partition. Never an empty map.
     pub ledgers: Option<Box<Ledgers>>,
+    pub transactions: Option<Box<Transactions>>,
 
     // Batch locations, rebuilt during recovery.
     pub tail: VecDeque<TailEntry>,
@@ -112,6 +115,7 @@ impl Partition {
             producers: PartitionProducers::default(),
             queue: None,
             ledgers: None,
+            transactions: None,
             tail: VecDeque::new(),
             tail_bytes: 0,
             runs: Vec::new(),
@@ -130,9 +134,24 @@ impl Partition {
         LeaderEpoch(self.epoch_base.saturating_add(i32::try_from(shard_epoch.0).unwrap_or(i32::MAX)))
     }
 
-    /// The last stable offset. Equals `high`, because transactions are not supported yet.
+    /// The offset before which every record is durable, and has a durable outcome.
     pub fn stable(&self) -> Offset {
-        self.high
+        self.transactions.as_ref().map_or(self.high, |transactions| transactions.stable.max(self.visible_start))
+    }
+
+    /// The stable offset once all frames are durable.
+    pub fn decided_stable(&self) -> Offset {
+        self.transactions.as_ref().map_or(self.next, |transactions| transactions.stable_before(self.next))
+    }
+
+    /// The first offset that the bound queues still lack.
+    pub fn owed_from(&self) -> Option<Offset> {
+        Some(self.transactions.as_ref()?.owed.front()?.start)
+    }
+
+    /// False for a marker and for an aborted batch. The batch must end at or below the stable offset.
+    pub fn is_committed(&self, header: &Header) -> bool {
+        !header.control() && !self.transactions.as_ref().is_some_and(|transactions| transactions.is_aborted(header))
     }
 
     /// The first offset in the tail.

@@ -7,7 +7,7 @@
 //!
 //! Rules for a producer id on a partition:
 //!   1. An unknown producer may start at any sequence, because its window may have expired or its records been trimmed.
-//!   2. An older producer epoch is fenced. A newer epoch must start at sequence 0.
+//!   2. An older producer epoch is fenced. A newer epoch must start at sequence 0, also after a marker.
 //!   3. Each batch must start where the previous batch ended, wrapping from `i32::MAX` to 0.
 //!   4. A batch equal to one of the last five is a duplicate and gets its original offset.
 //!   5. A batch wholly before those five, but not before the first accepted batch, is a forgotten duplicate.
@@ -100,13 +100,10 @@ pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
     }
     let (first, last) = (header.base_sequence, header.last_sequence());
     if header.producer_epoch > producer.epoch {
-        return match first {
-            0 => Verdict::Append,
-            _ => Verdict::Refuse(PublishError::OutOfSequence { expected: 0 }),
-        };
+        return starts_epoch(first);
     }
     let (Some(oldest), Some(newest)) = (producer.sequenced().first(), producer.sequenced().last()) else {
-        return Verdict::Append;
+        return starts_epoch(first);
     };
     if let Some(repeat) = producer.sequenced().iter().find(|batch| (batch.first, batch.last) == (first, last)) {
         return Verdict::Repeat(repeat.base_offset);
@@ -122,6 +119,13 @@ pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
     Verdict::Refuse(PublishError::OutOfSequence { expected })
 }
 
+fn starts_epoch(sequence: i32) -> Verdict {
+    match sequence {
+        0 => Verdict::Append,
+        _ => Verdict::Refuse(PublishError::OutOfSequence { expected: 0 }),
+    }
+}
+
 /// Forward distance between two sequence numbers, with wrapping.
 fn distance(from: i32, to: i32) -> i64 {
     (i64::from(to) - i64::from(from)).rem_euclid(i64::from(i32::MAX) + 1)
@@ -133,19 +137,29 @@ fn behind(sequence: i32, other: i32) -> bool {
 }
 
 /// Describes up to `count_max` producers, lowest ids first.
-pub fn described(producers: &PartitionProducers, count_max: usize) -> Vec<DescribedProducer> {
+pub fn described(partition: &Partition, count_max: usize) -> Vec<DescribedProducer> {
     let describe = |(id, producer): (ProducerId, &Producer)| DescribedProducer {
         id,
         epoch: producer.epoch,
         last_sequence: producer.sequenced().last().map_or(-1, |batch| batch.last),
         last_ms: producer.last_ms,
+        open_from: partition.transactions.as_ref().and_then(|transactions| transactions.open().get(&id)?.first),
     };
-    producers.iter().take(count_max).map(describe).collect()
+    partition.producers.iter().take(count_max).map(describe).collect()
 }
 
 /// Folds an appended batch. Returns true for a new producer, which the caller must add to the idle index.
 pub(crate) fn record(producers: &mut PartitionProducers, header: &Header, appended_ms: u64) -> bool {
     if !header.idempotent() {
+        return false;
+    }
+    if header.control() {
+        if let Some(producer) = producers.get_mut(header.producer_id) {
+            if producer.epoch < header.producer_epoch {
+                *producer = Producer { indexed_ms: producer.indexed_ms, ..Producer::new(header.producer_epoch) };
+            }
+            producer.last_ms = appended_ms;
+        }
         return false;
     }
     let batch =

@@ -51,7 +51,7 @@ impl Source {
 pub fn end_of(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::High => partition.high,
-        Isolation::Stable => partition.stable(),
+        Isolation::Stable | Isolation::Committed => partition.stable(),
     }
 }
 
@@ -74,7 +74,7 @@ pub fn plan(
     }
     let end = end_of(partition, read.isolation);
     if read.from >= end {
-        return Ok(Source::Now(reply(partition, Vec::new())));
+        return Ok(Source::Now(reply(partition, read, Vec::new(), read.from)));
     }
     if read.from < partition.tail_start()
         && let Some(range) = blocks_from(partition, segments, read.from, u64::from(read.bytes_max))
@@ -87,19 +87,50 @@ pub fn plan(
 /// Serves a read from the tail.
 pub fn from_tail(partition: &Partition, tail: &Tail, read: &Read) -> ReadReply {
     let end = end_of(partition, read.isolation);
-    reply(partition, tail_batches(partition, tail, read.from, end, read.bytes_max as usize))
+    let pieces = tail_batches(partition, tail, read.from, end, read.bytes_max as usize);
+    // A slice of the tail is one batch.
+    let last = pieces.last().and_then(|piece| Header::read(piece));
+    reply(partition, read, pieces, last.map_or(read.from, |header| header.next_offset()))
 }
 
-/// Builds a reply from these pieces and the current watermarks.
-pub fn reply(partition: &Partition, pieces: Vec<Bytes>) -> ReadReply {
+/// Builds a reply from the current watermarks, and from the pieces that hold the offsets up to `next`.
+pub fn reply(partition: &Partition, read: &Read, mut pieces: Vec<Bytes>, next: Offset) -> ReadReply {
+    let mut aborted = Vec::new();
+    match (read.isolation, &partition.transactions) {
+        (Isolation::Committed, _) => pieces = committed(partition, pieces),
+        (Isolation::Stable, Some(transactions)) if !pieces.is_empty() => {
+            aborted.extend(transactions.aborted_within(read.from..next).map(|one| (one.producer, one.first)));
+            // Some clients expect this order for each producer, and others sort the list themselves.
+            aborted.sort_unstable_by_key(|(_, first)| *first);
+        }
+        (Isolation::Stable | Isolation::High, _) => {}
+    }
     ReadReply {
         bytes: pieces.iter().map(Bytes::len).sum(),
         pieces,
+        next,
         start: partition.visible_start,
         stable: partition.stable(),
         high: partition.high,
-        aborted: Vec::new(),
+        aborted,
     }
+}
+
+/// Removes markers and aborted batches from pieces of whole batches.
+pub fn committed(partition: &Partition, pieces: Vec<Bytes>) -> Vec<Bytes> {
+    if !has_transactions(&pieces) {
+        return pieces;
+    }
+    let kept = pieces.iter().flat_map(|piece| {
+        let batches = Walk::of(piece).map_while(Result::ok).filter(|(_, header)| partition.is_committed(header));
+        batches.map(|(pos, header)| piece.slice(pos..pos + header.bytes))
+    });
+    kept.collect()
+}
+
+/// True if the pieces hold a transactional batch or a marker.
+pub fn has_transactions(pieces: &[Bytes]) -> bool {
+    pieces.iter().flat_map(|piece| Walk::of(piece).map_while(Result::ok)).any(|(_, header)| header.transactional())
 }
 
 fn tail_batches(partition: &Partition, tail: &Tail, from: Offset, end: Offset, bytes_max: usize) -> Vec<Bytes> {
@@ -197,8 +228,10 @@ pub fn batches(at: u64, name: BlobName, bytes: &[u8]) -> impl Iterator<Item = Re
     })
 }
 
-/// Trims verified blocks to the whole batches that answer a read. Also returns the offset after the last batch.
-pub fn trim_to(pieces: &[Piece], from: Offset, bytes_max: usize) -> Result<(Vec<Bytes>, Offset), Corrupt> {
+/// Trims verified blocks to the whole batches that answer a read, and that end at or below `end`.
+///
+/// Also returns the offset after the last batch, or `end` if the next batch lies beyond.
+pub fn trim_to(pieces: &[Piece], from: Offset, end: Offset, bytes_max: usize) -> Result<(Vec<Bytes>, Offset), Corrupt> {
     let mut trimmed = Vec::new();
     let mut bytes = 0;
     let mut next = from;
@@ -210,7 +243,10 @@ pub fn trim_to(pieces: &[Piece], from: Offset, bytes_max: usize) -> Result<(Vec<
             if header.next_offset() <= from {
                 continue;
             }
-            is_full = bytes > 0 && bytes + header.bytes > bytes_max;
+            if header.next_offset() > end {
+                next = end;
+            }
+            is_full = next >= end || (bytes > 0 && bytes + header.bytes > bytes_max);
             if is_full {
                 break;
             }

@@ -136,11 +136,11 @@ impl TermSearch {
         self.table = Some((table, pages.stopped.is_none().then(|| listed.collect())));
     }
 
-    /// Collects the matches in ascending pieces of whole batches, which hold all unsearched records from `first` on.
+    /// Collects the matches in ascending pieces of committed batches: all unsearched records from `first` on.
     pub(crate) fn scan(&mut self, pieces: &[Bytes], first: Offset) {
         for piece in pieces.iter().rev() {
             let batches: Vec<_> = Walk::of(piece).map_while(Result::ok).collect();
-            for (pos, header) in batches.into_iter().rev().filter(|(_, header)| !header.control()) {
+            for (pos, header) in batches.into_iter().rev() {
                 self.scan_batch(&piece.slice(pos..pos + header.bytes), &header);
                 if self.is_full() {
                     return;

@@ -32,12 +32,13 @@ pub struct Removal {
 }
 
 /// Computes the prefix that retention removes now, if any. Each removed piece decrements the budget `pieces`; at zero,
-/// more may be due.
+/// more may be due. Records from `kept_from` on stay.
 pub fn retention(
     partition: &Partition,
     tail: &Tail,
     segments: &Segments,
     wall_ms: u64,
+    kept_from: Offset,
     pieces: &mut usize,
 ) -> Option<Removal> {
     let hosted = &partition.hosted;
@@ -60,7 +61,7 @@ pub fn retention(
         let bytes = u64::from(bytes);
         let is_old = oldest_kept_ms.is_some_and(|oldest_ms| max_timestamp_ms < oldest_ms);
         let is_surplus = surplus.is_some_and(|surplus| surplus >= bytes);
-        if *pieces == 0 || end > partition.high || !(is_old || is_surplus) {
+        if *pieces == 0 || end > kept_from || !(is_old || is_surplus) {
             return false;
         }
         *pieces -= 1;

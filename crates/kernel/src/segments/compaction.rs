@@ -4,13 +4,15 @@
 //! Owns: which records stay. Must not know: when a compaction runs (`journal/spill/compaction.rs`).
 
 use crate::log::read::{self, BlockRange};
+use crate::log::transactions::Transactions;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::{self, Header, Records, Thinned};
 use model::planted::{Bug, planted};
 use model::storage::BlobName;
-use model::{Corrupt, Offset};
+use model::{Corrupt, Offset, ProducerId};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 
 /// Approximate key limit of one compaction, at 32 bytes per key. A partition with more keys takes several compactions.
@@ -22,6 +24,10 @@ pub struct Keys {
     last: HashMap<u128, u64, FixedState>,
     /// The offset at which the index became full.
     pub(crate) full_at: Option<Offset>,
+    /// The partition's aborted transactions at the start of the compaction.
+    transactions: Transactions,
+    /// The producers that have kept a transactional batch since their last marker.
+    kept_producers: BTreeSet<ProducerId>,
 }
 
 /// Decides which records a compaction keeps.
@@ -32,8 +38,8 @@ pub struct Rule {
     /// The last record before this offset is always kept.
     pub(crate) replaced: Offset,
     pub(crate) wall_ms: u64,
-    /// The delete horizon for tombstones that have none yet.
-    pub(crate) horizon_ms: u64,
+    /// How long a tombstone or a useless marker stays.
+    pub(crate) tombstone_ms: u64,
 }
 
 /// Identifies a key by 128 bits of SipHash with a fixed seed. Accidental collisions are negligible.
@@ -48,6 +54,13 @@ fn hash(key: &[u8]) -> u128 {
 }
 
 impl Keys {
+    /// An empty index for a compaction that ends at `until`.
+    pub(crate) fn new(of_partition: Option<&Transactions>, until: Offset) -> Keys {
+        let mut keys = Keys::default();
+        keys.transactions.aborted.extend(of_partition.into_iter().flat_map(|all| all.aborted_within(Offset(0)..until)));
+        keys
+    }
+
     /// Indexes the keys in these blocks, up to offset `until`.
     ///
     /// # Errors
@@ -63,7 +76,7 @@ impl Keys {
             if header.base_offset >= until || self.full_at.is_some() {
                 return Ok(());
             }
-            if is_exempt(&header) {
+            if header.control() || self.transactions.is_aborted(&header) {
                 continue;
             }
             let inner = batch::inflate(&batch, &header).map_err(|_| unreadable(name, pos))?;
@@ -85,14 +98,18 @@ impl Keys {
     ///
     /// # Errors
     /// The records are malformed.
-    fn thin(&self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
-        if header.base_offset >= rule.until || is_exempt(header) {
+    fn thin(&mut self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
+        if header.base_offset >= rule.until {
             return Ok((Thinned::Whole, None));
         }
         let is_last_batch = header.next_offset() >= rule.replaced;
-        if header.record_count == 0 {
+        if header.control() {
+            return Ok((if is_last_batch { Thinned::Whole } else { self.thin_marker(rule, header) }, None));
+        }
+        if header.record_count == 0 || self.transactions.is_aborted(header) {
             return Ok((if is_last_batch { Thinned::Whole } else { Thinned::Gone }, None));
         }
+        let horizon_ms = rule.wall_ms.saturating_add(rule.tombstone_ms);
         let stamped_ms = header.delete_horizon_ms().map(|ms| u64::try_from(ms).unwrap_or(0));
         let is_over = stamped_ms.is_some_and(|ms| ms <= rule.wall_ms);
         let mut left = header.record_count;
@@ -114,13 +131,28 @@ impl Keys {
             }
             let goes = (is_over || planted(Bug::TombstoneDroppedEarly)) && !is_last;
             if !goes && !is_last {
-                tombstones_due_ms = Some(stamped_ms.unwrap_or(rule.horizon_ms));
+                tombstones_due_ms = Some(stamped_ms.unwrap_or(horizon_ms));
             }
             !goes
         };
-        let horizon_ms = i64::try_from(rule.horizon_ms).unwrap_or(i64::MAX);
+        let horizon_ms = i64::try_from(horizon_ms).unwrap_or(i64::MAX);
         let thinned = batch::thinned(batch, header, horizon_ms, stays).map_err(|_| ())?;
+        if header.transactional() && thinned != Thinned::Gone {
+            self.kept_producers.insert(header.producer_id);
+        }
         Ok((thinned, tombstones_due_ms))
+    }
+
+    /// A reader that learns of an aborted transaction skips the producer's batches until the marker, so that marker
+    /// must outlast its entry.
+    fn thin_marker(&mut self, rule: &Rule, header: &Header) -> Thinned {
+        let aborted = self.transactions.aborted.get(self.transactions.aborted_index(header.base_offset));
+        let has_entry = aborted.is_some_and(|aborted| aborted.marker == header.base_offset);
+        let due_ms = u64::try_from(header.max_timestamp_ms).unwrap_or(0).saturating_add(rule.tombstone_ms);
+        if self.kept_producers.remove(&header.producer_id) || has_entry || due_ms > rule.wall_ms {
+            return Thinned::Whole;
+        }
+        Thinned::Gone
     }
 
     /// Passes each surviving batch and its index timestamp to `keep`. Returns the earliest tombstone horizon.
@@ -128,7 +160,7 @@ impl Keys {
     /// # Errors
     /// A block is damaged or its records are malformed.
     pub(crate) fn thin_blocks(
-        &self,
+        &mut self,
         rule: &Rule,
         name: BlobName,
         range: &BlockRange,
@@ -151,11 +183,6 @@ impl Keys {
         }
         Ok(tombstones_due_ms)
     }
-}
-
-/// Transactional batches may be undecided, and control batches hold no user records.
-fn is_exempt(header: &Header) -> bool {
-    header.control() || header.transactional()
 }
 
 /// A batch read from a segment.

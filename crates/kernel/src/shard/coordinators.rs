@@ -19,9 +19,10 @@ use crate::reply::Reply;
 use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
 use bytes::Bytes;
+use model::batch::Marker;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, Now, Ticket};
+use model::{HolderId, Lsn, NamespaceId, Now, ProducerId, Ticket};
 
 /// The coordinators with a borrowed journal, and with the placements, which publish the catalog when access rules
 /// change.
@@ -29,6 +30,17 @@ pub(super) struct CoordinatorOps<'a> {
     pub journal: &'a mut Journal,
     pub placements: &'a mut Placements,
     pub queues: &'a mut Queues,
+}
+
+/// The coordinators' decisions at the end of a transaction.
+pub(super) struct Staged(Vec<(u8, Decision)>);
+
+impl Staged {
+    /// An upper bound on the frame bytes of the notes, without their payers.
+    pub(super) fn frame_bytes(&self) -> usize {
+        let bytes = |decision: &Decision| payload_bytes(decision) + decision.notes.len() * entry::entry_bytes(8);
+        self.0.iter().map(|(_, decision)| bytes(decision)).sum()
+    }
 }
 
 /// The replies of a chain of decisions, and the state that the replies wait for.
@@ -45,7 +57,15 @@ struct Chain {
 }
 
 impl CoordinatorOps<'_> {
-    pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &Bytes) {
+    /// `stages_for` is the producer of the request's transaction. The caller has checked that producer.
+    pub(super) fn coordinate(
+        &mut self,
+        now: Now,
+        (ctx, ticket): (&Ctx, Ticket),
+        which: u8,
+        input: &Bytes,
+        stages_for: Option<ProducerId>,
+    ) {
         let has_room = self.journal.has_room_for_notes();
         let has_consumer_room = self.journal.has_room_for_consumers();
         let has_failed = self.journal.has_failed();
@@ -62,7 +82,10 @@ impl CoordinatorOps<'_> {
             }
             Some(machine) => {
                 let checks_room = machine.set_room(&room);
-                let mut decision = machine.handle(now, ctx, ticket, input);
+                let mut decision = match stages_for {
+                    None => machine.handle(now, ctx, ticket, input),
+                    Some(producer) => machine.stage(now, ctx, ticket, producer, input),
+                };
                 let is_own = |reply: &mut (HolderId, Ticket, _)| (reply.0, reply.1) == (ctx.holder, ticket);
                 if machine.is_query(input)
                     && let Some((.., answer)) = decision.replies.pop_if(is_own)
@@ -79,6 +102,17 @@ impl CoordinatorOps<'_> {
             }
         };
         self.journal.reply_now(ctx.holder, ticket, Reply::Coordinated(Err(error)));
+    }
+
+    /// Asks every coordinator for its decision at the end of a transaction. [`Self::log_staged`] must follow.
+    pub(super) fn end_staging(&mut self, now: Now, producer: ProducerId, marker: Marker) -> Staged {
+        let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
+        let ended = |which| Some((which, self.journal.coordinator(which)?.ended(now, producer, marker)));
+        Staged(numbers.into_iter().filter_map(ended).filter(|(_, decision)| !decision.notes.is_empty()).collect())
+    }
+
+    pub(super) fn log_staged(&mut self, now: Now, staged: Staged) {
+        staged.0.into_iter().for_each(|(which, decision)| self.decided(now, which, None, decision));
     }
 
     /// The bytes by which a decision would grow the coordinator's holdings.

@@ -11,13 +11,15 @@
 
 use crate::command::{Origin, Publish};
 use crate::drops::DropReason;
-use crate::journal::Journal;
-use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::journal::{Journal, step_bytes};
+use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
 use crate::shard::placements::Placements;
 use crate::shard::queues::Queues;
+use crate::transaction::Identity;
 use bytes::Bytes;
-use model::Now;
+use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
+use model::{Now, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
@@ -52,8 +54,15 @@ impl Inbox {
             .any(|(_, transfer)| can_take(journal, placements, transfer.as_ref()))
     }
 
-    /// Carries out the transfers that have room, and confirms them.
-    pub(super) fn take(&mut self, now: Now, journal: &mut Journal, queues: &mut Queues, placements: &Placements) {
+    /// Carries out the transfers that have room, and confirms them. Returns the transactions that have opened here.
+    pub(super) fn take(
+        &mut self,
+        now: Now,
+        journal: &mut Journal,
+        queues: &mut Queues,
+        placements: &Placements,
+    ) -> Vec<(PartitionId, Identity)> {
+        let mut opened = Vec::new();
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;
             while bytes < DRAIN_BYTES_MAX
@@ -61,6 +70,12 @@ impl Inbox {
                     waiting.pop_front_if(|(_, next)| can_take(journal, placements, next.as_ref()))
             {
                 bytes += NOTE_BYTES + transfer.as_ref().map_or(0, |transfer| transfer.batch_bytes().len());
+                if let Some(Transfer::Transaction { producer, partitions, step }) = &transfer {
+                    bytes += partitions.len() * step_bytes(step);
+                    if let Step::Open { .. } = step {
+                        opened.extend(partitions.iter().map(|id| (*id, *producer)));
+                    }
+                }
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
                 match transfer {
                     Some(transfer) => carry_out(now, journal, queues, transfer, mark),
@@ -72,6 +87,7 @@ impl Inbox {
             }
         }
         self.waiting.retain(|_, waiting| !waiting.is_empty());
+        opened
     }
 }
 
@@ -79,6 +95,11 @@ fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transf
     let has_room = journal.has_room() && !journal.takes_no_publishes();
     match transfer {
         None | Some(Transfer::Subscribe { .. }) => journal.has_room_for_notes(),
+        // An end may wait behind an open, and must get through on a full disk.
+        Some(Transfer::Transaction { partitions, .. }) => {
+            journal.has_room_for_consumers()
+                && !partitions.iter().any(|id| placements.may_be_placed_later(journal, *id))
+        }
         Some(Transfer::Append { partition, .. }) => has_room && !placements.may_be_placed_later(journal, *partition),
         Some(Transfer::Feed { .. }) => has_room && journal.has_stage_room(Stage::Append),
         Some(Transfer::Publish { partition, .. }) => {
@@ -105,6 +126,12 @@ fn carry_out(
         Transfer::Feed { namespace, topic, origin, batch } => {
             return queues.with(journal).feed_from_owner(now, (namespace, &topic), (origin, &batch), mark);
         }
+        Transfer::Transaction { producer, partitions, step } => {
+            journal.begin_group((NOTE_BYTES + partitions.len() * step_bytes(&step)).min(FRAME_BODY_BYTES_MAX));
+            journal.log_step(now, producer, &partitions, &step);
+            mark(journal);
+            return journal.end_group();
+        }
         Transfer::Append { partition, origin, batch } => (None, partition, origin, batch),
         Transfer::Publish { namespace, partition, batch } => {
             (Some(namespace), partition, Origin::of_stored(batch.header()), batch)
@@ -117,6 +144,6 @@ fn carry_out(
     };
     let place = (log.next, log.leader_epoch(journal.epoch()));
     let feeds_queues = namespace.is_some();
-    let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues };
+    let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues, writer: None };
     queues.with(journal).append_and_feed_with(now, &publish, place, NOTE_BYTES, mark);
 }

@@ -7,6 +7,7 @@
 //!
 //! ```text
 //! submit -> owner? -> admission -> dispatch -> producers | queues | leases | placements | coordinators
+//!                                              | transactions
 //!        -> journal: log, reply after the frame
 //! finish -> transfers, parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
@@ -22,28 +23,32 @@ mod leases;
 mod placements;
 mod producers;
 mod queues;
+mod transactions;
 
 pub use crate::config::{
     BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig, SharedUsage,
 };
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
-pub use crate::figures::{Churn, ShardFigures};
+pub use crate::figures::{Churn, ShardFigures, TransactionFigures};
 pub use crate::journal::{Loaded, Loader, check_known};
 
 use crate::auth::Access;
 use crate::backpressure::{Parked, Refusal, Stream};
 use crate::catalog::Catalog;
-use crate::command::{Command, Condition, Ctx, DeclareTopic};
+use crate::command::{Command, Condition, Ctx, DeclareTopic, Publish};
 use crate::coordinator::{Coordinator, LogRoom};
 use crate::effect::Effect;
+use crate::error::PublishError;
 use crate::journal::{self, Alarm, Journal, Reservation, Starved};
 use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
-use crate::outbox::Link;
+use crate::outbox::{Link, Stage};
+use crate::payer::Payer;
 use crate::queue::DeclareRoutedTopic;
 use crate::reply::Reply;
 use crate::segments::WorkDone;
+use crate::transaction::{Identity, TransactionError};
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
 use inbox::Inbox;
@@ -56,6 +61,7 @@ use producers::{ProducerOps, Producers};
 use queues::{QueueOps, Queues, Taker};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use transactions::{Joins, TransactionOps, Transactions};
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
 pub struct Shard {
@@ -66,6 +72,8 @@ pub struct Shard {
     leases: Leases,
     placements: Placements,
     inbox: Inbox,
+    transactions: Transactions,
+    joins: Joins,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
     /// The room in the log, as the coordinators know it.
@@ -85,11 +93,13 @@ impl Shard {
         let journal = journal::open(config, loaded, wal, coordinators, now)?;
         let mut shard = Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
-            producers: Producers::new(journal.state()),
+            producers: Producers::new(),
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
             placements: Placements::default(),
             inbox: Inbox::default(),
+            transactions: Transactions::new(&journal, now),
+            joins: Joins::default(),
             is_quiescing: false,
             log_room: LogRoom::Ample,
             journal,
@@ -208,7 +218,14 @@ impl Shard {
     /// Hands an admitted command to the part that carries it out.
     fn dispatch(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         match command {
-            Command::Publish(publish) => self.producers().publish(now, ctx, ticket, &publish),
+            Command::Publish(publish) if publish.writer.is_none() => {
+                self.producers().publish(now, ctx, ticket, &publish)
+            }
+            Command::Publish(publish) => self.publish_in_transaction(now, ctx, ticket, publish),
+            Command::Transaction(request) => self.transactions(now).handle(ctx, ticket, request),
+            Command::CoordinatorIn { transaction, producer, which, input } => {
+                self.transactions(now).stage((ctx, ticket), (&transaction, producer), which, &input);
+            }
             Command::PublishIf { condition: Condition::Stored, publish } => {
                 self.producers().publish_stored(now, ctx, ticket, &publish);
             }
@@ -232,7 +249,7 @@ impl Shard {
             Command::AlterTopic(alter) => self.placements().alter_topic(ctx, ticket, &alter),
             Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, ticket, topic),
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
-                self.coordinators().coordinate(now, ctx, ticket, which, &input)
+                self.coordinators().coordinate(now, (ctx, ticket), which, &input, None)
             }
             Command::Pipeline => self.gate.pace(ctx.holder),
             Command::Barrier => self.gate.resume(&mut self.journal, ctx.holder),
@@ -242,6 +259,63 @@ impl Shard {
             }
             command => self.queues().handle(now, ctx, ticket, command),
         }
+    }
+
+    /// Appends a transactional batch, once the cell has joined the partition to the batch's transaction.
+    fn publish_in_transaction(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: Publish) {
+        if !self.joins.has_line_for(&publish) {
+            let partition = producers::partition_to_join(&self.journal, ctx, &publish);
+            let Some((partition, writer)) = partition.zip(publish.writer.as_ref()) else {
+                return self.producers().publish(now, ctx, ticket, &publish);
+            };
+            let (place, payer) = ((partition.hosted.topic, partition.index), Payer::of(ctx));
+            let (name, producer) = (writer.name.clone(), Identity::of(publish.batch.header()));
+            if self.journal.state().topics.get(place.0).is_some() {
+                return match self.transactions(now).join_for_batch(&name, producer, place, &payer) {
+                    Ok(()) => self.producers().publish(now, ctx, ticket, &publish),
+                    Err(error) => self.refuse_batch(ctx, ticket, &publish, Joins::refusal(error)),
+                };
+            }
+            // Only the meta shard spreads topics, so the meta shard is the cell.
+            let message = ShardMessage::Join { name, producer, partition: publish.partition, place, payer };
+            self.journal.emit_after(Lsn(0), Effect::Send { shard: ShardId::META, message });
+        }
+        if self.joins.has_room_for(&publish, self.journal.config().tail_bytes_max) {
+            return self.joins.push(now, ctx, ticket, publish);
+        }
+        self.journal.note_refusal(Refusal::BUSY);
+        self.refuse_batch(ctx, ticket, &publish, Joins::refusal(TransactionError::Overloaded));
+    }
+
+    /// Refuses a batch that could not join. The reply follows the cell's state, if this shard is the cell.
+    fn refuse_batch(&mut self, ctx: &Ctx, ticket: Ticket, publish: &Publish, error: PublishError) {
+        self.producers.note_refusal(self.journal.state(), publish);
+        let after = self.journal.coordinator_depends_on(crate::writers::WRITERS, Lsn(0));
+        self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(error)));
+    }
+
+    /// Takes the transfers of other shards, and appends the batches that have waited for a transaction to open.
+    fn take_transfers(&mut self, now: Now) {
+        for (partition, producer) in self.inbox.take(now, &mut self.journal, &mut self.queues, &self.placements) {
+            for waiting in self.joins.take(partition, producer) {
+                let (ctx, ticket, publish) = (waiting.ctx, waiting.ticket, waiting.publish);
+                // A second admission would put the batch behind its producer's later batches.
+                if self.journal.has_room_for_notes() && !self.journal.takes_no_publishes() {
+                    self.publish_in_transaction(now, &ctx, ticket, publish);
+                } else {
+                    let refusal = if self.journal.is_storage_full() { Refusal::StorageFull } else { Refusal::BUSY };
+                    self.refuse(&ctx, ticket, &Command::Publish(publish), refusal);
+                }
+            }
+        }
+    }
+
+    /// Answers the batches and the requests that wait for another shard's part in a transaction, without an effect.
+    fn turn_transactions_away(&mut self, now: Now, errors: (PublishError, TransactionError)) {
+        for waiting in self.joins.take_overdue(u64::MAX) {
+            self.refuse_batch(&waiting.ctx, waiting.ticket, &waiting.publish, errors.0.clone());
+        }
+        self.transactions(now).release_held(Some(errors.1));
     }
 
     fn declare_topic(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
@@ -321,7 +395,7 @@ impl Shard {
     }
 
     /// Handles a message from a sibling.
-    pub fn handle_message(&mut self, _now: Now, from: ShardId, message: ShardMessage) {
+    pub fn handle_message(&mut self, now: Now, from: ShardId, message: ShardMessage) {
         let link = |stage| Link { sibling: from, stage };
         match &message {
             // A refused publish leaves a gap even for a partition that was never placed here.
@@ -329,7 +403,26 @@ impl Shard {
             ShardMessage::Transfer { stage, previous, number, bytes } => {
                 return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
             }
-            ShardMessage::Confirm { stage, number } => return self.journal.transfers_confirmed(link(*stage), *number),
+            ShardMessage::Confirm { stage, number } => {
+                self.transactions.has_confirmation |= *stage == Stage::Transaction;
+                return self.journal.transfers_confirmed(link(*stage), *number);
+            }
+            ShardMessage::Join { name, producer, partition, place, payer } => {
+                let joined = match self.is_quiescing {
+                    true => Err(TransactionError::NotOwner),
+                    false => self.transactions(now).join_for_batch(name, *producer, *place, payer),
+                };
+                let Err(error) = joined else { return };
+                let message = ShardMessage::JoinRefused { producer: *producer, partition: *partition, error };
+                let after = self.journal.coordinator_depends_on(crate::writers::WRITERS, Lsn(0));
+                return self.journal.emit_after(after, Effect::Send { shard: from, message });
+            }
+            ShardMessage::JoinRefused { producer, partition, error } => {
+                for waiting in self.joins.take(*partition, *producer) {
+                    self.refuse_batch(&waiting.ctx, waiting.ticket, &waiting.publish, Joins::refusal(*error));
+                }
+                return;
+            }
             ShardMessage::Stored { sums } => return self.journal.note_stored_elsewhere(from, sums),
             _ => {}
         }
@@ -347,6 +440,7 @@ impl Shard {
             self.placements().fail_pending();
             self.leases(now).serve();
             self.journal.release_held();
+            self.turn_transactions_away(now, (PublishError::LogFailed, TransactionError::LogFailed));
         }
     }
 
@@ -393,6 +487,10 @@ impl Shard {
             }
         }
         self.coordinators().handle_timeout(now);
+        self.transactions(now).handle_timeout();
+        for waiting in self.joins.take_overdue(now.mono_us) {
+            self.refuse(&waiting.ctx, waiting.ticket, &Command::Publish(waiting.publish), Refusal::Stalled);
+        }
     }
 
     /// Ends a drain. The driver calls this after each series of the calls above, before it takes effects.
@@ -407,12 +505,16 @@ impl Shard {
             // The spill goes first, because it makes the room that parked commands wait for.
             self.journal.spill_step();
             self.journal.tend_outbox(now);
-            self.inbox.take(now, &mut self.journal, &mut self.queues, &self.placements);
+            if self.transactions.has_held_replies() {
+                self.transactions(now).release_held(None);
+            }
+            self.take_transfers(now);
             self.continue_fanout(now);
             if !planted(Bug::ParkedForgotten) {
                 self.unpark(now);
             }
             self.journal.forget_surplus();
+            self.queues().feed_owed(now);
             self.leases(now).serve();
             self.queues().dispatch(now);
         }
@@ -430,6 +532,7 @@ impl Shard {
     /// Ends a drain during a hand-over: completes the commands that have begun, and sends the others back.
     fn wind_down(&mut self, now: Now) {
         self.end_fanouts(now);
+        self.turn_transactions_away(now, (PublishError::NotOwner, TransactionError::Unconfirmed));
         self.gate.turn_away(&mut self.journal);
         self.journal.turn_demands_away();
         if !self.journal.has_failed() {
@@ -448,9 +551,8 @@ impl Shard {
 
     /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or sibling.
     pub fn is_quiet(&self) -> bool {
-        let is_decided = self.gate.is_empty() && self.queues.fanouts.is_empty() && self.producers.is_idle();
         self.journal.has_failed()
-            || (is_decided && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
+            || (self.is_decided() && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
     }
 
     /// The next effect.
@@ -470,6 +572,8 @@ impl Shard {
         coordinators
             .chain(self.journal.poll_timeout())
             .chain(turns)
+            .chain(self.transactions.poll_timeout(&self.journal))
+            .chain(self.joins.poll_timeout())
             .chain(self.leases.poll_timeout(&self.journal))
             .min()
     }
@@ -502,12 +606,16 @@ impl Shard {
 
     /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.
     pub fn idle(&self) -> bool {
-        let at_rest = self.journal.is_idle()
-            && self.gate.is_empty()
+        self.journal.has_failed() || (self.journal.is_idle() && self.is_decided() && self.placements.is_idle())
+    }
+
+    /// True if no command waits for room, for a scan, or for another shard's part in a transaction.
+    fn is_decided(&self) -> bool {
+        self.gate.is_empty()
             && self.queues.fanouts.is_empty()
             && self.producers.is_idle()
-            && self.placements.is_idle();
-        self.journal.has_failed() || at_rest
+            && self.joins.is_empty()
+            && !self.transactions.has_held_replies()
     }
 
     /// Describes the durable state for a backup. Images of all shards at one instant fit together, as after a crash.
@@ -530,6 +638,7 @@ impl Shard {
         figures.parked_publishes = self.gate.parked_count();
         figures.paused_senders = self.gate.pause_count();
         figures.duplicate_publishes = self.producers.duplicate_count();
+        figures.transactions = self.transactions.figures(&self.journal);
         figures.malformed_batches += self.inbox.malformed_count;
         self.queues.report(self.journal.state(), &mut figures);
         figures
@@ -579,6 +688,11 @@ impl Shard {
 
     fn placements(&mut self) -> PlacementOps<'_> {
         self.placements.with(&mut self.journal)
+    }
+
+    fn transactions(&mut self, now: Now) -> TransactionOps<'_> {
+        let Shard { journal, placements, queues, transactions, producers, .. } = self;
+        TransactionOps { now, transactions, producers, coordinators: CoordinatorOps { journal, placements, queues } }
     }
 
     fn coordinators(&mut self) -> CoordinatorOps<'_> {

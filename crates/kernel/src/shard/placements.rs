@@ -433,6 +433,8 @@ impl PlacementOps<'_> {
             ShardMessage::Placed { .. }
             | ShardMessage::Transfer { .. }
             | ShardMessage::Confirm { .. }
+            | ShardMessage::Join { .. }
+            | ShardMessage::JoinRefused { .. }
             | ShardMessage::Stored { .. } => {}
             ShardMessage::Epoch { epoch } => {
                 if self.learn_epoch(from, epoch) {

@@ -8,13 +8,14 @@
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::{Refusal, STALLED_RETRY_MS};
-use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds};
+use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds, producer_id};
 use crate::command::{Ctx, Publish};
 use crate::effect::Effect;
 use crate::error::{ProducerError, PublishError};
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::log::append;
+use crate::log::partition::Partition;
 use crate::log::producers::Gaps;
 use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{ProducerReady, Published, Reply};
@@ -52,9 +53,9 @@ pub(super) struct ProducerOps<'a> {
 }
 
 impl Producers {
-    pub(super) fn new(state: &State) -> Producers {
+    pub(super) fn new() -> Producers {
         Producers {
-            ids: ProducerIds::after(state.producer_next),
+            ids: ProducerIds::default(),
             gaps: Gaps::default(),
             scanning: BTreeMap::new(),
             scanning_bytes: 0,
@@ -70,6 +71,16 @@ impl Producers {
     /// Remembers a refusal that the producer will retry, so that its later batches cannot overtake this batch.
     pub(super) fn note_refusal(&mut self, state: &State, publish: &Publish) {
         self.gaps.refused(publish.partition, state.partitions.get(publish.partition), publish.batch.header());
+    }
+
+    /// Returns an id that is never issued again once the open frame is durable.
+    pub(super) fn issue_id(&mut self, journal: &mut Journal) -> ProducerId {
+        if self.ids.is_used_up() {
+            let first = journal.state().producer_next;
+            journal.log(Entry::ProducerIds { next: first + PRODUCER_IDS_LEASED });
+            self.ids = ProducerIds::leased(first);
+        }
+        producer_id(journal.config().producer_prefix, journal.config().shard, self.ids.take())
     }
 
     pub(super) fn forget_partitions(&mut self, partitions: &[PartitionId]) {
@@ -108,6 +119,13 @@ impl ProducerOps<'_> {
             && let Some(expected) = self.producers.gaps.expected(partition, publish.batch.header())
         {
             decision = append::Decision::Refuse(PublishError::OutOfSequence { expected });
+        }
+        if matches!(decision, append::Decision::Append(..))
+            && is_first_of_transaction(partition, publish)
+            && let Err(full) = self.journal.check_transaction_room(ctx, partition)
+        {
+            self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
+            decision = append::Decision::Refuse(PublishError::Full(full));
         }
         match decision {
             append::Decision::Append(base_offset, leader_epoch) => {
@@ -154,7 +172,10 @@ impl ProducerOps<'_> {
         let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, publish));
         let after = partition.map_or(Lsn(0), |partition| partition.last_lsn).max(self.journal.state().placement_lsn);
         match decision {
-            Some(Append(..) | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown)) => {
+            Some(
+                Append(..)
+                | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown | PublishError::NotInTransaction),
+            ) => {
                 self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(PublishError::NotStored)));
             }
             _ => self.publish(now, ctx, ticket, publish),
@@ -174,24 +195,14 @@ impl ProducerOps<'_> {
         if let Some(error) = refused {
             return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
         }
-        let id = match self.producers.ids.take() {
-            Some(id) => id,
-            None => {
-                if !self.journal.has_room() {
-                    let error = match self.journal.note_no_room() {
-                        true => ProducerError::StorageFull,
-                        false => ProducerError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
-                    };
-                    return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
-                }
-                let id = self.journal.state().producer_next;
-                self.journal.log(Entry::ProducerIds { next: id + PRODUCER_IDS_LEASED });
-                self.producers.ids = ProducerIds::after(id);
-                self.producers.ids.leased(self.journal.state().producer_next);
-                self.producers.ids.take().unwrap_or(id)
-            }
-        };
-        let ready = ProducerReady { id: ProducerId(id as i64), epoch: ProducerEpoch(0) };
+        if self.producers.ids.is_used_up() && !self.journal.has_room() {
+            let error = match self.journal.note_no_room() {
+                true => ProducerError::StorageFull,
+                false => ProducerError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+            };
+            return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
+        }
+        let ready = ProducerReady { id: self.producers.issue_id(self.journal), epoch: ProducerEpoch(0) };
         self.journal.reply_after(self.journal.state().producer_ids_lsn, ctx.holder, ticket, Reply::Producer(Ok(ready)));
     }
 
@@ -232,6 +243,19 @@ impl ProducerOps<'_> {
         self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
         None
     }
+}
+
+fn is_first_of_transaction(partition: &Partition, publish: &Publish) -> bool {
+    let open = partition.transactions.as_ref().and_then(|lists| lists.open().get(&publish.batch.header().producer_id));
+    open.is_some_and(|open| open.first.is_none())
+}
+
+/// The partition of a batch that lacks only its transaction's join, and whose writer joins by itself.
+pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &Publish) -> Option<&'a Partition> {
+    publish.writer.as_ref().filter(|writer| writer.joins && publish.batch.header().transactional())?;
+    let lacks_join = append::Decision::Refuse(PublishError::NotInTransaction);
+    let partition = journal.state().partitions.get(publish.partition)?;
+    (append::decide(partition, journal.epoch(), ctx, publish) == lacks_join).then_some(partition)
 }
 
 /// True if the publish is a duplicate or too large, and so needs no tail space. A parked duplicate could fall out of

@@ -21,7 +21,7 @@ use crate::state::State;
 use crate::state::routes::{DurableRoute, RoutesChanged, RoutesWalk};
 use bytes::Bytes;
 use model::planted::{Bug, planted};
-use model::{PartitionId, TopicId};
+use model::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 
@@ -57,11 +57,6 @@ struct Capture {
     out: Vec<Captured>,
 }
 
-fn written(partition: &Partition) -> Captured {
-    let with_producers = !planted(Bug::DedupeWindowLost);
-    (object::key_partition(partition.id), Some(object::encode_partition(partition, with_producers)))
-}
-
 /// Encodes a routed topic or a binding.
 pub(super) fn written_route(survivor: &DurableRoute<'_>) -> (ObjectKey, Vec<u8>) {
     match survivor {
@@ -76,6 +71,15 @@ impl Capture {
     fn wants(&self, generation: u32, partition: &Partition) -> bool {
         partition.captured < generation && (self.is_base || partition.dirty)
     }
+
+    fn write(&mut self, partition: &mut Partition) {
+        let with_producers = !planted(Bug::DedupeWindowLost);
+        self.out.push((object::key_partition(partition.id), Some(object::encode_partition(partition, with_producers))));
+        let uncaptured = partition.transactions.as_mut().and_then(|transactions| transactions.uncaptured_from.take());
+        if let Some(from) = if self.is_base { Some(Offset(0)) } else { uncaptured } {
+            self.out.extend(object::aborted_pages(partition, from).map(|(key, page)| (key, Some(page))));
+        }
+    }
 }
 
 impl Changes {
@@ -85,7 +89,7 @@ impl Changes {
             && partition.captured < self.generation
         {
             if capture.wants(self.generation, partition) {
-                capture.out.push(written(partition));
+                capture.write(partition);
             }
             partition.captured = self.generation;
             partition.dirty = false;
@@ -254,7 +258,7 @@ impl State {
             };
             let Some(partition) = self.partitions.by_id.get_mut(&id) else { continue };
             if capture.wants(generation, partition) {
-                capture.out.push(written(partition));
+                capture.write(partition);
                 partition.dirty = false;
             }
             partition.captured = generation;

@@ -16,6 +16,7 @@ pub mod ledgers;
 pub mod queues;
 pub mod routes;
 pub(crate) mod stored;
+pub mod transactions;
 
 use crate::auth::Access;
 use crate::catalog::Catalog;
@@ -31,18 +32,20 @@ use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::producers;
 use crate::log::tail::TailEntry;
+use crate::log::transactions::Change;
 use crate::queue::VOLATILE_FROM;
 use crate::queue_ledger::Outcome;
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ledgers::LedgerIndex;
-use model::{Lsn, NamespaceId, PartitionId, ProducerId, TopicId};
+use model::{Lsn, NamespaceId, Offset, PartitionId, ProducerId, TopicId};
 use queues::{QueueNames, SettingsInterner};
 use routes::{RouteChange, Routes, RoutesChanged, RoutesWalk};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
+use transactions::TransactionIndex;
 
 /// Maximum leader epochs kept per partition; the first append after each start adds one. A query for an evicted epoch
 /// gets the start of the oldest known epoch, which is never too low.
@@ -135,6 +138,7 @@ pub struct State {
     /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
     pub ledgers: LedgerIndex,
+    pub transactions: TransactionIndex,
     pub queue_settings: SettingsInterner,
     /// The memory of all queues, including the volatile queues.
     pub queue_tally: Tally,
@@ -176,6 +180,7 @@ impl State {
             queue_names: QueueNames::default(),
             spread_bytes: 0,
             ledgers: LedgerIndex::default(),
+            transactions: TransactionIndex::default(),
             queue_settings: SettingsInterner::default(),
             queue_tally: Tally::default(),
             published_access: Arc::default(),
@@ -201,6 +206,9 @@ impl State {
             Entry::Trim { partition, before } => {
                 if let Some(partition) = self.change(*partition, lsn) {
                     partition.start = partition.start.max((*before).min(partition.next));
+                    if let Some(transactions) = &mut partition.transactions {
+                        transactions.owe_nothing_before(partition.start);
+                    }
                     // Keep the epoch that contains the start, and all later epochs.
                     let needed = partition.epochs.partition_point(|(_, first)| *first <= partition.start);
                     if needed > 1 {
@@ -261,6 +269,7 @@ impl State {
                     self.producers_idle.remove(&(known.indexed_ms, id, *producer));
                 }
             }
+            Entry::Transactions { partition, change } => self.change_transactions(lsn, *partition, change),
             Entry::Note { which, note } => {
                 if let Some(coordinator) = self.coordinators.get_mut(which) {
                     coordinator.last_lsn = lsn;
@@ -366,6 +375,13 @@ impl State {
             self.producer_count += 1;
             self.producers_idle.insert((append.appended_ms, append.partition, header.producer_id));
         }
+        if header.transactional()
+            && let Some(partition) = self.partitions.get_mut(append.partition)
+            && let Some(transactions) = &mut partition.transactions
+        {
+            transactions.append(header, append.marker);
+            self.transactions.changed(partition);
+        }
     }
 
     /// A partition about to be changed by frame `lsn`.
@@ -415,6 +431,7 @@ impl State {
         let Some(mut partition) = self.partitions.remove(id) else { return };
         self.changes.dropped(&mut partition);
         self.ledgers.forget(&mut partition);
+        self.transactions.forget(&partition);
         self.spread_bytes -= partition.tail_bytes;
         self.producer_count -= partition.producers.len() as u64;
         for (producer, known) in partition.producers.iter() {
@@ -452,6 +469,13 @@ impl State {
             Entry::LedgerPut { partition, .. } if self.partitions.get(*partition).is_none() => {
                 Err(FormatError::damaged(0, format!("ledger on unknown partition {partition}")))
             }
+            Entry::Transactions { partition: id, change } => match (self.partitions.get(*id), change) {
+                (Some(partition), Change::Owed { from }) if *from >= partition.next => {
+                    Err(FormatError::damaged(0, format!("partition {id} owes records beyond its end")))
+                }
+                (Some(_), _) => Ok(()),
+                (None, _) => Err(FormatError::damaged(0, format!("transaction on unknown partition {id}"))),
+            },
             Entry::Note { which, .. } => self.check_coordinator(*which),
             Entry::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
                 Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
@@ -499,6 +523,7 @@ impl State {
                 self.hosted.insert(hosted.hosted.topic, hosted);
             }
             Object::Partition(object) => self.load_partition(object)?,
+            Object::Aborted(id, page) => self.load_aborted(id, page),
             Object::Spill { .. } | Object::Compacted(..) => {}
             Object::Note { which, key, value } => {
                 self.check_coordinator(which)?;
@@ -547,6 +572,9 @@ impl State {
         (partition.start, partition.next) = (object.start, object.next);
         self.ledgers.load(&mut partition, &object.ledgers);
         (partition.epochs, partition.producers) = (object.epochs.into(), object.producers);
+        if let Some(transactions) = object.transactions {
+            self.transactions.load(&mut partition, *transactions);
+        }
         self.producer_count += partition.producers.len() as u64;
         let idle = &mut self.producers_idle;
         partition.producers.each_mut(|producer, known| {
@@ -589,6 +617,7 @@ impl State {
         }
         for partition in self.partitions.iter() {
             take(object::key_partition(partition.id), object::encode_partition(partition, true));
+            object::aborted_pages(partition, Offset(0)).for_each(|(key, page)| take(key, page));
         }
         RoutesWalk::of(&self.routes).next(usize::MAX, &mut |survivor| {
             let (key, value) = capture::written_route(&survivor);

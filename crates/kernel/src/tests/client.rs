@@ -85,7 +85,8 @@ pub fn declare(system: &mut System, name: &str, partition_count: u32, settings: 
 
 pub fn publish(system: &mut System, to: Placement, batch: Batch) {
     let (partition, origin) = (to.partition, Origin::of_stored(batch.header()));
-    let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
+    let publish =
+        Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
     assert!(matches!(ask(system, to.shard, Command::Publish(publish)), Reply::Published(Ok(_))));
 }
 
@@ -140,8 +141,15 @@ impl System {
 
     pub fn append(&mut self, topic: &str, index: usize, text: &str) -> Option<Reply> {
         let (Placement { partition, shard, .. }, batch) = (self.placement(topic, index), batch(text));
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: true, origin: WRITER, feeds_queues: true };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin: WRITER,
+            feeds_queues: true,
+            writer: None,
+        };
         self.call_shard(shard, Command::Publish(publish))
     }
 

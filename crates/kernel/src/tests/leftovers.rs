@@ -33,6 +33,7 @@ fn publish(partition: u64, producer: i64, base_sequence: i32) -> Command {
         has_keys: false,
         origin: Origin::VERBATIM,
         feeds_queues: true,
+        writer: None,
     })
 }
 
@@ -129,6 +130,7 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
         let (base_offset, leader_epoch) = (Offset(number), LeaderEpoch(number as i32));
         let header = Header { base_offset, leader_epoch, ..*batch.header() };
         let append = Append {
+            marker: None,
             partition: PartitionId(0),
             origin: Origin::VERBATIM,
             lane: 0,

@@ -25,8 +25,15 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
     let value = Some(vec![b'x'; bytes].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     let partition = PartitionId(partition);
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::VERBATIM, feeds_queues: true };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: false,
+        origin: Origin::VERBATIM,
+        feeds_queues: true,
+        writer: None,
+    };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
 }

@@ -37,8 +37,15 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
     let value = Some(vec![b'x'; bytes].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     let partition = PartitionId(partition);
-    let publish =
-        Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::VERBATIM, feeds_queues: true };
+    let publish = Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys: false,
+        origin: Origin::VERBATIM,
+        feeds_queues: true,
+        writer: None,
+    };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
 }
@@ -223,6 +230,7 @@ fn load(partition_count: u32, spills: u64) -> Load {
                 has_keys: false,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                writer: None,
             };
             let now = system.now;
             system.members[0].shard.submit(now, &ctx(1), Ticket(2), Command::Publish(publish));
@@ -273,6 +281,7 @@ fn a_delete_in_the_open_frame_does_not_fail_merge_verification() {
                 has_keys: false,
                 origin: Origin::VERBATIM,
                 feeds_queues: true,
+                writer: None,
             };
             system.submit(ShardId(0), 1, ticket, Command::Publish(publish));
         }

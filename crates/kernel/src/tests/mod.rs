@@ -32,4 +32,5 @@ mod route_script;
 mod script;
 mod start_reads;
 pub(crate) mod system;
+mod transactions;
 mod wide;

@@ -21,8 +21,15 @@ type Carrier = fn(&System, usize) -> Command;
 const CARRIERS: [Carrier; 4] = [
     |system, bytes| {
         let (partition, batch) = (system.placement("t", 0).partition, to_queue(bytes).batch);
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: true, origin: WRITER, feeds_queues: false };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin: WRITER,
+            feeds_queues: false,
+            writer: None,
+        };
         Command::Publish(publish)
     },
     |_, bytes| send(to_queue(bytes)),

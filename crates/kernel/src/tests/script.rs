@@ -206,8 +206,15 @@ impl Script {
                 let batch = self.batch(&line);
                 // Act like a head that knows the topic is compacted and has checked the keys.
                 let has_keys = line.options.contains_key("key") && !line.options.contains_key("if");
-                let publish =
-                    Publish { partition, leader_epoch, batch, has_keys, origin: Origin::VERBATIM, feeds_queues: true };
+                let publish = Publish {
+                    partition,
+                    leader_epoch,
+                    batch,
+                    has_keys,
+                    origin: Origin::VERBATIM,
+                    feeds_queues: true,
+                    writer: None,
+                };
                 let command = match line.options.get("if") {
                     Some(&"stored") => Command::PublishIf { condition: Condition::Stored, publish: Box::new(publish) },
                     Some(&"keyed") => Command::PublishIf { condition: Condition::Keyed, publish: Box::new(publish) },

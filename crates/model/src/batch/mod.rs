@@ -699,8 +699,10 @@ fn write_nullable(out: &mut Vec<u8>, piece: Option<&[u8]>) {
     }
 }
 
+mod marker;
 mod scan;
 
+pub use marker::{Marker, is_transactional, transactional};
 pub use scan::{Keys, RecordSummary, look_for_keys, scan};
 
 #[cfg(test)]

@@ -65,6 +65,8 @@ impl Cost {
             | Command::DeleteTopic { .. }
             | Command::Describe(_)
             | Command::InitProducer
+            | Command::CoordinatorIn { .. }
+            | Command::Transaction(_)
             | Command::Gone
             | Command::CancelPoll { .. }
             | Command::Resolve(_)

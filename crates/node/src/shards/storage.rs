@@ -70,6 +70,7 @@ pub struct StorageSettings {
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
     pub producer_expiry_ms: u64,
+    pub writer_expiry_ms: u64,
     /// Total for all shards.
     pub producers_max: u32,
     pub heads: Heads,
@@ -295,6 +296,9 @@ impl Storage {
                 .min(self.settings.fetch_bytes_max / 2 / u64::from(self.shard_count.max(1))),
             retention_check_ms: self.settings.retention_check_ms,
             producer_expiry_ms: self.settings.producer_expiry_ms,
+            writer_expiry_ms: self.settings.writer_expiry_ms,
+            // The cluster's id is random. Versions without transactions issued ids under the prefix 0.
+            producer_prefix: (model::crc::crc32c(self.cluster_id.as_bytes()) as u16).max(1),
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,

@@ -209,7 +209,7 @@ impl From<CoordinatorError> for AdminError {
             CoordinatorError::Denied => AdminError::forbidden("the user has no permission to use the coordinator"),
             TooLarge => AdminError::invalid("the change does not fit into one frame of the log"),
             Full(full) => AdminError::conflict(full.to_string()),
-            NotFound | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
+            NotFound | Writer(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
         }
     }
 }

@@ -32,6 +32,8 @@ const MESSAGES_MAX: u64 = 10_000;
 /// A take answers with the messages collected after this time, well before its link times out.
 const TAKE_US_MAX: u64 = 2_000_000;
 const READ_BYTES_MAX: u32 = 1024 * 1024;
+/// After this many reads without a record, the answer only advances the offset.
+const EMPTY_READS_MAX: usize = 256;
 /// A record shows at most this many headers. An empty header takes 2 stored bytes but about 100 bytes as a row.
 const HEADERS_MAX: usize = 100;
 
@@ -372,7 +374,7 @@ impl Admin {
         charge.try_resize(bytes)
     }
 
-    /// Reads up to `limit` records from `offset`, or else from the partition's start. Reading changes nothing.
+    /// Reads up to `limit` committed records from `offset`, or else from the partition's start. Reading changes nothing.
     pub async fn records(
         &self,
         namespace: &str,
@@ -387,29 +389,30 @@ impl Admin {
             Some(offset) => offset,
             None => offsets::bounds(&scope, placement).await?.start,
         };
-        let read = Read {
-            partition: placement.partition,
-            from: Offset(from),
-            bytes_max: READ_BYTES_MAX,
-            isolation: Isolation::High,
-            leader_epoch: None,
-            watch: None,
-        };
-        let Reply::Read(read) = scope.ask_shard(placement.shard, Command::Read(read)).await? else {
-            return Err(AdminError::wrong_reply());
-        };
-        let read = read?;
-        let mut answer = Records { records: Vec::new(), next_offset: from, end_offset: read.high.0 };
-        match answer.fill(read.pieces, limit) {
-            Some(()) => Ok(answer),
-            None => Err(AdminError::conflict(format!("the batch at offset {} is malformed", answer.next_offset))),
+        let mut answer = Records { records: Vec::new(), next_offset: from, end_offset: from };
+        // Aborted transactions yield no record, so the first reads may all be empty.
+        for _ in 0..EMPTY_READS_MAX {
+            let (partition, from, isolation) = (placement.partition, Offset(answer.next_offset), Isolation::Committed);
+            let read = Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch: None };
+            let Reply::Read(read) = scope.ask_shard(placement.shard, Command::Read(read)).await? else {
+                return Err(AdminError::wrong_reply());
+            };
+            let read = read?;
+            answer.end_offset = read.stable.0;
+            if answer.fill(read.pieces, read.next, limit).is_none() {
+                return Err(AdminError::conflict(format!("the batch at offset {} is malformed", answer.next_offset)));
+            }
+            if !answer.records.is_empty() || answer.next_offset >= answer.end_offset || read.next == from {
+                break;
+            }
         }
+        Ok(answer)
     }
 }
 
 impl Records {
-    /// Decodes batches until a bound is reached. Returns `None` at a malformed batch.
-    fn fill(&mut self, pieces: Vec<Bytes>, limit: usize) -> Option<()> {
+    /// Decodes batches until a bound is reached. The pieces end at `next`. Returns `None` at a malformed batch.
+    fn fill(&mut self, pieces: Vec<Bytes>, next: Offset, limit: usize) -> Option<()> {
         let mut bytes = 0;
         for mut piece in pieces {
             while !piece.is_empty() {
@@ -418,7 +421,7 @@ impl Records {
                 for record in batch::Records::of(&inflated, &header) {
                     let record = record.ok()?;
                     let offset = header.base_offset.0 + u64::try_from(record.offset_delta).ok()?;
-                    if offset < self.next_offset || header.control() {
+                    if offset < self.next_offset {
                         continue;
                     }
                     self.records.push(record_row(offset, &record));
@@ -431,6 +434,7 @@ impl Records {
                 self.next_offset = self.next_offset.max(header.next_offset().0);
             }
         }
+        self.next_offset = self.next_offset.max(next.0);
         Some(())
     }
 }
@@ -460,6 +464,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         has_keys: true,
         origin,
         feeds_queues: false,
+        writer: None,
     };
     match scope.ask_shard(placement.shard, Command::Publish(publish)).await? {
         Reply::Published(Ok(_)) => Ok(true),

@@ -177,6 +177,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         slot_bytes: settings.wal_slot_bytes,
         retention_check_ms: settings.retention_check_ms,
         producer_expiry_ms: settings.producer_expiry_ms,
+        writer_expiry_ms: settings.writer_expiry_ms,
         producers_max: producers_max as u32,
         heads: loaded.heads,
         values: loaded.values.clone(),

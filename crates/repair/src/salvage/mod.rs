@@ -36,6 +36,7 @@ use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
 use kernel::auth::facts::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{ACCESS, Registry};
+use kernel::catalog::meta::count_of;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{Origin, TopicSettings};
 use kernel::coordinator::{Coordinator, Decision, Note};
@@ -925,7 +926,7 @@ fn mend_catalog(shards: &mut [ShardSalvage], disk: &mut dyn Disk, report: &mut S
         .iter()
         .flat_map(|one| one.state.partitions.ids_from(PartitionId(0)).filter_map(|id| one.state.partitions.get(id)))
         .flat_map(|partition| partition.producers.iter())
-        .map(|(producer, _)| producer.0.unsigned_abs() + 1)
+        .map(|(producer, _)| count_of(producer) + 1)
         .max()
         .unwrap_or(0);
     for one in shards.iter_mut().filter(|one| one.state_is_damaged) {

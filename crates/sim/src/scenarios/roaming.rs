@@ -204,7 +204,8 @@ impl Run {
 
     fn publish(&mut self, holder: HolderId, at: usize, errand: Errand, batch: Batch) {
         let (Placement { partition, shard, .. }, origin) = (self.partitions[at].placement, Origin::VERBATIM);
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true };
+        let publish =
+            Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
         self.submit(holder, shard, errand, Command::Publish(publish));
     }
 

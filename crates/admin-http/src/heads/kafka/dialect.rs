@@ -100,8 +100,13 @@ impl GroupDialect for KafkaDialect {
     }
 
     fn commits<'a>(&'a self, scope: &'a Scope, ids: &'a [&'a str]) -> Pending<'a, Result<Vec<Result<Commits>>>> {
-        let fetch =
-            |id: &str| FetchOffsets { group: id.into(), topics: None, member_id: Text::EMPTY, member_epoch: -1 };
+        let fetch = |id: &str| FetchOffsets {
+            group: id.into(),
+            topics: None,
+            member_id: Text::EMPTY,
+            member_epoch: -1,
+            require_stable: false,
+        };
         let commands = ids.iter().map(|id| command(&Ask::FetchOffsets(fetch(id)))).collect();
         Box::pin(async move { Ok(scope.ask_all(commands).await?.into_iter().map(commits).collect()) })
     }
@@ -129,6 +134,7 @@ impl GroupDialect for KafkaDialect {
         let topics = topics.collect();
         Box::pin(async move {
             let commit = Commit {
+                is_staged: false,
                 group: group_id(id)?,
                 generation_id: -1,
                 member_id: Text::EMPTY,

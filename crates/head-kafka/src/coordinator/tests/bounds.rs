@@ -72,6 +72,7 @@ fn commit(group: &str, topic: &str, partitions: std::ops::Range<i32>, metadata: 
         metadata: Text::from(metadata),
     });
     Ask::Commit(Commit {
+        is_staged: false,
         group: Text::from(group),
         generation_id: -1,
         member_id: Text::EMPTY,

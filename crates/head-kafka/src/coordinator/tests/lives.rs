@@ -308,6 +308,7 @@ impl Lives {
         self.next_offset += 1;
         let topic = TOPICS[self.next_offset as usize % TOPICS.len()];
         let ask = Ask::Commit(Commit {
+            is_staged: false,
             group: group(),
             generation_id,
             member_id: member_id.clone(),
@@ -352,8 +353,13 @@ impl Lives {
     }
 
     fn check_offsets(&mut self) {
-        let ask =
-            Ask::FetchOffsets(FetchOffsets { group: group(), topics: None, member_id: Text::EMPTY, member_epoch: -1 });
+        let ask = Ask::FetchOffsets(FetchOffsets {
+            group: group(),
+            topics: None,
+            member_id: Text::EMPTY,
+            member_epoch: -1,
+            require_stable: false,
+        });
         let Some((_, Answer::FetchedOffsets(fetched))) = self.ask(0, &ask).pop() else { panic!("answered at once") };
         let mut found = BTreeMap::new();
         for topic in fetched.topics {

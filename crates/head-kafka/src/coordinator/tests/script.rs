@@ -177,6 +177,7 @@ impl Script {
                     }
                 });
                 Ask::Commit(Commit {
+                    is_staged: false,
                     group,
                     generation_id: line.number("gen", -1),
                     member_id: line.text("id"),
@@ -190,7 +191,13 @@ impl Script {
                     PartitionsOfTopic { topic_id: topic_id(topic).0, partitions: vec![partition] }
                 });
                 let topics = if line.has("all") { None } else { Some(topics.collect()) };
-                Ask::FetchOffsets(FetchOffsets { group, topics, member_id: Text::EMPTY, member_epoch: -1 })
+                Ask::FetchOffsets(FetchOffsets {
+                    group,
+                    topics,
+                    member_id: Text::EMPTY,
+                    member_epoch: -1,
+                    require_stable: false,
+                })
             }
             "forget" => {
                 let topics = line.words[3..].iter().map(|word| {

@@ -43,4 +43,5 @@ pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod sync_group;
+pub mod transactions;
 pub mod update_features;

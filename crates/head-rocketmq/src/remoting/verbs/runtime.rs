@@ -159,7 +159,7 @@ async fn oldest_ms(call: &Call) -> Option<i64> {
         let places = topics.iter().filter_map(|topic| Some((topic, topic.stored.partitions.get(queue)?)));
         for (topic, at) in places.take(OLDEST_QUEUES_MAX - asks.len()) {
             let (partition, by) = (at.partition, LocateBy::Timestamp(0));
-            let locate = Locate { partition, by, isolation: Isolation::Stable, leader_epoch: None };
+            let locate = Locate { partition, by, isolation: Isolation::Committed, leader_epoch: None };
             asks.push(broker.acting_as(topic.ctx.clone()).ask(at.shard, Command::Locate(locate)));
         }
     }

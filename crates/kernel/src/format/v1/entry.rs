@@ -12,7 +12,7 @@
 //!  1 Append          partition    wall clock, ms     one record batch, base offset and leader epoch patched;
 //!                                                    for a queue, flags = lane
 //!  2 Ref             reserved: a record whose payload is in another partition, with deadline and header patch
-//!  3 Control         reserved: a transaction marker
+//!  3 Control         reserved; a transaction's marker is an ordinary Append
 //!  4 Void            reserved: offsets whose records were compacted away
 //!  5 Share           0            wall clock, ms     one record batch, patched for the first queue; then per queue
 //!                                                    { id delta varint | lane u8 | first offset varint }
@@ -25,6 +25,10 @@
 //! 20 SegmentsGone    0            0                  segment numbers u64: the files may be missing from here on
 //! 24 ProducerIds     0            first unleased id  none
 //! 25 ProducerForget  partition    producer id        none
+//! 26 Open            partition    producer id        epoch i16 | the writer's name text
+//! 27 Owed            partition    first offset       none
+//! 28 Fed             partition    end offset         none
+//! 29 Compacted       partition    end offset         none
 //! 32 Note            coordinator  key length         key, then value; flag 1: has a value
 //! 40 QueuePut        queue        0                  a queue (queue.rs)
 //! 41 QueueDelete     queue        0                  none
@@ -50,16 +54,17 @@ use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_bindin
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
 use crate::group_ledger::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
+use crate::log::transactions::Change;
 use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
 use crate::queue_ledger::Outcome;
 use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
 use bytes::Bytes;
-use model::batch::{self, HEADER_BYTES, Header, Records};
+use model::batch::{self, HEADER_BYTES, Header, Marker, Records};
 use model::compression::Compression;
 use model::varint::write_u64;
-use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerId, TopicId};
+use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use std::sync::Arc;
 
 /// Bytes before an entry's payload.
@@ -82,6 +87,10 @@ const PARTITION_DROP: u8 = 19;
 const SEGMENTS_GONE: u8 = 20;
 const PRODUCER_IDS: u8 = 24;
 const PRODUCER_FORGET: u8 = 25;
+const OPEN: u8 = 26;
+const OWED: u8 = 27;
+const FED: u8 = 28;
+const COMPACTED: u8 = 29;
 const NOTE: u8 = 32;
 const QUEUE_PUT: u8 = 40;
 const QUEUE_DELETE: u8 = 41;
@@ -122,6 +131,10 @@ pub enum Entry {
     ProducerForget {
         partition: PartitionId,
         producer: ProducerId,
+    },
+    Transactions {
+        partition: PartitionId,
+        change: Change,
     },
     Note {
         which: u8,
@@ -167,6 +180,8 @@ pub struct Append {
     pub value_bytes: u32,
     /// At least one record has its own TTL.
     pub expires: bool,
+    /// Set if the batch ends a transaction.
+    pub marker: Option<Marker>,
 }
 
 /// A batch that is stored once in a frame and belongs to several queues.
@@ -256,7 +271,8 @@ pub(crate) fn put_append(
     let header = origin.mark(&mut body[pos..], Header { base_offset, leader_epoch, ..*batch.header() });
     pad(body);
     let (value_bytes, expires) = weigh(origin, bytes, &header);
-    Entry::Append(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
+    let (pos, marker) = (pos as u32, Marker::of(bytes, &header));
+    Entry::Append(Append { partition, origin, lane, appended_ms, header, pos, value_bytes, expires, marker })
 }
 
 /// Appends a batch that several queues share. Returns the logged entry.
@@ -336,6 +352,19 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
         Entry::ProducerForget { partition, producer } => {
             (kind, object, aux) = (PRODUCER_FORGET, partition.0, producer.0 as u64);
         }
+        Entry::Transactions { partition, change } => {
+            object = partition.0;
+            (kind, aux) = match change {
+                Change::Open { producer, epoch, name } => {
+                    body.extend_from_slice(&epoch.0.to_le_bytes());
+                    put_text(body, name);
+                    (OPEN, producer.0 as u64)
+                }
+                Change::Owed { from } => (OWED, from.0),
+                Change::Fed { before } => (FED, before.0),
+                Change::Compacted { before } => (COMPACTED, before.0),
+            };
+        }
         Entry::Note { which, note } => {
             (kind, object, aux) = (NOTE, u64::from(*which), note.key.len() as u64);
             body.extend_from_slice(&note.key);
@@ -410,7 +439,9 @@ pub(crate) fn put_bytes(entry: &Entry) -> usize {
         Entry::LedgerPut { group, delta, .. } => delta_bytes(group, delta),
         Entry::LedgerDelete { group, .. } => 10 + group.len(),
         Entry::Outcome { outcome, .. } => queue::outcome_bytes(outcome),
+        Entry::Transactions { change: Change::Open { name, .. }, .. } => 12 + name.len(),
         Entry::Trim { .. }
+        | Entry::Transactions { .. }
         | Entry::TopicDelete(_)
         | Entry::ProducerIds { .. }
         | Entry::ProducerForget { .. }
@@ -459,6 +490,7 @@ impl<'a> Entries<'a> {
             return Err(FormatError::Newer { feature: format!("flags {flags:#06x} of entry kind {kind}") });
         }
         let payload = &self.body[pos..end];
+        let transactions = |change| Entry::Transactions { partition: PartitionId(object), change };
         let entry = match kind {
             APPEND => Entry::Append(read_append(PartitionId(object), (origin, flags as u8), aux, payload, pos)?),
             SHARE => Entry::Share(read_share(origin, aux, payload, pos)?),
@@ -479,6 +511,15 @@ impl<'a> Entries<'a> {
             }
             PRODUCER_FORGET => {
                 Entry::ProducerForget { partition: PartitionId(object), producer: ProducerId(aux as i64) }
+            }
+            OWED => transactions(Change::Owed { from: Offset(aux) }),
+            FED => transactions(Change::Fed { before: Offset(aux) }),
+            COMPACTED => transactions(Change::Compacted { before: Offset(aux) }),
+            OPEN => {
+                let mut fields = Fields::of(payload);
+                let (epoch, name) = (ProducerEpoch(fields.i16()), fields.text());
+                fields.end().map_err(|at| damaged(pos + at, "an open transaction is malformed"))?;
+                transactions(Change::Open { producer: ProducerId(aux as i64), epoch, name })
             }
             NOTE => {
                 let which = u8::try_from(object).map_err(|_| damaged(start, "the coordinator number exceeds 255"))?;
@@ -566,7 +607,8 @@ fn read_append(
         .filter(|header| header.base_offset.0 < OFFSET_MAX - header.last_offset_delta as u64)
         .ok_or_else(|| FormatError::damaged(pos as u64, "an appended batch is malformed"))?;
     let (value_bytes, expires) = weigh(origin, payload, &header);
-    Ok(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
+    let (pos, marker) = (pos as u32, Marker::of(payload, &header));
+    Ok(Append { partition, origin, lane, appended_ms, header, pos, value_bytes, expires, marker })
 }
 
 fn read_share(origin: u8, appended_ms: u64, payload: &[u8], pos: usize) -> Result<Share, FormatError> {
@@ -655,6 +697,13 @@ mod tests {
             Entry::Trim { partition: PartitionId(4), before: Offset(1) },
             Entry::ProducerIds { next: 1000 },
             Entry::ProducerForget { partition: PartitionId(4), producer: ProducerId(3) },
+            Entry::Transactions {
+                partition: PartitionId(4),
+                change: Change::Open { producer: ProducerId(3), epoch: ProducerEpoch(2), name: "w".into() },
+            },
+            Entry::Transactions { partition: PartitionId(4), change: Change::Owed { from: Offset(1) } },
+            Entry::Transactions { partition: PartitionId(4), change: Change::Fed { before: Offset(2) } },
+            Entry::Transactions { partition: PartitionId(4), change: Change::Compacted { before: Offset(3) } },
             Entry::Note { which: 2, note: Note { key: "key".into(), value: Some("value".into()) } },
             Entry::Note { which: 2, note: Note { key: "key".into(), value: None } },
             Entry::Note { which: 2, note: Note { key: "".into(), value: Some("".into()) } },

@@ -11,6 +11,7 @@ pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;
 mod topic;
+pub mod transactions;
 pub mod transfer;
 
 /// The largest offset ever assigned, so that adding a batch length to an offset cannot overflow.

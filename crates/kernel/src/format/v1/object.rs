@@ -19,7 +19,7 @@
 //!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), flags u8
 //!                                      (1 = some record may have its own TTL, 2 = groups follow), [groups],
 //!                                      its own ledger (queue_ledger/stored.rs)
-//!                                    | for a topic: [groups]
+//!                                    | for a topic: [groups, [transactions (transactions.rs)]]
 //! kind 5, note       key: coordinator u8, then the note's key
 //!                                    value: the note's value
 //! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
@@ -28,6 +28,8 @@
 //! kind 9, routed     key: id 16 B    value: a routed topic (routes.rs)
 //! kind 10, binding   key: number u64 big-endian
 //!                                    value: a binding (routes.rs)
+//! kind 11, aborted   key: partition id u64 | page number u64, both big-endian
+//!                                    value: a page of aborted transactions (transactions.rs)
 //! topic:  id 16 B | namespace u64 | name text | limits | stored settings varint, each { name text, value text }
 //!         | partitions varint, each { id u64, shard u32, epoch base i32 } | [owner text]
 //! groups: count varint, each a ledger as one delta (ledger.rs)
@@ -49,11 +51,13 @@ use crate::format::v1::routes::{
     binding_bytes, put_binding, put_routed_topic, read_binding, read_routed_topic, routed_topic_bytes,
 };
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
+use crate::format::v1::transactions::{self, TransactionsObject};
 use crate::group_ledger::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::producers::{Producer, SEQUENCED_MAX, Sequenced};
+use crate::log::transactions::Aborted;
 use crate::queue::{Queue, RoutedTopic};
 use crate::routing::Binding;
 use model::planted::{Bug, planted};
@@ -70,6 +74,7 @@ pub const SPILL: u8 = 6;
 pub const COMPACTED: u8 = 7;
 pub const ROUTED_TOPIC: u8 = 9;
 pub const BINDING: u8 = 10;
+pub const ABORTED: u8 = 11;
 
 const QUEUE_EXPIRES: u8 = 1;
 const QUEUE_HAS_GROUPS: u8 = 2;
@@ -99,6 +104,8 @@ pub enum Object {
     Compacted(PartitionId, Compacted),
     RoutedTopic(NamespaceId, RoutedTopic),
     Binding(Binding),
+    /// One page of a partition's aborted transactions.
+    Aborted(PartitionId, Vec<Aborted>),
 }
 
 /// The compaction state of a partition.
@@ -127,6 +134,7 @@ pub struct PartitionObject {
     pub queue: Option<QueueObject>,
     /// The name and ledger of each group that leases the partition's records.
     pub ledgers: Vec<(Arc<str>, Delta)>,
+    pub transactions: Option<Box<TransactionsObject>>,
 }
 
 /// The checkpointed state of a queue, in addition to its partition.
@@ -277,10 +285,30 @@ pub(crate) fn encode_partition(partition: &Partition, with_producers: bool) -> V
         out.push(groups | if live.expires { QUEUE_EXPIRES } else { 0 });
         put_groups(&mut out, partition);
         live.ledger.encode(&mut out);
-    } else if !planted(Bug::LedgersLeftOutOfCheckpoint) {
+        return out;
+    }
+    let bytes_without_groups = out.len();
+    if !planted(Bug::LedgersLeftOutOfCheckpoint) {
         put_groups(&mut out, partition);
     }
+    if let Some(lists) = partition.transactions.as_ref().and_then(|lists| transactions::encode(lists, partition.start))
+    {
+        if out.len() == bytes_without_groups {
+            varint::write_u64(&mut out, 0);
+        }
+        out.extend_from_slice(&lists);
+    }
     out
+}
+
+/// The pages of a partition that hold an aborted transaction whose marker is at or after `from`.
+pub(crate) fn aborted_pages(partition: &Partition, from: Offset) -> impl Iterator<Item = (ObjectKey, Vec<u8>)> {
+    let pages =
+        partition.transactions.iter().flat_map(move |all| transactions::encode_pages(all, partition.start, from));
+    pages.map(|(number, page)| {
+        let key = [partition.id.0.to_be_bytes(), number.to_be_bytes()].concat();
+        (ObjectKey { kind: ABORTED, key }, page)
+    })
 }
 
 fn put_groups(out: &mut Vec<u8>, partition: &Partition) {
@@ -317,13 +345,14 @@ fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
     let queue = (topic == TopicId::NONE).then(|| (read_queue(id, fields), fields.u8()));
     let has_groups = queue.as_ref().map_or(!fields.is_empty(), |(_, flags)| flags & QUEUE_HAS_GROUPS != 0);
     let ledgers = if has_groups { (0..fields.count(8)).map(|_| read_delta(fields)).collect() } else { Vec::new() };
+    let transactions = (queue.is_none() && !fields.is_empty()).then(|| Box::new(transactions::read(fields, next)));
     let queue = queue.map(|((namespace, queue), flags)| QueueObject {
         namespace,
         queue,
         expires: flags & QUEUE_EXPIRES != 0,
         ledger: fields.rest().to_vec(),
     });
-    PartitionObject { row, topic, start, next, epochs, producers, queue, ledgers }
+    PartitionObject { row, topic, start, next, epochs, producers, queue, ledgers, transactions }
 }
 
 impl Object {
@@ -386,6 +415,13 @@ impl Object {
                 let binding = read_binding(&mut fields);
                 require_at_end(&mut fields, key.key == binding.number.to_be_bytes());
                 Object::Binding(binding)
+            }
+            ABORTED => {
+                let numbers = u128::from_be_bytes(id(&mut fields).0);
+                Object::Aborted(
+                    PartitionId((numbers >> 64) as u64),
+                    transactions::read_page(&mut fields, numbers as u64),
+                )
             }
             kind => return Err(FormatError::Newer { feature: format!("checkpoint object kind {kind}") }),
         };

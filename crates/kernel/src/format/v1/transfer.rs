@@ -9,15 +9,20 @@
 //! 1 append:    partition u64 | origin u8 | batch
 //! 2 feed:      namespace u64 | topic text | origin u8 | batch
 //! 3 publish:   namespace u64 | partition u64 | batch, with the mark of its origin
+//! 4 transaction: producer u64 | epoch i16 | partitions varint, each u64 | kind u8: 0 abort, 1 commit, 2 open
+//!                | [the writer's name text, for an open]
 //! ```
 
 use crate::format::v1::fields::{Fields, put_text};
 use crate::origin::Origin;
+use crate::transaction::{Identity, Marker};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
-use model::{NamespaceId, PartitionId, TopicId};
+use model::{NamespaceId, PartitionId, ProducerEpoch, ProducerId, TopicId, varint};
 use std::sync::Arc;
+
+const OPEN: u8 = 2;
 
 /// The kind of a transfer. A transfer causes only transfers of lower stages, so full links never wait in a circle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
@@ -28,10 +33,12 @@ pub enum Stage {
     Append = 1,
     Feed = 2,
     Publish = 3,
+    Transaction = 4,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 4] = [Stage::Subscribe, Stage::Append, Stage::Feed, Stage::Publish];
+    pub(crate) const ALL: [Stage; 5] =
+        [Stage::Subscribe, Stage::Append, Stage::Feed, Stage::Publish, Stage::Transaction];
 }
 
 /// An order from one shard to another. The sender has checked all permissions.
@@ -45,6 +52,15 @@ pub enum Transfer {
     Feed { namespace: NamespaceId, topic: Arc<str>, origin: Origin, batch: Batch },
     /// Any shard to owner: store records and feed the topic's bindings.
     Publish { namespace: NamespaceId, partition: PartitionId, batch: Batch },
+    /// Cell to owner: open or end a transaction on these partitions.
+    Transaction { producer: Identity, partitions: Vec<PartitionId>, step: Step },
+}
+
+/// One of the two steps of a transaction on a partition. Both travel on one link, which keeps them in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    Open { name: Arc<str> },
+    End(Marker),
 }
 
 impl Transfer {
@@ -54,12 +70,13 @@ impl Transfer {
             Transfer::Append { .. } => Stage::Append,
             Transfer::Feed { .. } => Stage::Feed,
             Transfer::Publish { .. } => Stage::Publish,
+            Transfer::Transaction { .. } => Stage::Transaction,
         }
     }
 
     pub fn batch_bytes(&self) -> &[u8] {
         match self {
-            Transfer::Subscribe { .. } => &[],
+            Transfer::Subscribe { .. } | Transfer::Transaction { .. } => &[],
             Transfer::Append { batch, .. } | Transfer::Feed { batch, .. } | Transfer::Publish { batch, .. } => {
                 batch.bytes()
             }
@@ -86,6 +103,19 @@ impl Transfer {
                 head.extend_from_slice(&namespace.0.to_le_bytes());
                 head.extend_from_slice(&partition.0.to_le_bytes());
             }
+            Transfer::Transaction { producer, partitions, step } => {
+                head.extend_from_slice(&producer.id.0.to_le_bytes());
+                head.extend_from_slice(&producer.epoch.0.to_le_bytes());
+                varint::write_u64(&mut head, partitions.len() as u64);
+                partitions.iter().for_each(|partition| head.extend_from_slice(&partition.0.to_le_bytes()));
+                match step {
+                    Step::End(marker) => head.push(*marker as u8),
+                    Step::Open { name } => {
+                        head.push(OPEN);
+                        put_text(&mut head, name);
+                    }
+                }
+            }
         }
         [&head, self.batch_bytes()].concat().into()
     }
@@ -108,6 +138,15 @@ impl Transfer {
                 let (namespace, partition) = (NamespaceId(fields.u64()), PartitionId(fields.u64()));
                 Transfer::Publish { namespace, partition, batch: batch(&mut fields)? }
             }
+            Stage::Transaction => {
+                let producer = Identity { id: ProducerId(fields.u64() as i64), epoch: ProducerEpoch(fields.i16()) };
+                let partitions = (0..fields.count(8)).map(|_| PartitionId(fields.u64())).collect();
+                let step = match fields.u8() {
+                    OPEN => Step::Open { name: fields.text() },
+                    number => Step::End(Marker::from_number(number)?),
+                };
+                Transfer::Transaction { producer, partitions, step }
+            }
         };
         fields.end().ok().map(|()| transfer)
     }
@@ -122,7 +161,10 @@ mod tests {
     fn a_transfer_decodes_whole_or_not_at_all() {
         let batch = || build(&[NewRecord::default()], Numbering::NONE);
         let (namespace, partition, origin) = (NamespaceId(3), PartitionId(5), Origin(7));
+        let producer = Identity { id: ProducerId(9), epoch: ProducerEpoch(2) };
         for transfer in [
+            Transfer::Transaction { producer, partitions: vec![partition], step: Step::Open { name: "w".into() } },
+            Transfer::Transaction { producer, partitions: vec![partition], step: Step::End(Marker::Commit) },
             Transfer::Subscribe { topic: TopicId([1; 16]), is_on: true },
             Transfer::Append { partition, origin, batch: batch() },
             Transfer::Feed { namespace, topic: "t".into(), origin, batch: batch() },

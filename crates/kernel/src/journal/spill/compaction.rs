@@ -29,16 +29,19 @@
 //! - a tombstone, for `tombstone_ms` after it was first found to be its key's last record (the batch header stores that
 //!   horizon);
 //! - the last record before R, so that a reader following offsets always reaches R;
-//! - transactional batches and transaction markers.
+//! - all batches from the first open transaction, or the first owed record, on;
+//! - a marker, until its transaction has neither batches nor an aborted entry, and `tombstone_ms` have passed.
 //!
-//! Records without a key are dropped, as in Kafka. A failed job changes nothing. A failed read is retried, but a
-//! damaged partition is skipped until the next restart.
+//! Aborted batches and records without a key are dropped, as in Kafka. A failed job changes nothing. A failed read is
+//! retried, but a damaged partition is skipped until the next restart.
 
 use crate::command::Compaction as Settings;
+use crate::format::v1::entry::Entry;
 use crate::format::v1::object::Compacted;
 use crate::journal::Journal;
 use crate::log::partition::{Partition, RunRef};
 use crate::log::read::{self, BlockRange};
+use crate::log::transactions::Change;
 use crate::segments::compaction::{Keys, Rule};
 use crate::segments::table::Segments;
 use model::planted::{Bug, planted};
@@ -140,6 +143,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
     let mut found = Dirty { from, until: from, replaced: from };
     let (mut clean_bytes, mut dirty_bytes) = (0, 0);
     let mut oldest_ms = None;
+    let settled = partition.owed_from().map_or(partition.stable(), |owed| owed.min(partition.stable()));
     'runs: for run_ref in &partition.runs {
         let (index, run) = segments.run(run_ref)?;
         if run_ref.end <= from {
@@ -155,7 +159,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
                 found.replaced = run_ref.end;
                 continue;
             }
-            if settings.lag_ms_min > 0 && block.max_timestamp_ms > youngest_ms {
+            if end > settled || (settings.lag_ms_min > 0 && block.max_timestamp_ms > youngest_ms) {
                 break 'runs;
             }
             dirty_bytes += u64::from(block.bytes);
@@ -176,6 +180,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
 impl Journal {
     /// Queues the partition if a compaction is due.
     pub(in crate::journal) fn check_compaction(&mut self, now: Now, id: PartitionId) {
+        self.forget_compacted_aborts(id);
         let Some(partition) = self.state.partitions.get(id) else { return };
         let Some(settings) = partition.hosted.compaction.as_deref().copied() else { return };
         let appended_ms = partition.tail.front().and_then(|entry| self.tail.appended_ms(entry));
@@ -195,6 +200,19 @@ impl Journal {
         }
     }
 
+    /// Forgets the aborted transactions whose batches a compaction has removed, once no read can return those batches.
+    fn forget_compacted_aborts(&mut self, id: PartitionId) {
+        let transactions = self.state.partitions.get(id).and_then(|partition| partition.transactions.as_ref());
+        let Some((transactions, row)) = transactions.zip(self.compaction.rows.get(&id)) else { return };
+        let is_replaced = |range: &BlockRange| {
+            range.partition == id && range.blocks.iter().any(|block| row.replaces(range.segment, block.first_offset))
+        };
+        let is_due = transactions.aborted_index(row.clean) > 0 && self.has_room_for_notes();
+        if is_due && self.ledger_events.is_empty() && !self.cold.fetches(is_replaced) {
+            self.log(Entry::Transactions { partition: id, change: Change::Compacted { before: row.clean } });
+        }
+    }
+
     /// Starts the compaction of the next queued partition.
     pub(in crate::journal) fn next_compaction(&mut self, now: Now) -> CompactionStart {
         while let Some(id) = self.compaction.due.pop_front() {
@@ -210,6 +228,7 @@ impl Journal {
                 self.compaction.due.push_front(id);
                 return CompactionStart::Waits;
             }
+            let aborted = partition.transactions.as_ref();
             let compacting = Compacting {
                 partition: id,
                 from,
@@ -218,7 +237,7 @@ impl Journal {
                 settings,
                 wall_ms: now.wall_ms,
                 pass: Pass::Noting,
-                keys: Some(Box::default()),
+                keys: Some(Box::new(Keys::new(aborted.map(Box::as_ref), until))),
                 tombstones_due_ms: None,
             };
             return CompactionStart::Begins(compacting, sources);
@@ -295,7 +314,7 @@ impl Compacting {
             until: self.until,
             replaced: self.replaced,
             wall_ms: self.wall_ms,
-            horizon_ms: self.wall_ms.saturating_add(self.settings.tombstone_ms),
+            tombstone_ms: self.settings.tombstone_ms,
         }
     }
 

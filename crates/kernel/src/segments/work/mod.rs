@@ -330,7 +330,7 @@ fn compact_note(note: CompactNote) -> CompactNoted {
 }
 
 fn compact_copy(copy: CompactCopy) -> CompactCopied {
-    let CompactCopy { mut writer, name, range, bytes, keys, rule } = copy;
+    let CompactCopy { mut writer, name, range, bytes, mut keys, rule } = copy;
     let thinned = keys.thin_blocks(&rule, name, &range, &bytes, |batch, header, block_timestamp_ms| {
         push(&mut writer, range.partition, batch, header, block_timestamp_ms);
     });

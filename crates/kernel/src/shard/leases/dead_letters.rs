@@ -96,7 +96,15 @@ impl LeaseOps<'_> {
 
 fn publish(to: &DeadLetters, batch: Batch) -> Publish {
     let origin = Origin::of_stored(batch.header());
-    Publish { partition: to.partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true }
+    Publish {
+        partition: to.partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: true,
+        writer: None,
+    }
 }
 
 /// Copies a record with its origin and adds the group's headers. A publisher's header of the same name is removed.

@@ -125,6 +125,7 @@ impl LeaseOps<'_> {
     /// Resumes the readers at once, before another read can evict their records.
     fn handle_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) {
         let id = range.partition;
+        self.leases.cache.renew(self.journal.state().transactions.forget_count);
         let is_read = self.leases.cache.put_read(range, offset, checked);
         // A trim may delete the file under a read.
         let is_needed = self.partition(id).is_some_and(|partition| partition.start.0 <= offset);

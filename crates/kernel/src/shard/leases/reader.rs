@@ -5,7 +5,7 @@
 //! Must not know: polls, leases, or how a disk read starts.
 //!
 //! Unlike a queue, a topic has compressed batches in its tail, gaps from compaction, and readers at many positions.
-//! All groups share the cache. Transaction markers and undecodable records count as gaps.
+//! All groups share the cache. Markers, aborted batches and undecodable records count as gaps.
 
 use crate::find::StoredRecord;
 use crate::group_ledger::{Log, Slot};
@@ -74,6 +74,7 @@ pub(super) struct BatchCache {
     bytes: usize,
     /// Beyond this size the cache evicts its oldest spans, but never the latest read.
     bytes_max: usize,
+    forget_count: u64,
 }
 
 impl BatchCache {
@@ -98,6 +99,13 @@ impl BatchCache {
             from = range.end.0;
         }
         from > offset
+    }
+
+    /// Drops all spans once a partition has forgotten aborted transactions, whose batches would pass for committed.
+    pub(super) fn renew(&mut self, forget_count: u64) {
+        if self.forget_count != forget_count {
+            *self = BatchCache { forget_count, ..BatchCache::new(self.bytes_max) };
+        }
     }
 
     fn make_room(&mut self, bytes: usize) {
@@ -145,6 +153,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(source: LedgerSource<'a>, cache: &'a mut BatchCache, steps_left: &'a mut usize) -> Reader<'a> {
+        cache.renew(source.forget_count);
         Reader { source, cache, steps_left, open: None }
     }
 
@@ -185,6 +194,11 @@ impl<'a> Reader<'a> {
             Some((from, span)) => (from, span.clone()),
             None => self.uncached(offset)?,
         };
+        if let Content::Compressed(header, _) | Content::Records(header, _) = &span.content
+            && self.source.transactions.is_some_and(|transactions| transactions.is_aborted(header))
+        {
+            return Ok(Span { end: span.end, content: Content::Nothing });
+        }
         let Content::Compressed(header, batch) = &span.content else { return Ok(span) };
         let content = batch::inflate(batch, header).map_or(Content::Nothing, |plain| Content::Records(*header, plain));
         self.spend(content.bytes());

@@ -404,6 +404,7 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn handle_io(&mut self, now: Now, io: QueueIo) {
         match io {
             QueueIo::Blocks { range, key, checked } => self.handle_cold_read(now, &range, key, checked),
+            QueueIo::Owed { range, checked } => self.handle_owed_read(now, &range, &checked),
             QueueIo::ScratchPut { number, is_written } => self.scratch_written(now, number, is_written),
             QueueIo::ScratchGot { away, got } => self.scratch_read(now, &away, got),
         }

@@ -16,12 +16,14 @@
 //!
 //! A partition outside the cell logs a transfer in place of the copies, and the cell routes the transfer (`spread.rs`).
 //!
-//! Logs do not support transactions yet. Transactional records will have to be fed at commit.
+//! A transactional batch, and each batch behind it, is only marked as owed here. `owed.rs` feeds those batches later.
 
 use crate::command::{Origin, Publish};
 use crate::drops::DropReason;
-use crate::format::v1::entry::entry_bytes;
+use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::journal::Journal;
+use crate::log::hosted::Hosted;
+use crate::log::transactions::Change;
 use crate::outbox::{NOTE_BYTES, Stage, Transfer};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
@@ -86,6 +88,9 @@ impl QueueOps<'_> {
         publish: &Publish,
         place: (Offset, LeaderEpoch),
     ) -> Lsn {
+        if self.is_owed(publish) {
+            return self.append_and_feed_with(now, publish, place, 0, |_| {});
+        }
         let Publish { partition, origin, batch, .. } = publish;
         let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
         let Some(feed) = self.feed_of(now, publish) else { return append(self.journal) };
@@ -105,13 +110,32 @@ impl QueueOps<'_> {
         place: (Offset, LeaderEpoch),
         mark_bytes: usize,
         mark: impl FnOnce(&mut Journal),
-    ) {
+    ) -> Lsn {
         let Publish { partition, origin, batch, .. } = publish;
-        let feed = self.feed_of(now, publish).unwrap_or_else(Feed::nothing);
-        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()) + mark_bytes, |journal| {
-            journal.log_append(now, *partition, (*origin, 0), batch, place);
+        let is_owed = self.is_owed(publish);
+        let feed = if is_owed { None } else { self.feed_of(now, publish) };
+        let bytes = entry_bytes(batch.bytes().len()) + entry_bytes(16) + mark_bytes;
+        self.log_feed(now, &feed.unwrap_or_else(Feed::nothing), bytes, |journal| {
+            let lsn = journal.log_append(now, *partition, (*origin, 0), batch, place);
+            if is_owed {
+                journal.log(Entry::Transactions { partition: *partition, change: Change::Owed { from: place.0 } });
+            }
             mark(journal);
-        });
+            lsn
+        })
+    }
+
+    /// Routes records that a partition holds already, and lets `mark` log up to `mark_bytes` in the same frame.
+    pub(super) fn feed_stored(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        (origin, batch): (Origin, &Batch),
+        mark_bytes: usize,
+        mark: impl FnOnce(&mut Journal),
+    ) {
+        let feed = self.feed_from(now, partition, origin, batch).unwrap_or_else(Feed::nothing);
+        self.log_feed(now, &feed, mark_bytes, mark);
     }
 
     /// Routes a batch that another shard has appended, and lets `mark` log one note of the outbox in the same frame.
@@ -174,19 +198,29 @@ impl QueueOps<'_> {
 
     /// Returns `None` if the topic has no bindings.
     fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
-        let state = self.journal.state();
-        let has_bindings = state.routes.router().binding_count() > 0;
-        let is_owner = self.journal.config().shard != ShardId::META;
-        if !publish.feeds_queues || !(has_bindings || is_owner) {
+        let has_bindings = self.journal.state().routes.router().binding_count() > 0;
+        if !publish.feeds_queues || !(has_bindings || self.journal.config().shard != ShardId::META) {
             return None;
         }
-        let hosted = &state.partitions.get(publish.partition)?.hosted;
-        if is_owner && self.journal.outbox().feeds(hosted.topic) {
-            let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), publish.batch.clone());
-            return Some(Feed::ToCell(Transfer::Feed { namespace, topic, origin: publish.origin, batch }));
+        self.feed_from(now, publish.partition, publish.origin, &publish.batch)
+    }
+
+    fn feed_from(&mut self, now: Now, partition: PartitionId, origin: Origin, batch: &Batch) -> Option<Feed> {
+        let hosted = &self.journal.state().partitions.get(partition)?.hosted;
+        if self.feeds_cell(hosted) {
+            let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), batch.clone());
+            return Some(Feed::ToCell(Transfer::Feed { namespace, topic, origin, batch }));
         }
-        let source = self.source(hosted.namespace, &hosted.name, publish.origin)?;
-        Some(self.feed_in_cell(now, &source, &publish.batch))
+        let source = self.source(hosted.namespace, &hosted.name, origin)?;
+        Some(self.feed_in_cell(now, &source, batch))
+    }
+
+    fn feeds_cell(&self, hosted: &Hosted) -> bool {
+        self.journal.config().shard != ShardId::META && self.journal.outbox().feeds(hosted.topic)
+    }
+
+    pub(super) fn has_bindings(&self, hosted: &Hosted) -> bool {
+        self.feeds_cell(hosted) || self.leads_on(hosted.namespace, &hosted.name).is_some()
     }
 
     fn feed_in_cell(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {

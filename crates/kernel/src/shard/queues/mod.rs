@@ -32,6 +32,7 @@ mod figures;
 mod intake;
 mod leased;
 mod logs;
+mod owed;
 mod payloads;
 mod peek;
 mod purse;
@@ -107,6 +108,7 @@ pub(super) struct Queues {
     payloads: Payloads,
     pub(super) fanouts: Fanouts,
     scratch: Scratch,
+    owed: owed::OwedFeeds,
     consumer_table: ConsumerTable,
     /// Queues scheduled for a dispatch turn.
     turns: VecDeque<PartitionId>,
@@ -160,11 +162,12 @@ impl Queues {
         self.consumer_table.of(holder, consumer).is_some()
     }
 
-    /// A queue has a turn that it can take now, or a wide publish has another slice.
+    /// A queue has a turn that it can take now, a wide publish has another slice, or owed records are ready.
     pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
         let has_volatile = || self.turns.iter().any(|id| id.0 >= VOLATILE_FROM);
         (self.turns.len() + self.postponed.len() > 0 && (can_deliver(journal) || has_volatile()))
             || !self.fanouts.is_empty()
+            || Queues::has_owed_work(journal)
     }
 
     /// The memory that counts against `ShardConfig::volatile_bytes_max`, on all shards of the node.

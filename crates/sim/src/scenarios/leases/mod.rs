@@ -145,8 +145,15 @@ impl<'a> Run<'a> {
         };
         let batch = build(&numbers.clone().map(record).collect::<Vec<_>>(), ORIGIN.numbering());
         let Placement { partition, shard, .. } = self.topic[partition];
-        let publish =
-            Publish { partition, leader_epoch: None, batch, has_keys: true, origin: ORIGIN, feeds_queues: true };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin: ORIGIN,
+            feeds_queues: true,
+            writer: None,
+        };
         self.ask(shard, Request::Publish { numbers }, Command::Publish(publish));
     }
 

@@ -157,8 +157,15 @@ impl Run {
             Path::Append { index } => {
                 let Placement { partition, shard, .. } = self.placement(SOURCE, index)?;
                 let Route { batch, origin, .. } = route(SOURCE, id);
-                let publish =
-                    Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
+                let publish = Publish {
+                    partition,
+                    leader_epoch: None,
+                    batch,
+                    has_keys: true,
+                    origin,
+                    feeds_queues: true,
+                    writer: None,
+                };
                 (shard, Command::Publish(publish))
             }
             Path::Route => to_cell(route(SINK, id)),

@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The transactions of one partition: which are open, which were aborted, and which records the bound queues still lack.
+//!
+//! Owns: these three lists, the stable offset, and the test for an aborted batch.
+//! Must not know: writers' timeouts, other partitions, or who decides an outcome.
+//!
+//! Invariants:
+//!   1. The stable offset never falls, and no batch of an open transaction ends at or below that offset.
+//!   2. An aborted entry stays while a reader can still get one of its batches, or its marker.
+//!   3. A transactional batch is owed from its append on. While anything is owed, later client batches are owed too.
+
+use model::batch::{Header, Marker};
+use model::{Offset, ProducerEpoch, ProducerId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The memory of the lists without their entries, with one node of each tree.
+const LISTS_BYTES: usize = 1_024;
+/// The memory of an open entry beside its name.
+const OPEN_BYTES: usize = 160;
+
+/// A change of a partition's transactions. The appends of batches and markers make the other changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// The partition takes this producer's transactional batches until the next marker.
+    Open { producer: ProducerId, epoch: ProducerEpoch, name: Arc<str> },
+    /// The bound queues lack the records from this offset to the partition's end.
+    Owed { from: Offset },
+    /// The bound queues have received all owed records before this offset.
+    Fed { before: Offset },
+    /// A compaction has removed the batches of all aborted transactions that ended before this offset.
+    Compacted { before: Offset },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Open {
+    pub epoch: ProducerEpoch,
+    pub name: Arc<str>,
+    /// The offset of the first batch, once there is one.
+    pub first: Option<Offset>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aborted {
+    pub producer: ProducerId,
+    pub first: Offset,
+    pub marker: Offset,
+    /// No later entry starts before this offset, which ends a search early.
+    pub stable: Offset,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Transactions {
+    open: BTreeMap<ProducerId, Open>,
+    /// The first offsets of `open`.
+    firsts: BTreeSet<Offset>,
+    name_bytes: usize,
+    /// Sorted by marker. Entries before the partition's start wait here until that trim is durable.
+    pub aborted: VecDeque<Aborted>,
+    /// Ascending, and apart from each other.
+    pub owed: VecDeque<Range<Offset>>,
+
+    // Volatile.
+    /// The stable offset as of the last durable frame.
+    pub(crate) stable: Offset,
+    /// The first marker in `aborted` that no checkpoint has captured.
+    pub(crate) uncaptured_from: Option<Offset>,
+    /// This partition's part of the shard's count of memory.
+    pub(crate) counted_bytes: u64,
+}
+
+impl Transactions {
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.aborted.is_empty() && self.owed.is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        let lists = self.aborted.len() * size_of::<Aborted>() + self.owed.len() * size_of::<Range<Offset>>();
+        // A list doubles its capacity as it grows.
+        (LISTS_BYTES + self.open.len() * OPEN_BYTES + self.name_bytes + 2 * lists) as u64
+    }
+
+    pub fn open(&self) -> &BTreeMap<ProducerId, Open> {
+        &self.open
+    }
+
+    /// The stable offset of a partition that ends at `next`, durable or not.
+    pub fn stable_before(&self, next: Offset) -> Offset {
+        self.firsts.first().copied().unwrap_or(next)
+    }
+
+    /// Enters an open transaction. A transaction that has begun before keeps its first offset.
+    pub fn put_open(&mut self, producer: ProducerId, mut open: Open) {
+        open.first = self.remove_open(producer).and_then(|before| before.first).or(open.first);
+        self.firsts.extend(open.first);
+        self.name_bytes += open.name.len();
+        self.open.insert(producer, open);
+    }
+
+    fn remove_open(&mut self, producer: ProducerId) -> Option<Open> {
+        let open = self.open.remove(&producer)?;
+        self.name_bytes -= open.name.len();
+        if let Some(first) = open.first {
+            self.firsts.remove(&first);
+        }
+        Some(open)
+    }
+
+    /// Folds a change of a partition that ends at `next`.
+    pub(crate) fn apply(&mut self, change: &Change, next: Offset) {
+        match change {
+            Change::Open { producer, epoch, name } => {
+                self.put_open(*producer, Open { epoch: *epoch, name: name.clone(), first: None });
+            }
+            Change::Owed { from } => match self.owed.back_mut() {
+                Some(last) if last.end >= *from => last.end = next,
+                _ => self.owed.push_back(*from..next),
+            },
+            Change::Fed { before } => self.owe_nothing_before(*before),
+            Change::Compacted { before } => self.forget_aborted_before(*before),
+        }
+    }
+
+    /// Folds the append of a transactional batch or a marker.
+    pub fn append(&mut self, header: &Header, marker: Option<Marker>) {
+        let (producer, offset, next) = (header.producer_id, header.base_offset, header.next_offset());
+        let Some(marker) = marker else {
+            if let Some(open) = self.open.get_mut(&producer).filter(|open| open.first.is_none()) {
+                open.first = Some(offset);
+                self.firsts.insert(offset);
+            }
+            return;
+        };
+        // A marker inside a range keeps consecutive transactions in one range.
+        if let Some(last) = self.owed.back_mut().filter(|last| last.end == offset) {
+            last.end = next;
+        }
+        if let Some(Open { first: Some(first), .. }) = self.remove_open(producer)
+            && marker == Marker::Abort
+        {
+            self.aborted.push_back(Aborted { producer, first, marker: offset, stable: self.stable_before(next) });
+            self.uncaptured_from.get_or_insert(offset);
+        }
+    }
+
+    pub(crate) fn owe_nothing_before(&mut self, before: Offset) {
+        while self.owed.pop_front_if(|range| range.end <= before).is_some() {}
+        if let Some(first) = self.owed.front_mut() {
+            first.start = first.start.max(before);
+        }
+    }
+
+    pub(crate) fn forget_aborted_before(&mut self, before: Offset) {
+        self.aborted.drain(..self.aborted_index(before));
+        if self.aborted.capacity() > 2 * self.aborted.len() {
+            self.aborted.shrink_to_fit();
+        }
+    }
+
+    /// Index of the first aborted entry whose marker is at or after `offset`.
+    pub fn aborted_index(&self, offset: Offset) -> usize {
+        self.aborted.partition_point(|aborted| aborted.marker < offset)
+    }
+
+    /// The aborted transactions that have a batch or their marker in these offsets, sorted by marker.
+    pub fn aborted_within(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Aborted> {
+        let mut is_over = false;
+        let candidates = self.aborted.range(self.aborted_index(offsets.start)..);
+        candidates
+            .take_while(move |aborted| !std::mem::replace(&mut is_over, aborted.stable >= offsets.end))
+            .filter(move |aborted| aborted.first < offsets.end)
+    }
+
+    /// True if the batch belongs to an aborted transaction.
+    pub fn is_aborted(&self, header: &Header) -> bool {
+        header.transactional()
+            && !header.control()
+            && self
+                .aborted_within(header.base_offset..header.next_offset())
+                .any(|aborted| aborted.producer == header.producer_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::batch::{NewRecord, Numbering, build, transactional};
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn the_lists_agree_with_a_scan_of_the_log(steps in proptest::collection::vec((0..4i64, 0..4u8), 0..120)) {
+            let mut lists = Transactions::default();
+            let mut log: Vec<(Header, Option<Marker>)> = Vec::new();
+            for (producer, step) in steps {
+                let (producer_id, producer_epoch) = (ProducerId(producer), ProducerEpoch(0));
+                let numbering = Numbering { producer_id, producer_epoch, base_sequence: 0 };
+                let marker = Marker::from_number(step);
+                let batch = match marker {
+                    Some(marker) => marker.batch(producer_id, producer_epoch, 0),
+                    None => transactional(&build(&[NewRecord::default()], numbering)),
+                };
+                prop_assert_eq!(Marker::of(batch.bytes(), batch.header()), marker);
+                let header = Header { base_offset: Offset(log.len() as u64), ..*batch.header() };
+                lists.put_open(producer_id, Open { epoch: producer_epoch, name: "w".into(), first: None });
+                lists.append(&header, marker);
+                log.push((header, marker));
+            }
+            let outcome = |at: usize| {
+                log[at..].iter().filter(|(later, _)| later.producer_id == log[at].0.producer_id).find_map(|one| one.1)
+            };
+            let stable = (0..log.len()).find(|at| outcome(*at).is_none()).unwrap_or(log.len());
+            prop_assert_eq!(lists.stable_before(Offset(log.len() as u64)), Offset(stable as u64));
+            for (at, (header, marker)) in log.iter().enumerate() {
+                prop_assert_eq!(lists.is_aborted(header), marker.is_none() && outcome(at) == Some(Marker::Abort));
+            }
+        }
+    }
+}

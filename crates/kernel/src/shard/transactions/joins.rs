@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The batches that wait on a partition's owner until the cell has joined the partition to their transaction.
+//!
+//! Owns: the waiting batches and their deadlines. Must not know: how the cell decides, or how a batch is appended.
+//!
+//! ```text
+//! owner  the first batch waits -> ShardMessage::Join ->  cell  one frame { joined, Step::Open in the outbox }
+//! owner  takes the step, and appends the batch       <-        or ShardMessage::JoinRefused
+//! ```
+//! Both messages are volatile. Only the step opens the partition, so no batch can follow its transaction's marker.
+//!
+//! Bounds: a quarter of the tail limit waits, or one batch, for at most `WAIT_MS_MAX`. Other batches must retry.
+
+use super::WAIT_MS_MAX;
+use crate::command::{Ctx, Publish};
+use crate::error::{PublishError, WriterError};
+use crate::transaction::{Identity, TransactionError};
+use model::{Now, PartitionId, Ticket};
+use std::collections::BTreeMap;
+
+/// The memory of a waiting batch beside its bytes.
+const ROW_BYTES: u64 = 512;
+
+/// A batch that has passed admission.
+#[derive(Debug)]
+pub(in crate::shard) struct Waiting {
+    pub ctx: Ctx,
+    pub ticket: Ticket,
+    pub publish: Publish,
+}
+
+/// The batches of one producer and epoch for one partition, in order.
+#[derive(Debug)]
+struct Line {
+    until_us: u64,
+    batches: Vec<Waiting>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Joins {
+    lines: BTreeMap<(PartitionId, Identity), Line>,
+    bytes: u64,
+    /// No line ends before this monotonic time.
+    check_us: Option<u64>,
+}
+
+fn key_of(publish: &Publish) -> (PartitionId, Identity) {
+    (publish.partition, Identity::of(publish.batch.header()))
+}
+
+fn bytes_of(publish: &Publish) -> u64 {
+    ROW_BYTES + publish.batch.bytes().len() as u64
+}
+
+impl Joins {
+    /// True if an earlier batch of the same producer waits for the same partition.
+    pub(in crate::shard) fn has_line_for(&self, publish: &Publish) -> bool {
+        self.lines.contains_key(&key_of(publish))
+    }
+
+    pub(in crate::shard) fn has_room_for(&self, publish: &Publish, tail_bytes_max: u64) -> bool {
+        self.bytes == 0 || self.bytes + bytes_of(publish) <= tail_bytes_max / 4
+    }
+
+    pub(in crate::shard) fn push(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: Publish) {
+        let until_us = now.mono_us_after_ms(WAIT_MS_MAX);
+        self.check_us.get_or_insert(until_us);
+        self.bytes += bytes_of(&publish);
+        let line = self.lines.entry(key_of(&publish)).or_insert(Line { until_us, batches: Vec::new() });
+        line.batches.push(Waiting { ctx: ctx.clone(), ticket, publish });
+    }
+
+    /// Removes one line.
+    pub(in crate::shard) fn take(&mut self, partition: PartitionId, producer: Identity) -> Vec<Waiting> {
+        let batches = self.lines.remove(&(partition, producer)).map_or_else(Vec::new, |line| line.batches);
+        self.bytes -= batches.iter().map(|waiting| bytes_of(&waiting.publish)).sum::<u64>();
+        self.check_us.take_if(|_| self.lines.is_empty());
+        batches
+    }
+
+    /// Removes the lines whose time ends by `now_us`.
+    pub(in crate::shard) fn take_overdue(&mut self, now_us: u64) -> Vec<Waiting> {
+        if self.check_us.is_none_or(|check_us| check_us > now_us) {
+            return Vec::new();
+        }
+        let overdue = self.lines.iter().filter(|(_, line)| line.until_us <= now_us).map(|(key, _)| *key);
+        let overdue: Vec<_> = overdue.collect();
+        let batches = overdue.into_iter().flat_map(|(partition, producer)| self.take(partition, producer)).collect();
+        self.check_us = self.lines.values().map(|line| line.until_us).min();
+        batches
+    }
+
+    pub(in crate::shard) fn poll_timeout(&self) -> Option<u64> {
+        self.check_us
+    }
+
+    pub(in crate::shard) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// The answer to a batch whose join the cell has refused.
+    pub(in crate::shard) fn refusal(error: TransactionError) -> PublishError {
+        match error {
+            TransactionError::Writer(WriterError::Fenced) => PublishError::ProducerFenced,
+            TransactionError::Writer(WriterError::Unknown) | TransactionError::Name => PublishError::UnknownWriter,
+            TransactionError::Writer(WriterError::Denied) => PublishError::Denied,
+            TransactionError::Writer(WriterError::NotOpen | WriterError::Challenged) => PublishError::NotInTransaction,
+            TransactionError::NoPartition => PublishError::NotFound,
+            TransactionError::TooLarge => PublishError::Full(crate::error::Full::Limit),
+            TransactionError::Full(full) => PublishError::Full(full),
+            TransactionError::StorageFull => PublishError::StorageFull,
+            // Whatever the cell has stored, the batch itself is not appended.
+            TransactionError::Overloaded
+            | TransactionError::Unconfirmed
+            | TransactionError::LogFailed
+            | TransactionError::NotOwner => {
+                PublishError::Overloaded { retry_after_ms: crate::backpressure::STALLED_RETRY_MS }
+            }
+        }
+    }
+}

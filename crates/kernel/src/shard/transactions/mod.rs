@@ -1,0 +1,534 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The cell's decisions about transactions: begin, join, stage, end.
+//!
+//! Owns: the frame of each decision, and the replies that wait for other shards.
+//! Must not know: any protocol, or what a coordinator stages.
+//!
+//! ```text
+//! join:  one frame { the partition's note, Step::Open here or in the outbox }
+//! end:   one frame { the outcome, the coordinators' notes, Step::End here or in the outbox } -> reply
+//! ```
+//! `upkeep.rs` has the timeouts and the lists, and `joins.rs` the side of a partition's owner.
+//!
+//! Invariants:
+//!   1. Every open entry of a partition has an open transaction here, or an end in the outbox.
+//!   2. All markers and staged notes of a transaction have one outcome, because they share one frame.
+//!   3. An end needs no room on a link and no declared memory.
+
+mod joins;
+mod upkeep;
+
+pub(super) use joins::Joins;
+
+use crate::auth::{Action, Resource};
+use crate::command::{Command, Ctx};
+use crate::error::{CoordinatorError, WriterError};
+use crate::format::v1::entry::{Entry, put_bytes};
+use crate::holdings::Holdings;
+use crate::journal::{Journal, step_bytes};
+use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
+use crate::payer::Payer;
+use crate::reply::Reply;
+use crate::room::Room;
+use crate::shard::coordinators::CoordinatorOps;
+use crate::shard::producers::Producers;
+use crate::transaction::{
+    Answer, Identity, InTransaction, Marker, NAME_BYTES_MAX, PARTITIONS_MAX, Request, Status, Target, TransactionError,
+};
+use crate::writers::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
+use bytes::Bytes;
+use model::limits::FRAME_BODY_BYTES_MAX;
+use model::{HolderId, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A reply or a batch waits this long for another shard, and then gets an error that its client retries.
+const WAIT_MS_MAX: u64 = 5_000;
+/// Beyond this many waiting replies, a further reply gets that error at once.
+const HELD_MAX: usize = 10_000;
+/// The frame bytes of a note and of its payer, without the writer's and the user's name.
+const NOTE_AND_PAYER_BYTES: usize = 160;
+
+/// The volatile state of a cell's transactions.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    live: BTreeMap<ProducerId, Live>,
+    /// The timeouts of open transactions, in monotonic microseconds.
+    deadlines: BTreeSet<(u64, ProducerId)>,
+    /// In order of their deadlines.
+    held: Vec<Held>,
+    /// A sibling has confirmed transfers since the last look at `held`.
+    pub(super) has_confirmation: bool,
+    /// No timer fires before this time, because the log had no room.
+    rests_until_us: u64,
+    sweep_us: u64,
+    committed_count: u64,
+    aborted_count: u64,
+    timed_out_count: u64,
+}
+
+/// The volatile part of a writer.
+///
+/// Without `bumps`, consecutive transactions share an epoch, so a delayed request fits the next transaction too.
+/// Such a request comes from a connection that its client has abandoned. The cell therefore challenges each request of
+/// an unexpected holder once: a live client repeats the request, and a delayed copy cannot.
+#[derive(Clone, Copy, Debug, Default)]
+struct Live {
+    deadline_us: u64,
+    /// The holder that may end the open transaction.
+    ender: Option<HolderId>,
+    /// The holder that may stage notes. A commit keeps the holder, because a client commits only answered requests.
+    stager: Option<HolderId>,
+    /// No request of this epoch can be delayed from an earlier transaction.
+    is_first_transaction: bool,
+}
+
+/// A reply that waits until these shards have confirmed the transfers up to `number`.
+#[derive(Debug)]
+struct Held {
+    shards: Vec<ShardId>,
+    number: u64,
+    until_us: u64,
+    to: (HolderId, Ticket),
+    producer: Identity,
+}
+
+/// A request that has had its effect.
+struct Done {
+    producer: Identity,
+    /// The reply waits for these shards.
+    awaits: Vec<ShardId>,
+}
+
+/// The transactions with the parts that their decisions change.
+pub(super) struct TransactionOps<'a> {
+    pub now: Now,
+    pub transactions: &'a mut Transactions,
+    pub producers: &'a mut Producers,
+    pub coordinators: CoordinatorOps<'a>,
+}
+
+fn writers(journal: &Journal) -> &Writers {
+    journal.state().machine(WRITERS).expect("every journal opens with writers")
+}
+
+fn link(sibling: ShardId) -> Link {
+    Link { sibling, stage: Stage::Transaction }
+}
+
+/// The writer's full name, if the caller may write the name.
+fn own_name(ctx: &Ctx, name: &Arc<str>) -> Result<WriterName, WriterError> {
+    match ctx.may(Resource::Transaction { namespace: ctx.namespace, name }, Action::Write) {
+        true => Ok(WriterName { namespace: ctx.namespace, name: name.clone() }),
+        false => Err(WriterError::Denied),
+    }
+}
+
+impl TransactionOps<'_> {
+    fn journal(&mut self) -> &mut Journal {
+        self.coordinators.journal
+    }
+
+    fn writers(&self) -> &Writers {
+        writers(self.coordinators.journal)
+    }
+
+    /// The last frame that changed a writer. Every reply reflects such a change, even a refusal.
+    fn last_lsn(&mut self) -> Lsn {
+        self.journal().coordinator_depends_on(WRITERS, Lsn(0))
+    }
+
+    pub(super) fn handle(&mut self, ctx: &Ctx, ticket: Ticket, request: Box<Request>) {
+        let done = match &*request {
+            _ if self.journal().has_failed() => Err(TransactionError::LogFailed),
+            Request::Begin { name, timeout_ms, seen } => self.begin(ctx, name, *timeout_ms, *seen),
+            Request::Join { name, producer, partitions } => self.join_explicitly(ctx, name, *producer, partitions),
+            Request::End { name, producer, marker, bumps } => self.end(ctx, name, *producer, *marker, *bumps),
+            Request::Abort(target) => self.abort(ctx, target),
+            Request::List(selection) => {
+                let (reply, after) = (Reply::Transaction(self.list(ctx, selection)), self.last_lsn());
+                return self.journal().report_after(after, (ctx, ticket), reply, || Command::Transaction(request));
+            }
+        };
+        let number = self.journal().last_transfer();
+        let result = match done {
+            Ok(Done { producer, awaits }) if self.are_confirmed(&awaits, number) => Ok(producer),
+            Ok(_) if self.transactions.held.len() >= HELD_MAX => Err(TransactionError::Unconfirmed),
+            Ok(Done { producer, awaits: shards }) => {
+                let until_us = self.now.mono_us_after_ms(WAIT_MS_MAX);
+                return self.transactions.held.push(Held {
+                    shards,
+                    number,
+                    until_us,
+                    to: (ctx.holder, ticket),
+                    producer,
+                });
+            }
+            Err(error) => Err(error),
+        };
+        self.reply((ctx.holder, ticket), result);
+    }
+
+    fn reply(&mut self, (holder, ticket): (HolderId, Ticket), result: Result<Identity, TransactionError>) {
+        let after = self.last_lsn();
+        self.journal().reply_after(after, holder, ticket, Reply::Transaction(result.map(Answer::Done)));
+    }
+
+    fn are_confirmed(&self, shards: &[ShardId], number: u64) -> bool {
+        shards.iter().all(|shard| self.coordinators.journal.is_confirmed(link(*shard), number))
+    }
+
+    /// Answers the held replies that are confirmed or overdue, or all replies with this error.
+    pub(super) fn release_held(&mut self, error: Option<TransactionError>) {
+        let is_overdue = self.transactions.held.first().is_some_and(|held| held.until_us <= self.now.mono_us);
+        if !(std::mem::take(&mut self.transactions.has_confirmation) || is_overdue || error.is_some()) {
+            return;
+        }
+        for held in std::mem::take(&mut self.transactions.held) {
+            match error.or((held.until_us <= self.now.mono_us).then_some(TransactionError::Unconfirmed)) {
+                _ if self.are_confirmed(&held.shards, held.number) => self.reply(held.to, Ok(held.producer)),
+                Some(error) => self.reply(held.to, Err(error)),
+                None => self.transactions.held.push(held),
+            }
+        }
+    }
+
+    fn begin(
+        &mut self,
+        ctx: &Ctx,
+        name: &Arc<str>,
+        timeout_ms: u32,
+        seen: Option<Identity>,
+    ) -> Result<Done, TransactionError> {
+        let name = own_name(ctx, name)?;
+        if name.name.is_empty() || name.name.len() > NAME_BYTES_MAX {
+            return Err(TransactionError::Name);
+        }
+        let since_ms = self.now.wall_ms;
+        let fresh = |producer, previous| Writer { producer, timeout_ms, status: Status::Fresh, since_ms, previous };
+        let Some(writer) = self.writers().get(&name) else {
+            self.check_log_room(self.coordinators.journal.has_room_for_notes())?;
+            self.make_room_for_writer(ctx, &name)?;
+            let producer = self.new_identity();
+            self.journal().begin_group(0);
+            let key = self.log_writer(&name, fresh(producer, None));
+            self.journal().charge_note(WRITERS, &key, &Payer::of(ctx));
+            self.journal().end_group();
+            return Ok(self.begun(producer, Vec::new()));
+        };
+        // After a restart, nobody knows which shards the last transaction has reached.
+        let awaits = self.journal().other_shards().collect();
+        let previous = seen.map(|seen| (seen, Cause::Begin));
+        let is_repeated = seen.is_some() && seen == writer.previous.map(|(previous, _)| previous);
+        if is_repeated && !matches!(writer.status, Status::Ended(_)) {
+            return Ok(Done { producer: writer.producer, awaits });
+        }
+        if !is_repeated && seen.is_some_and(|seen| seen != writer.producer) {
+            return Err(WriterError::Fenced.into());
+        }
+        self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
+        if is_repeated {
+            // An end or a timeout has raised the epoch, and the caller learns that epoch now.
+            if writer.previous != previous {
+                self.log_writer(&name, fresh(writer.producer, previous));
+            }
+            return Ok(Done { producer: writer.producer, awaits });
+        }
+        let (marked, producer) = self.raise(writer.producer);
+        self.decide(&name, &writer, (marked, Marker::Abort), fresh(producer, previous));
+        Ok(self.begun(producer, awaits))
+    }
+
+    fn begun(&mut self, producer: Identity, awaits: Vec<ShardId>) -> Done {
+        self.transactions.live.insert(producer.id, Live { is_first_transaction: true, ..Live::default() });
+        Done { producer, awaits }
+    }
+
+    fn new_identity(&mut self) -> Identity {
+        Identity { id: self.producers.issue_id(self.coordinators.journal), epoch: ProducerEpoch(0) }
+    }
+
+    /// The identity for the markers, and the identity that follows. Only markers use the highest epoch.
+    fn raise(&mut self, producer: Identity) -> (Identity, Identity) {
+        let raised = Identity { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer };
+        (raised, if raised.epoch.0 == i16::MAX { self.new_identity() } else { raised })
+    }
+
+    fn check_log_room(&self, has_room: bool) -> Result<(), TransactionError> {
+        match has_room {
+            true => Ok(()),
+            false if self.coordinators.journal.note_no_room() => Err(TransactionError::StorageFull),
+            false => Err(TransactionError::Overloaded),
+        }
+    }
+
+    /// Returns the note's key.
+    fn log_writer(&mut self, name: &WriterName, writer: Writer) -> Bytes {
+        let note = Key::Writer(name.clone()).note(Some(writer.encode()));
+        let key = note.key.clone();
+        self.journal().log(Entry::Note { which: WRITERS, note });
+        key
+    }
+
+    fn current(&self, name: &WriterName, producer: Identity) -> Result<Writer, WriterError> {
+        let writer = self.writers().get(name).ok_or(WriterError::Unknown)?;
+        writer.check(producer).map(|()| writer)
+    }
+
+    fn live(&mut self, producer: Identity) -> &mut Live {
+        self.transactions.live.entry(producer.id).or_default()
+    }
+
+    fn join_explicitly(
+        &mut self,
+        ctx: &Ctx,
+        name: &Arc<str>,
+        producer: Identity,
+        partitions: &[(TopicId, u32)],
+    ) -> Result<Done, TransactionError> {
+        let name = own_name(ctx, name)?;
+        let topics = &self.coordinators.journal.state().topics;
+        let is_writable = |topic: &TopicId| {
+            topics.get(*topic).is_some_and(|it| it.namespace == ctx.namespace && ctx.may_topic(&it.name, Action::Write))
+        };
+        if !partitions.iter().map(|(topic, _)| topic).all(is_writable) {
+            return Err(TransactionError::NoPartition);
+        }
+        let room = self.journal().coordinator_room(ctx, WRITERS);
+        // Even a repeated join waits. Otherwise the next batch could overtake the previous transaction's end.
+        let awaits = self.join(&name, producer, partitions, (&Payer::of(ctx), &room))?;
+        self.live(producer).ender = Some(ctx.holder);
+        Ok(Done { producer, awaits })
+    }
+
+    /// Joins the partition of a batch, for the partition's owner. That shard has checked the rights.
+    pub(super) fn join_for_batch(
+        &mut self,
+        name: &Arc<str>,
+        producer: Identity,
+        partition: (TopicId, u32),
+        payer: &Payer,
+    ) -> Result<(), TransactionError> {
+        if self.journal().has_failed() {
+            return Err(TransactionError::LogFailed);
+        }
+        let name = WriterName { namespace: payer.namespace, name: name.clone() };
+        let room = self.journal().payer_room(Some(payer), WRITERS);
+        self.join(&name, producer, &[partition], (payer, &room)).map(drop)
+    }
+
+    /// Opens the transaction and joins the partitions, all or none. Returns the other shards that own one of them.
+    fn join(
+        &mut self,
+        name: &WriterName,
+        producer: Identity,
+        partitions: &[(TopicId, u32)],
+        (payer, room): (&Payer, &Room),
+    ) -> Result<Vec<ShardId>, TransactionError> {
+        let writer = self.current(name, producer)?;
+        let (journal, mut new, mut others) = (&*self.coordinators.journal, BTreeMap::new(), BTreeSet::new());
+        for (topic, index) in partitions.iter().copied() {
+            let placement = journal.state().topics.get(topic).and_then(|found| found.partitions.get(index as usize));
+            let placement = placement.ok_or(TransactionError::NoPartition)?;
+            if !self.writers().has_joined(producer.id, placement.partition) {
+                new.insert(placement.partition, Joined { shard: placement.shard, topic, index });
+            }
+            if placement.shard != journal.config().shard {
+                others.insert(placement.shard);
+            }
+        }
+        if new.is_empty() && writer.status == Status::Open {
+            return Ok(others.into_iter().collect());
+        }
+        let step = Step::Open { name: name.name.clone() };
+        let user_bytes = payer.user.as_ref().map_or(0, |user| user.len());
+        let frame_bytes = new.len() * (NOTE_AND_PAYER_BYTES + user_bytes + step_bytes(&step))
+            + (others.len() + 1) * (NOTE_BYTES + name.name.len());
+        let object = format_args!("transaction {}", name.name);
+        if self.writers().joined_count(producer.id) + new.len() > PARTITIONS_MAX || frame_bytes > FRAME_BODY_BYTES_MAX {
+            let outcome = format_args!("refused: a transaction has at most {PARTITIONS_MAX} partitions");
+            room.principal.requester().refused(object, "partitions of a transaction", outcome);
+            return Err(TransactionError::TooLarge);
+        }
+        // A transaction without partitions only commits offsets, which a full disk must still allow.
+        let has_room = if new.is_empty() { journal.has_room_for_consumers() } else { journal.has_room_for_notes() };
+        self.check_log_room(has_room)?;
+        if new.values().any(|joined| !journal.has_outbox_room(link(joined.shard))) {
+            return Err(TransactionError::Overloaded);
+        }
+        let notes: Vec<_> =
+            new.iter().map(|(id, row)| Key::Joined(producer.id, *id).note(Some(row.encode()))).collect();
+        room.check(object, notes.iter().map(|note| self.price(&note.key)).sum()).map_err(TransactionError::Full)?;
+
+        self.journal().begin_group(frame_bytes);
+        if writer.status != Status::Open {
+            self.log_writer(name, Writer { status: Status::Open, since_ms: self.now.wall_ms, ..writer });
+            self.transactions.set_deadline(producer.id, self.now.mono_us_after_ms(writer.timeout_ms.into()));
+        }
+        for note in notes {
+            let key = note.key.clone();
+            self.journal().log(Entry::Note { which: WRITERS, note });
+            self.journal().charge_note(WRITERS, &key, payer);
+        }
+        self.take_step(producer, new.into_iter(), &step);
+        self.journal().end_group();
+        Ok(others.into_iter().collect())
+    }
+
+    /// The declared memory of the note with this key.
+    fn price(&self, key: &[u8]) -> u64 {
+        Holdings::price(key, crate::coordinator::Coordinator::note_bytes(self.writers(), key, &[]))
+    }
+
+    /// Logs a step for the partitions on this shard, and one transfer for each other shard.
+    fn take_step(&mut self, producer: Identity, partitions: impl Iterator<Item = (PartitionId, Joined)>, step: &Step) {
+        let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
+        partitions.for_each(|(id, joined)| by_shard.entry(joined.shard).or_default().push(id));
+        let (now, journal) = (self.now, self.journal());
+        for (shard, partitions) in by_shard {
+            if shard == journal.config().shard {
+                journal.log_step(now, producer, &partitions, step);
+            } else {
+                journal.send_transfer(shard, &Transfer::Transaction { producer, partitions, step: step.clone() });
+            }
+        }
+    }
+
+    /// Handles [`Command::CoordinatorIn`].
+    pub(super) fn stage(
+        &mut self,
+        (ctx, ticket): (&Ctx, Ticket),
+        (writer, producer): (&InTransaction, Identity),
+        which: u8,
+        input: &Bytes,
+    ) {
+        let is_permitted = self.journal().coordinator(which).is_some_and(|machine| machine.permits(ctx, input));
+        let error = match is_permitted.then(|| self.open_for_notes(ctx, writer, producer)) {
+            None => CoordinatorError::Denied,
+            Some(Ok(())) => {
+                let (now, opened) = (self.now, self.last_lsn());
+                self.journal().coordinator_depends_on(which, opened);
+                return self.coordinators.coordinate(now, (ctx, ticket), which, input, Some(producer.id));
+            }
+            Some(Err(TransactionError::Writer(error))) => CoordinatorError::Writer(error),
+            Some(Err(TransactionError::LogFailed)) => CoordinatorError::LogFailed,
+            Some(Err(TransactionError::StorageFull)) => CoordinatorError::StorageFull,
+            // A join without partitions can only lack room.
+            Some(Err(_)) => CoordinatorError::Overloaded { retry_after_ms: crate::backpressure::DELAY_MS_MAX as u32 },
+        };
+        let after = self.last_lsn();
+        self.journal().reply_after(after, ctx.holder, ticket, Reply::Coordinated(Err(error)));
+    }
+
+    fn open_for_notes(
+        &mut self,
+        ctx: &Ctx,
+        writer: &InTransaction,
+        producer: Identity,
+    ) -> Result<(), TransactionError> {
+        let name = own_name(ctx, &writer.name)?;
+        if self.journal().has_failed() {
+            return Err(TransactionError::LogFailed);
+        }
+        if writer.joins {
+            return self.join(&name, producer, &[], (&Payer::of(ctx), &Room::default())).map(drop);
+        }
+        if self.current(&name, producer)?.status != Status::Open {
+            return Err(WriterError::NotOpen.into());
+        }
+        let (live, holder) = (self.live(producer), Some(ctx.holder));
+        let is_expected = std::mem::replace(&mut live.stager, holder) == holder || live.ender == holder;
+        if is_expected || live.is_first_transaction { Ok(()) } else { Err(WriterError::Challenged.into()) }
+    }
+
+    fn end(
+        &mut self,
+        ctx: &Ctx,
+        name: &Arc<str>,
+        producer: Identity,
+        marker: Marker,
+        bumps: bool,
+    ) -> Result<Done, TransactionError> {
+        let name = own_name(ctx, name)?;
+        let writer = self.writers().get(&name).ok_or(WriterError::Unknown)?;
+        if writer.ending(producer, marker, bumps)? == Ending::Repeats {
+            return Ok(Done { producer: writer.producer, awaits: Vec::new() });
+        }
+        let live = self.live(producer);
+        if !bumps && !live.is_first_transaction && live.ender.replace(ctx.holder) != Some(ctx.holder) {
+            return Err(WriterError::Challenged.into());
+        }
+        self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
+        Ok(Done { producer: self.conclude(&name, &writer, marker, bumps), awaits: Vec::new() })
+    }
+
+    fn abort(&mut self, ctx: &Ctx, target: &Target) -> Result<Done, TransactionError> {
+        let (name, writer) = match target {
+            Target::Name(name) => {
+                let name = match ctx.allows(Resource::Namespace, Action::Alter) {
+                    true => WriterName { namespace: ctx.namespace, name: name.clone() },
+                    false => own_name(ctx, name)?,
+                };
+                self.writers().get(&name).map(|writer| (name, writer)).ok_or(WriterError::Unknown)?
+            }
+            Target::Producer(_) if !ctx.may(Resource::Namespace, Action::Alter) => {
+                return Err(WriterError::Denied.into());
+            }
+            Target::Producer(producer) => {
+                let found = self.writers().with_id(producer.id).filter(|(name, _)| name.namespace == ctx.namespace);
+                let (name, writer) = found.ok_or(WriterError::Unknown)?;
+                if writer.previous != Some((*producer, Cause::End)) || writer.status == Status::Open {
+                    writer.check(*producer)?;
+                }
+                (name, writer)
+            }
+        };
+        let awaits = self.journal().other_shards().collect();
+        match writer.status {
+            Status::Open => self.check_log_room(self.coordinators.journal.has_room_for_consumers())?,
+            Status::Ended(Marker::Abort) => return Ok(Done { producer: writer.producer, awaits }),
+            Status::Ended(Marker::Commit) | Status::Fresh => return Err(WriterError::NotOpen.into()),
+        }
+        ctx.audit(format_args!("transaction {}", name.name), "aborted");
+        Ok(Done { producer: self.conclude(&name, &writer, Marker::Abort, true), awaits })
+    }
+
+    /// Ends the writer's transaction. Returns the identity for the next transaction.
+    fn conclude(&mut self, name: &WriterName, writer: &Writer, marker: Marker, bumps: bool) -> Identity {
+        let (marked, producer) = if bumps { self.raise(writer.producer) } else { (writer.producer, writer.producer) };
+        let previous = if bumps { Some((writer.producer, Cause::End)) } else { writer.previous };
+        let next = Writer { producer, status: Status::Ended(marker), since_ms: self.now.wall_ms, previous, ..*writer };
+        self.decide(name, writer, (marked, marker), next);
+        producer
+    }
+
+    /// Replaces a writer by `next`. The same frame ends the writer's open transaction, with markers under `marked`.
+    fn decide(&mut self, name: &WriterName, writer: &Writer, (marked, marker): (Identity, Marker), next: Writer) {
+        let (now, id, step) = (self.now, writer.producer.id, Step::End(marker));
+        let joined: Vec<_> = self.writers().joined(id).collect();
+        let removal = |partition| Entry::Note { which: WRITERS, note: Key::Joined(id, partition).note(None) };
+        let own_bytes = joined.len() * (put_bytes(&removal(PartitionId(0))) + step_bytes(&step))
+            + NOTE_BYTES * joined.len().min(self.journal().config().shard_count as usize)
+            + NOTE_AND_PAYER_BYTES
+            + name.name.len();
+        let staged = self.coordinators.end_staging(now, id, marker);
+
+        self.journal().begin_group(own_bytes + staged.frame_bytes());
+        self.log_writer(name, next);
+        self.journal().log_group(joined.iter().map(|(partition, _)| removal(*partition)).collect());
+        self.take_step(marked, joined.into_iter(), &step);
+        self.coordinators.log_staged(now, staged);
+        self.journal().end_group();
+
+        let transactions = &mut *self.transactions;
+        let live = transactions.forget(id);
+        if marker == Marker::Commit && next.producer.id == id {
+            transactions.live.insert(id, Live { stager: live.stager, ..Live::default() });
+        }
+        match (writer.status, marker) {
+            (Status::Open, Marker::Commit) => transactions.committed_count += 1,
+            (Status::Open, Marker::Abort) => transactions.aborted_count += 1,
+            (Status::Fresh | Status::Ended(_), _) => {}
+        }
+    }
+}
