@@ -59,6 +59,10 @@ contract::declare_settings! {
         "Maximum session timeout of a consumer group member (group.max.session.timeout.ms).";
     group_members_max: u64 = "kafka.group_members_max", Kind::Count { min: 1, max: 1_000_000 }, "10000", None,
         "Maximum members per consumer group. Further joins are rejected (group.max.size).";
+    consumer_heartbeat_ms: u64 = "kafka.consumer_heartbeat_ms", Kind::Time { min_ms: 10, max_ms: 60_000 }, "1s", None,
+        "Heartbeat interval of a member with group.protocol=consumer (group.consumer.heartbeat.interval.ms).";
+    consumer_session_ms: u64 = "kafka.consumer_session_ms", Kind::Time { min_ms: 100, max_ms: DAY }, "45s", None,
+        "Session timeout of a member with group.protocol=consumer (group.consumer.session.timeout.ms).";
     groups_max: u64 = "kafka.groups_max", Kind::Count { min: 1, max: 10_000_000 }, "100000", None,
         "Maximum number of consumer groups. At the limit, new groups are rejected.";
     offsets_retention_ms: u64 = "kafka.offsets_retention_ms", Kind::Time { min_ms: 1, max_ms: 3650 * DAY }, "7d", None,
@@ -179,6 +183,8 @@ pub fn group_settings(declared: &Declared) -> GroupSettings {
         session_timeout_ms_min: declared.group_session_timeout_ms_min as u32,
         session_timeout_ms_max: declared.group_session_timeout_ms_max as u32,
         members_max: declared.group_members_max as u32,
+        consumer_heartbeat_ms: declared.consumer_heartbeat_ms as u32,
+        consumer_session_ms: declared.consumer_session_ms as u32,
         groups_max: declared.groups_max as u32,
         offsets_retention_ms: declared.offsets_retention_ms,
         offsets_check_ms: declared.offsets_check_ms,
@@ -192,6 +198,10 @@ fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<st
     // A limit that follows from the machine appears as Apache Kafka's default.
     let limit = |name| values.get::<Option<u64>>(name).unwrap_or(i32::MAX as u64);
     let entries: [(&str, u64); _] = [
+        ("group.consumer.assignment.interval.ms", 0),
+        ("group.consumer.heartbeat.interval.ms", declared.consumer_heartbeat_ms),
+        ("group.consumer.max.size", declared.group_members_max),
+        ("group.consumer.session.timeout.ms", declared.consumer_session_ms),
         ("group.initial.rebalance.delay.ms", 0),
         ("group.max.session.timeout.ms", declared.group_session_timeout_ms_max),
         ("group.max.size", declared.group_members_max),

@@ -150,9 +150,8 @@ impl List {
         let mut groups: Vec<GroupSummary> = api.rows("groups", &self.protocol.parameter())?;
         groups.retain(|group| wanted.is_empty() || wanted.contains(&normal(&group.state)));
         let mut rows = Vec::new();
-        for GroupSummary { group_id, protocol, state, protocol_type } in groups {
-            let kind = type_name(&protocol);
-            rows.push(json!({ "group": group_id, "state": state, "type": kind, "protocol_type": protocol_type }));
+        for GroupSummary { group_id, group_type, state, protocol_type, .. } in groups {
+            rows.push(json!({ "group": group_id, "state": state, "type": group_type, "protocol_type": protocol_type }));
         }
         let columns =
             [(Column::Text("GROUP"), "group"), (Column::Text("STATE"), "state"), (Column::Text("TYPE"), "type")];
@@ -285,11 +284,6 @@ impl Protocol {
     }
 }
 
-/// Kafka's tools call Kafka's groups `classic`.
-fn type_name(protocol: &str) -> &str {
-    if protocol == "kafka" { "classic" } else { protocol }
-}
-
 /// Returns one row for each partition that the group has committed or that a member reads.
 fn offset_rows(api: &Api, group: &GroupAnswer) -> Result<Vec<Value>, CommandError> {
     let commits: BTreeMap<_, _> =
@@ -340,13 +334,17 @@ fn to_json(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> Value {
         "coordinator": node_id,
         "members": members.collect::<Value>(),
         "offsets": offsets,
-        "type": type_name(&group.protocol),
+        "type": group.group_type,
         "unfinished": group.unfinished,
     })
 }
 
 fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
     let mut text = format!("group        {}\nstate        {}\n", plain(&group.group_id), group.state);
+    // Only Kafka's newer kinds of groups need the line.
+    if group.group_type != "classic" && group.group_type != group.protocol {
+        text += &format!("type         {}\n", plain(&group.group_type));
+    }
     let mut protocol = vec![group.protocol_type.as_str(), group.protocol_name.as_str()];
     protocol.retain(|word| !word.is_empty());
     if !protocol.is_empty() {

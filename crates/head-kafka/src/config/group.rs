@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Group configs. They configure KIP-848 consumer groups, share groups and streams groups, which Polylog does not
-//! implement. Values are stored without effect, so that admin tools work. The ranges are Kafka's default broker limits.
+//! Group configs. The configs of streams groups are stored without effect, so that admin tools work.
+//!
+//! The ranges are Kafka's default broker limits, except that consumers may send heartbeats more often.
 
 use super::change::ConfigError;
 use super::kind::INT;
@@ -9,9 +10,24 @@ use crate::wire::ErrorCode;
 
 /// Every setting of a group, sorted by name.
 pub const TABLE: &[Definition] = &[
-    Definition::kept("consumer.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
-    Definition::kept("consumer.heartbeat.interval.ms", Some("5000"), Kind::Int(5_000, 15_000)),
-    Definition::kept("consumer.session.timeout.ms", Some("45000"), Kind::Int(45_000, 60_000)),
+    Definition::new(
+        "consumer.assignment.interval.ms",
+        Some("1000"),
+        Kind::Int(0, 15_000),
+        "Acts. The least time between two assignments. Unless set, the group assigns at once.",
+    ),
+    Definition::new(
+        "consumer.heartbeat.interval.ms",
+        Some("5000"),
+        Kind::Int(100, 15_000),
+        "Acts. Unless set, the node's kafka.consumer_heartbeat_ms applies.",
+    ),
+    Definition::new(
+        "consumer.session.timeout.ms",
+        Some("45000"),
+        Kind::Int(45_000, 60_000),
+        "Acts. Unless set, the node's kafka.consumer_session_ms applies.",
+    ),
     Definition::kept("share.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
     Definition::kept("share.auto.offset.reset", Some("latest"), Kind::OffsetReset),
     Definition::kept("share.delivery.count.limit", Some("5"), Kind::Int(2, 10)),

@@ -27,6 +27,9 @@ const DEAD: &str = "Dead";
 
 impl GroupContext<'_> {
     pub fn describe(&mut self, requester: Requester) {
+        if self.head.is_some_and(|head| head.kind == Kind::Consumer) {
+            return self.answer(requester, &Answer::Described(self.describe_consumers_as_classic()));
+        }
         // During a rebalance, no protocol is agreed.
         let protocol = if self.live.state == State::Stable { self.live.protocol_name.clone() } else { None };
         let member = |(id, member): (&Text, &Member)| DescribedMember {
@@ -40,6 +43,7 @@ impl GroupContext<'_> {
         let described = Described {
             error_code: ErrorCode::None.number(),
             state: Text::from(self.live.state.name()),
+            group_type: Text::from(Kind::Classic.name()),
             protocol_type: self.live.protocol_type.clone().unwrap_or_default(),
             protocol_name: protocol.clone().unwrap_or_default(),
             generation_id: self.live.generation,
@@ -50,7 +54,7 @@ impl GroupContext<'_> {
     }
 
     pub fn delete(&mut self, who: &Ctx, requester: Requester, name: &Text) {
-        let code = if self.live.state == State::Empty { ErrorCode::None } else { ErrorCode::NonEmptyGroup };
+        let code = if self.has_members() { ErrorCode::NonEmptyGroup } else { ErrorCode::None };
         if code == ErrorCode::None {
             let pending: Vec<Text> = self.live.pending.keys().cloned().collect();
             pending.iter().for_each(|id| self.forget_pending(id));
@@ -68,6 +72,7 @@ pub fn described_dead() -> Answer {
     Answer::Described(Described {
         error_code: ErrorCode::GroupIdNotFound.number(),
         state: Text::from(DEAD),
+        group_type: Text::EMPTY,
         protocol_type: Text::EMPTY,
         protocol_name: Text::EMPTY,
         generation_id: -1,
@@ -99,6 +104,7 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
             protocol_type: protocol_type_of(group),
             state: Text::from(state),
             group_type: Text::from(group.kind().name()),
+            member_count: i32::try_from(member_count(group)).unwrap_or(i32::MAX),
         };
         bytes += listed.group.as_str().len() + listed.protocol_type.as_str().len() + LISTED_BYTES;
         if bytes > LIST_BYTES_MAX {
@@ -111,7 +117,14 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
 }
 
 fn state_of(group: &Group) -> &'static str {
+    if let Some(consumers) = &group.consumers {
+        return consumers.state();
+    }
     group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state).name()
+}
+
+fn member_count(group: &Group) -> usize {
+    group.consumer_notes.len() + group.live.as_ref().map_or(0, |live| live.member_count())
 }
 
 fn asleep_state(group: &Group) -> State {

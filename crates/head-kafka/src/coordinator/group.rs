@@ -104,6 +104,8 @@ pub struct ActiveGroup {
     /// When the group entered `state`, in wall-clock milliseconds.
     pub since_ms: u64,
     pub generation: i32,
+    /// The group has just been a consumer group, whose members each have an older generation of their own.
+    pub has_mixed_generations: bool,
     pub protocol_type: Option<Text>,
     pub protocol_name: Option<Text>,
     pub leader: Option<Text>,
@@ -129,6 +131,7 @@ impl ActiveGroup {
             state: State::Empty,
             since_ms,
             generation: 0,
+            has_mixed_generations: false,
             protocol_type: None,
             protocol_name: None,
             leader: None,
@@ -253,6 +256,11 @@ impl ActiveGroup {
 
     pub fn holder_of(&self, instance_id: &Text) -> Option<&Text> {
         self.by_instance.get(instance_id)
+    }
+
+    /// True if a member with this generation is up to date.
+    pub fn is_current(&self, generation: i32) -> bool {
+        generation == self.generation || (self.has_mixed_generations && (1..self.generation).contains(&generation))
     }
 
     pub fn is_leader(&self, id: &Text) -> bool {
@@ -411,6 +419,7 @@ impl ActiveGroup {
     pub fn begin_generation(&mut self, now_ms: u64) {
         // Wrap to 1: clients read a negative generation as "none".
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.has_mixed_generations = false;
         self.protocol_name = self.select_protocol();
         self.subscribed = self.subscriptions();
         self.pending_sync.clear();

@@ -7,12 +7,15 @@
 //! The messages are never stored, so their layout may change freely. They identify topics by id; the verbs resolve
 //! names against the catalog.
 
+use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
+use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::Action;
 
-const FORMAT: Format = Format { version: 0, flexible: true };
+/// An embedded message of the wire travels in its newest layout.
+const FORMAT: Format = Format { version: i16::MAX, flexible: true };
 
 crate::wire::field::messages! {
     Join {
@@ -85,6 +88,13 @@ crate::wire::field::messages! {
         generation_id: i32,
         member_id: Text,
         group_instance_id: Option<Text>,
+    }
+
+    ConsumerHeartbeat {
+        /// Well-formed, and with a member id.
+        request: ConsumerGroupHeartbeatRequest,
+        client_id: Text,
+        client_host: Text,
     }
 
     /// The answer to a heartbeat or a group deletion.
@@ -215,8 +225,10 @@ crate::wire::field::messages! {
 
     Described {
         error_code: i16,
-        /// Empty, PreparingRebalance, CompletingRebalance, Stable or Dead.
+        /// Empty, PreparingRebalance, CompletingRebalance, Stable or Dead; or Assigning or Reconciling.
         state: Text,
+        /// As in [`ListedGroup`].
+        group_type: Text,
         protocol_type: Text,
         /// The chosen protocol, or empty.
         protocol_name: Text,
@@ -252,6 +264,7 @@ crate::wire::field::messages! {
         state: Text,
         /// "classic", "consumer" or "share".
         group_type: Text,
+        member_count: i32,
     }
 
     Delete {
@@ -329,6 +342,8 @@ numbered! {
         Describe(Describe) = 7,
         List(List) = 8,
         Delete(Delete) = 9,
+        ConsumerHeartbeat(ConsumerHeartbeat) = 20,
+        DescribeConsumers(Describe) = 21,
     }
 }
 
@@ -345,6 +360,8 @@ numbered! {
         Described(Described) = 7,
         Listed(Listed) = 8,
         Deleted(Done) = 9,
+        ConsumerHeartbeatDone(ConsumerGroupHeartbeatResponse) = 20,
+        DescribedConsumers(DescribedConsumerGroup) = 21,
     }
 }
 
@@ -361,6 +378,9 @@ impl Ask {
             Ok(5 | 7) => Action::Describe,
             // DeleteOffsets, Delete.
             Ok(6 | 9) => Action::Delete,
+            // ConsumerHeartbeat, DescribeConsumers.
+            Ok(20) => Action::Read,
+            Ok(21) => Action::Describe,
             // List filters its answer instead.
             Ok(8) => return true,
             _ => return false,
@@ -370,13 +390,22 @@ impl Ask {
 
     /// Whether an encoded request leaves the persistent state unchanged.
     pub fn only_reads(bytes: &Bytes) -> bool {
-        // Heartbeat, FetchOffsets, Describe, List.
-        matches!(bytes.first(), Some(2 | 5 | 7 | 8))
+        // A member's heartbeat writes only when partitions move, and its repetition writes nothing.
+        let stays = || match Ask::decode(bytes.clone()) {
+            Ok(Ask::ConsumerHeartbeat(ConsumerHeartbeat { request, .. })) => {
+                let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+                let describes = request.rack_id.is_some() || request.server_assignor.is_some();
+                request.member_epoch > 0 && request.rebalance_timeout_ms < 0 && !subscribes && !describes
+            }
+            _ => false,
+        };
+        // 2 is Heartbeat.
+        Ask::is_query(bytes) || bytes.first() == Some(&2) || stays()
     }
 
-    /// True for FetchOffsets, Describe and List, which change not even a timer.
+    /// True for FetchOffsets, List and the descriptions, which change not even a timer.
     pub fn is_query(bytes: &Bytes) -> bool {
-        matches!(bytes.first(), Some(5 | 7 | 8))
+        matches!(bytes.first(), Some(5 | 7 | 8 | 21))
     }
 }
 

@@ -12,6 +12,7 @@
 //! offsets   commit, fetch, expiry                administer    describe, list, delete
 //! timers    the deadline queue                   subscription  a member's topics
 //! kind      classic, consumer or share           topics        the cell's catalog
+//! consumer  the groups of KIP-848                assignors     their target assignments
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -24,7 +25,9 @@
 //! 3. A closed connection changes nothing: its members stay until their sessions expire.
 
 mod administer;
+mod assignors;
 pub mod configs;
+mod consumer;
 mod group;
 mod kind;
 pub mod messages;
@@ -44,9 +47,16 @@ mod tests;
 pub use configs::{CONFIGS, Configs};
 pub use settings::GroupSettings;
 
+pub(crate) use assignors::Assignor;
+pub(crate) use consumer::patterns::TopicPattern;
+pub(crate) use consumer::state::{JOINS, SUSPENDS};
+
+use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
+use crate::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use configs::GroupConfigs;
+use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
@@ -55,7 +65,8 @@ use kernel::transaction::{Marker, STAGED_BYTES_MAX};
 use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
-    Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
+    Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left,
+    LeftMember, Sync,
 };
 use model::{HolderId, Now, Offset, ProducerId, Ticket, TopicId};
 use notes::GroupName;
@@ -78,8 +89,8 @@ const GROUP_BYTES_MIN: u64 = COPIES * stored::OFFSET_BYTES as u64;
 /// immediately.
 const DEADLINES_PER_SLICE: usize = 1_000;
 const GROUPS_PER_SLICE: usize = 1_000;
-/// A slice of deadlines ends at this many notes. Each note records a newly empty group, so it is small.
-const NOTES_PER_SLICE: usize = 1_000;
+/// A slice of deadlines ends once its notes exceed this size. The last deadline may convert a whole group.
+const SLICE_NOTES_BYTES_MAX: usize = 256 * 1024;
 /// An expiry slice ends once its tombstones exceed this size. The last group may add up to one group's limit.
 const CHECK_NOTES_BYTES_MAX: usize = 1024 * 1024;
 
@@ -127,7 +138,18 @@ impl Groups {
         }
         while let Some(number) = self.asleep.pop_first() {
             self.wake(now, number);
+            self.wake_consumers(now, number);
             self.settle(number);
+        }
+    }
+
+    /// Builds a restored consumer group, and starts its members' timers.
+    fn wake_consumers(&mut self, now: Now, number: u64) {
+        if let Some(group) = self.stored.get_mut(number)
+            && let Some(head) = group.head.filter(|_| group.consumers.is_none() && !group.consumer_notes.is_empty())
+        {
+            group.consumers = Some(Box::new(ConsumerGroup::restore(&group.name, head.epoch, &group.consumer_notes)));
+            self.turn(now, number, &mut Decision::default(), |turn| turn.wake_consumers());
         }
     }
 
@@ -165,6 +187,7 @@ impl Groups {
                 name: &group.name,
                 live,
                 head: group.head,
+                consumers: &mut group.consumers,
                 topics: &self.topics,
                 configs: &self.configs,
                 offsets: &group.offsets,
@@ -191,7 +214,7 @@ impl Groups {
         self.wake(now, number);
         self.turn(now, number, out, act);
         if let Some(group) = self.stored.get_mut(number) {
-            let bytes = group.live.as_ref().map_or(0, |live| live.bytes());
+            let bytes = group.live_bytes();
             if std::mem::replace(&mut group.charged_live_bytes, bytes) != bytes {
                 out.volatile_bytes.insert(notes::Key::Group(group.name.clone()).encode(), bytes as u64 * COPIES);
             }
@@ -221,6 +244,8 @@ impl Groups {
                 Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
                 None => answer(out, requester, &administer::described_dead()),
             },
+            Ask::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(now, who, requester, &heartbeat, out),
+            Ask::DescribeConsumers(describe) => self.describe_consumers(now, &name(&describe.group), requester, out),
             Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
             Ask::Delete(delete) => match self.stored.number(&name(&delete.group)) {
                 Some(number) => self.visit(now, number, out, |turn| turn.delete(who, requester, &delete.group)),
@@ -323,6 +348,52 @@ impl Groups {
             Err(code) => Left { error_code: code.number(), members: Vec::new() },
         };
         answer(out, requester, &Answer::Left(left));
+    }
+
+    fn consumer_heartbeat(
+        &mut self,
+        now: Now,
+        who: &Ctx,
+        requester: Requester,
+        heartbeat: &ConsumerHeartbeat,
+        out: &mut Decision,
+    ) {
+        let name = GroupName { namespace: who.namespace, group: heartbeat.request.group_id.clone() };
+        let number = match heartbeat.request.member_epoch {
+            JOINS => self.make(&name, Kind::Consumer),
+            // A member that has outlived its group joins again. Apache Kafka's GROUP_ID_NOT_FOUND would end the client.
+            _ if self.stored.number(&name).is_none() => Err(ErrorCode::UnknownMemberId),
+            _ => self.known(&name, ErrorCode::GroupIdNotFound),
+        };
+        match number {
+            Ok(number) => self.visit(now, number, out, |turn| turn.consumer_heartbeat(who, requester, heartbeat)),
+            Err(code) => {
+                let message = (code == ErrorCode::GroupIdNotFound).then(|| self.not_a_consumer_group(&name));
+                let refused = ConsumerGroupHeartbeatResponse::refused(code, message);
+                answer(out, requester, &Answer::ConsumerHeartbeatDone(refused));
+            }
+        }
+    }
+
+    fn describe_consumers(&mut self, now: Now, name: &GroupName, requester: Requester, out: &mut Decision) {
+        let is_consumer = |number: &u64| self.stored.get(*number).is_some_and(|of| of.kind() == Kind::Consumer);
+        if let Some(number) = self.stored.number(name).filter(is_consumer) {
+            let describe = |turn: &mut GroupContext<'_>| {
+                turn.answer(requester, &Answer::DescribedConsumers(turn.describe_consumers()));
+            };
+            return self.visit(now, number, out, describe);
+        }
+        let (code, message) = match name.group.is_empty() {
+            true => (ErrorCode::InvalidGroupId, None),
+            false => (ErrorCode::GroupIdNotFound, Some(self.not_a_consumer_group(name))),
+        };
+        let refused = DescribedConsumerGroup::blank(name.group.clone(), code, message);
+        answer(out, requester, &Answer::DescribedConsumers(refused));
+    }
+
+    fn not_a_consumer_group(&self, name: &GroupName) -> Text {
+        let why = if self.stored.number(name).is_some() { "is not a consumer group" } else { "not found" };
+        Text::from(format!("Group {:.255} {why}.", name.group))
     }
 
     fn commit(&mut self, now: Now, name: &GroupName, requester: Requester, commit: &Commit, out: &mut Decision) {
@@ -437,8 +508,12 @@ impl Coordinator for Groups {
     fn handle_timeout(&mut self, now: Now) -> Decision {
         self.wake_up(now);
         let mut out = Decision::default();
+        let (mut counted, mut note_bytes) = (0, 0);
         for _ in 0..DEADLINES_PER_SLICE {
-            if out.notes.len() >= NOTES_PER_SLICE {
+            let size = |note: &Note| notes::removal_bytes(note) + note.value.as_ref().map_or(0, Bytes::len);
+            note_bytes += out.notes[counted..].iter().map(size).sum::<usize>();
+            counted = out.notes.len();
+            if note_bytes > SLICE_NOTES_BYTES_MAX {
                 break;
             }
             match self.timers.take(now.mono_us) {
@@ -456,6 +531,10 @@ impl Coordinator for Groups {
                 }
                 Some(Timer::Join { group }) => self.visit(now, group, &mut out, |turn| turn.expire_join()),
                 Some(Timer::Sync { group }) => self.visit(now, group, &mut out, |turn| turn.expire_sync()),
+                Some(Timer::Rebalance { group, member }) => {
+                    let timer = Timer::Rebalance { group, member: member.clone() };
+                    self.visit(now, group, &mut out, |turn| turn.expire_consumer(&member, timer));
+                }
                 Some(Timer::Session { group, member }) => {
                     self.visit(now, group, &mut out, |turn| turn.expire_session(&member));
                 }

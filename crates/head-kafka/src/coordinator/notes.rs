@@ -11,6 +11,7 @@
 //! offset  2 u8 | namespace u64 | topic id 16 B | partition i32 | group id, to the end
 //! topic   3 u8 | topic id 16 B
 //! kind    8 u8 | namespace u64 | group id, to the end
+//! member  9 u8 | namespace u64 | member id text | group id, to the end; `consumer/note.rs` has the value
 //! ```
 //! Values, version 0:
 //! ```text
@@ -27,6 +28,7 @@
 //!
 //! A start refuses the notes of a later version, and `stored.rs` preserves other unreadable notes.
 
+use super::consumer::note::ConsumerNote;
 use crate::wire::{Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::coordinator::Note;
@@ -36,6 +38,7 @@ const GROUP: u8 = 1;
 const OFFSET: u8 = 2;
 const TOPIC: u8 = 3;
 const KIND: u8 = 8;
+const CONSUMER: u8 = 9;
 
 const VERSION: i16 = 0;
 
@@ -56,6 +59,7 @@ pub enum Key {
     Offset { name: GroupName, topic: TopicId, partition: i32 },
     Topic(TopicId),
     Kind(GroupName),
+    Consumer { name: GroupName, member: Text },
 }
 
 crate::wire::field::messages! {
@@ -113,6 +117,14 @@ impl Key {
                 key.put_i32(*partition);
                 key.put_slice(name.group.as_str().as_bytes());
             }
+            Key::Consumer { name, member } => {
+                let mut id = Writer::body();
+                member.write(&mut id, format(VERSION));
+                key.put_u8(CONSUMER);
+                key.put_u64(name.namespace.0);
+                key.put_slice(&id.into_bytes());
+                key.put_slice(name.group.as_str().as_bytes());
+            }
             Key::Topic(topic) => {
                 key.put_u8(TOPIC);
                 key.put_slice(&topic.0);
@@ -129,6 +141,10 @@ impl Key {
         match reader.i8()? as u8 {
             GROUP => Ok(Key::Group(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
             KIND => Ok(Key::Kind(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
+            CONSUMER => {
+                let (namespace, member) = (namespace(reader)?, Text::read(reader, format(VERSION))?);
+                Ok(Key::Consumer { name: GroupName { namespace, group: rest(reader)? }, member })
+            }
             OFFSET => {
                 let namespace = namespace(reader)?;
                 let (topic, partition) = (topic(reader)?, reader.i32()?);
@@ -181,7 +197,7 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
 
 /// False if the key's kind or the value's version comes from a later version.
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
-    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND)))
+    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND | CONSUMER)))
         && value.is_none_or(|value| value.starts_with(&VERSION.to_be_bytes()))
 }
 
@@ -198,6 +214,11 @@ pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
         Key::Offset { name, topic, partition } => {
             let note: OffsetNote = decode(value).ok()?;
             Some(format!("group {:?}: topic {topic} partition {partition} committed {}", name.group, note.offset))
+        }
+        Key::Consumer { name, member } => {
+            let note: ConsumerNote = decode(value).ok()?;
+            let count: usize = note.assigned.iter().map(|topic| topic.partitions.len()).sum();
+            Some(format!("group {:?}: member {member:?}, epoch {}, partitions: {count}", name.group, note.epoch))
         }
         Key::Kind(name) => {
             let note: KindNote = decode(value).ok()?;

@@ -9,6 +9,7 @@
 //! 2. A commit is atomic: all its notes are in one frame.
 //! 3. One decision can always delete a group, because the tombstones of all its offsets fit one frame.
 
+use super::consumer::present::check_fetch;
 use super::group::{Requester, State};
 use super::kind::Kind;
 use super::messages::{
@@ -51,7 +52,11 @@ impl GroupContext<'_> {
         self.answer(requester, &done);
     }
 
-    fn check_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
+    /// Checks the member id, the instance id, and the generation or member epoch of a commit, for every kind of group.
+    pub fn check_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
+        if let Some(group) = &self.consumers {
+            return group.check_commit(commit);
+        }
         let is_empty = self.live.state == State::Empty;
         if commit.generation_id < 0 && is_empty {
             // The caller assigns partitions manually or is an admin client.
@@ -59,7 +64,7 @@ impl GroupContext<'_> {
         }
         if commit.generation_id >= 0 || commit.member_id != Text::EMPTY || commit.group_instance_id.is_some() {
             self.check_member(&commit.member_id, commit.group_instance_id.as_ref())?;
-            if commit.generation_id != self.live.generation {
+            if !self.live.is_current(commit.generation_id) {
                 return Err(ErrorCode::IllegalGeneration);
             }
         } else if !is_empty {
@@ -135,7 +140,7 @@ impl GroupContext<'_> {
             let mut topics = Vec::with_capacity(delete.topics.len());
             let mut gone = BTreeSet::new();
             for topic in &delete.topics {
-                let is_subscribed = self.live.is_subscribed(&topic.name);
+                let is_subscribed = self.is_subscribed(TopicId(topic.topic_id), &topic.name);
                 let code = if is_subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
                 let partitions = topic.partitions.iter().map(|partition| {
                     if !is_subscribed {
@@ -158,6 +163,10 @@ impl GroupContext<'_> {
         self.answer(requester, &Answer::DeletedOffsets(done));
     }
 
+    fn is_subscribed(&self, id: TopicId, name: &Text) -> bool {
+        self.consumers.as_ref().map_or_else(|| self.live.is_subscribed(name), |group| group.is_subscribed(id, name))
+    }
+
     pub fn remove_offset(&mut self, topic: TopicId, partition: i32) {
         let key = Key::Offset { name: self.name.clone(), topic, partition }.encode();
         self.out.notes.push(Note { key, value: None });
@@ -169,6 +178,8 @@ impl GroupContext<'_> {
             return;
         }
         let since_ms = match (self.live.state, &self.live.protocol_type) {
+            _ if self.consumers.is_some() => None,
+            _ if self.head.is_some() => self.head.map(|head| head.since_ms),
             // The group never had members, so each offset ages from its commit.
             (State::Empty, None) => None,
             (State::Empty, Some(_)) => Some(self.live.since_ms),
@@ -177,8 +188,8 @@ impl GroupContext<'_> {
         };
         let is_old = |from_ms: u64| self.now.wall_ms.saturating_sub(from_ms) >= self.settings.offsets_retention_ms;
         let is_read = |topic: &TopicId| match self.topic_names.get(topic) {
-            Some(name) => self.live.is_subscribed(name),
-            None => self.live.state != State::Empty,
+            Some(name) => self.is_subscribed(*topic, name),
+            None => self.has_members(),
         };
         let expired: Vec<(TopicId, i32)> = self
             .offsets
@@ -188,7 +199,7 @@ impl GroupContext<'_> {
             .collect();
         let is_nothing_left = expired.len() == self.offsets.len();
         expired.into_iter().for_each(|(topic, partition)| self.remove_offset(topic, partition));
-        if is_nothing_left && self.live.state == State::Empty && self.live.pending.is_empty() {
+        if is_nothing_left && !self.has_members() && self.live.pending.is_empty() {
             self.forget_group();
         }
     }
@@ -221,6 +232,11 @@ fn metadata_bytes<'a>(offsets: impl Iterator<Item = &'a Committed>) -> usize {
 
 /// OffsetFetch. A missing group has no offsets. The classic protocol does not check the caller's membership.
 pub fn fetch(group: Option<&Group>, fetch: &FetchOffsets) -> Answer {
+    if let Some(group) = group.filter(|group| group.kind() == Kind::Consumer)
+        && let Err(code) = check_fetch(group.consumers.as_deref(), fetch)
+    {
+        return Answer::FetchedOffsets(FetchedOffsets { error_code: code.number(), topics: Vec::new() });
+    }
     let of_partition = |partition: i32, committed: Option<&Committed>| OffsetOfPartition {
         partition,
         offset: committed.map_or(-1, |committed| committed.offset),

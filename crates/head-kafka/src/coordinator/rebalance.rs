@@ -11,6 +11,7 @@
 //! 3. A rejected request changes nothing, except that a full group evicts the rejected member, as in Kafka.
 
 use super::configs::GroupConfigs;
+use super::consumer::state::ConsumerGroup;
 use super::group::{ActiveGroup, Member, Protocols, Rejoin, Requester, State, protocol_bytes};
 use super::kind::Head;
 use super::messages::{
@@ -44,6 +45,8 @@ pub struct GroupContext<'a> {
     pub live: &'a mut ActiveGroup,
     /// `None` for a classic group. `live` has no members otherwise.
     pub head: Option<Head>,
+    /// The members of a consumer group.
+    pub consumers: &'a mut Option<Box<ConsumerGroup>>,
     pub topics: &'a Topics,
     pub configs: &'a GroupConfigs,
     /// The group's committed offsets.
@@ -95,9 +98,40 @@ impl GroupContext<'_> {
 
     /// JoinGroup.
     pub fn join(&mut self, requester: Requester, join: &Join) {
-        if let Err((member_id, code)) = self.try_join(requester, join) {
-            self.answer(requester, &refused_join(member_id, code));
+        if let Some(joined) = self.join_consumers(join) {
+            return self.answer(requester, &Answer::Joined(joined));
         }
+        // An empty consumer group becomes classic, unless the join fails.
+        let converted = self.head.map(|head| self.empty_classic_group(head.epoch));
+        if let Some(note) = &converted {
+            *self.live = ActiveGroup::restore(note.clone());
+        }
+        match (self.try_join(requester, join), converted) {
+            (Err((member_id, code)), _) => self.answer(requester, &refused_join(member_id, code)),
+            (Ok(()), Some(note)) => self.adopt_classic_group(&note),
+            (Ok(()), None) => {}
+        }
+    }
+
+    /// Ends the classic group, whose members go on in a consumer group. Waiting members are told to join again.
+    pub fn dissolve(&mut self) {
+        for id in self.live.ids() {
+            if let Some(requester) = self.live.take_join(&id) {
+                self.answer(requester, &refused_join(id.clone(), ErrorCode::RebalanceInProgress));
+            }
+            self.answer_sync(&id, &refused_sync(ErrorCode::RebalanceInProgress));
+            self.forget_member(&id);
+        }
+        let pending: Vec<Text> = self.live.pending.keys().cloned().collect();
+        pending.iter().for_each(|id| self.forget_pending(id));
+        self.timers.cancel(&mut self.live.join_alarm, Timer::Join { group: self.number });
+        self.timers.cancel(&mut self.live.sync_alarm, Timer::Sync { group: self.number });
+        *self.live = ActiveGroup::new(self.now.wall_ms);
+    }
+
+    /// True if the group has members, of whichever protocol.
+    pub fn has_members(&self) -> bool {
+        self.live.state != State::Empty || self.consumers.is_some()
     }
 
     fn try_join(&mut self, requester: Requester, join: &Join) -> Result<(), JoinError> {
@@ -303,7 +337,8 @@ impl GroupContext<'_> {
         }
     }
 
-    fn prepare(&mut self) {
+    /// Starts a rebalance.
+    pub fn prepare(&mut self) {
         if self.live.state == State::CompletingRebalance {
             for id in self.live.ids() {
                 self.live.assign(&id, Bytes::new());
@@ -392,7 +427,9 @@ impl GroupContext<'_> {
 
     /// SyncGroup.
     pub fn sync(&mut self, requester: Requester, sync: &Sync) {
-        if let Err(code) = self.try_sync(requester, sync) {
+        if let Some(synced) = self.sync_consumers(sync) {
+            self.answer(requester, &Answer::Synced(synced));
+        } else if let Err(code) = self.try_sync(requester, sync) {
             self.answer(requester, &refused_sync(code));
         }
     }
@@ -401,8 +438,12 @@ impl GroupContext<'_> {
         let id = &sync.member_id;
         self.check_member(id, sync.group_instance_id.as_ref())?;
         let differs = |given: &Option<Text>, ours: &Option<Text>| given.is_some() && given != ours;
-        if sync.generation_id != self.live.generation {
+        if !self.live.is_current(sync.generation_id) {
             return Err(ErrorCode::IllegalGeneration);
+        }
+        if self.live.has_mixed_generations {
+            // Each member may have been given a protocol of its own, too.
+            return Err(ErrorCode::RebalanceInProgress);
         }
         if differs(&sync.protocol_type, &self.live.protocol_type)
             || differs(&sync.protocol_name, &self.live.protocol_name)
@@ -494,10 +535,13 @@ impl GroupContext<'_> {
 
     /// Heartbeat.
     pub fn heartbeat(&mut self, requester: Requester, heartbeat: &Heartbeat) {
+        if let Some(code) = self.heartbeat_consumers(heartbeat) {
+            return self.answer(requester, &Answer::HeartbeatDone(Done { error_code: code.number() }));
+        }
         let id = &heartbeat.member_id;
         let code = match self.check_member(id, heartbeat.group_instance_id.as_ref()) {
             Err(code) => code,
-            Ok(()) if heartbeat.generation_id != self.live.generation => ErrorCode::IllegalGeneration,
+            Ok(()) if !self.live.is_current(heartbeat.generation_id) => ErrorCode::IllegalGeneration,
             Ok(()) => {
                 self.renew_session(id);
                 match self.live.state {
@@ -511,20 +555,20 @@ impl GroupContext<'_> {
 
     /// LeaveGroup: removes each member separately, then rebalances once.
     pub fn leave(&mut self, requester: Requester, leave: &Leave) {
-        let mut members = Vec::with_capacity(leave.members.len());
-        let mut one_left = false;
-        for leaving in &leave.members {
-            let code = self.leave_one(leaving).err().unwrap_or(ErrorCode::None);
-            one_left |= code == ErrorCode::None;
-            members.push(LeftMember {
-                member_id: leaving.member_id.clone(),
-                group_instance_id: leaving.group_instance_id.clone(),
-                error_code: code.number(),
-            });
-        }
-        if one_left && self.live.state != State::Empty {
-            self.rebalance();
-        }
+        let codes = self.leave_consumers(&leave.members).unwrap_or_else(|| {
+            let codes = leave.members.iter().map(|leaving| self.leave_one(leaving).err().unwrap_or(ErrorCode::None));
+            let codes: Vec<ErrorCode> = codes.collect();
+            if codes.contains(&ErrorCode::None) && self.live.state != State::Empty {
+                self.rebalance();
+            }
+            codes
+        });
+        let members = leave.members.iter().zip(codes).map(|(leaving, code)| LeftMember {
+            member_id: leaving.member_id.clone(),
+            group_instance_id: leaving.group_instance_id.clone(),
+            error_code: code.number(),
+        });
+        let members = members.collect();
         self.answer(requester, &Answer::Left(Left { error_code: ErrorCode::None.number(), members }));
     }
 
@@ -585,6 +629,9 @@ impl GroupContext<'_> {
     /// Handles the session timer of a member or pending member.
     pub fn expire_session(&mut self, id: &Text) {
         let timer = self.session_timer(id);
+        if self.consumers.is_some() {
+            return self.expire_consumer(id, timer);
+        }
         let Some(alarm) = self.live.session_mut(id) else { return };
         if !self.timers.is_due(alarm, timer, self.now.mono_us) {
             return;

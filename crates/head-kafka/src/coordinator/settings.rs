@@ -13,6 +13,12 @@ pub struct GroupSettings {
     pub session_timeout_ms_max: u32,
     /// `group.max.size`: members per group (81).
     pub members_max: u32,
+    /// `group.consumer.heartbeat.interval.ms` and `group.consumer.session.timeout.ms`, unless a group has its own. An
+    /// owner hears of a revocation in its next heartbeat, so the interval is below Kafka's 5 s.
+    pub consumer_heartbeat_ms: u32,
+    pub consumer_session_ms: u32,
+    /// Assigned partitions of a group of KIP-848. Further partitions stay unassigned, and the log says so.
+    pub consumer_partitions_max: u32,
     /// `offsets.retention.minutes`: a group's offsets expire after the group has been empty this long.
     pub offsets_retention_ms: u64,
     /// `offsets.retention.check.interval.ms`.
@@ -44,6 +50,10 @@ impl Default for GroupSettings {
             session_timeout_ms_min: 1_000,
             session_timeout_ms_max: 1_800_000,
             members_max: 10_000,
+            consumer_heartbeat_ms: 1_000,
+            consumer_session_ms: 45_000,
+            // A member reports its partitions in one request, which holds 200,000 topics and partitions.
+            consumer_partitions_max: 100_000,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             offsets_check_ms: 600_000,
             offset_metadata_bytes_max: 4096,

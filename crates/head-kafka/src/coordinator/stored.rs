@@ -8,6 +8,8 @@
 //! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable notes from a later version.
 //! 2. Deleting a topic deletes its offsets and its name.
 
+use super::consumer::note::ConsumerNote;
+use super::consumer::state::ConsumerGroup;
 use super::group::ActiveGroup;
 use super::kind::{Head, Kind};
 use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
@@ -66,6 +68,11 @@ pub struct Group {
     pub stored: Option<StoredGroup>,
     /// `None` for a classic group.
     pub head: Option<Head>,
+    /// The notes of a consumer group's members, and their memory.
+    pub consumer_notes: BTreeMap<Text, Bytes>,
+    consumer_note_bytes: usize,
+    /// `None` unless this is a consumer group with members.
+    pub consumers: Option<Box<ConsumerGroup>>,
     pub offsets: BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
     /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
@@ -84,12 +91,33 @@ impl Group {
     }
 
     fn has_no_state(&self) -> bool {
-        self.stored.is_none() && self.head.is_none() && self.offsets.is_empty() && self.live.is_none() && !self.lingers
+        self.stored.is_none()
+            && self.head.is_none()
+            && self.consumer_notes.is_empty()
+            && self.consumers.is_none()
+            && self.offsets.is_empty()
+            && self.live.is_none()
+            && !self.lingers
     }
 
     fn bytes(&self) -> usize {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.value.len());
-        stored + self.offset_bytes + self.live.as_ref().map_or(0, |live| live.bytes())
+        stored + self.offset_bytes + self.consumer_note_bytes + self.live_bytes()
+    }
+
+    /// The memory of the volatile half.
+    pub fn live_bytes(&self) -> usize {
+        self.live.as_ref().map_or(0, |live| live.bytes()) + self.consumers.as_ref().map_or(0, |group| group.bytes())
+    }
+
+    fn put_consumer(&mut self, member: Text, value: Option<&Bytes>) {
+        self.consumer_note_bytes += value.map_or(0, Bytes::len);
+        let before = match value {
+            // Copy the value: a slice could pin a frame of megabytes.
+            Some(value) => self.consumer_notes.insert(member, Bytes::copy_from_slice(value)),
+            None => self.consumer_notes.remove(&member),
+        };
+        self.consumer_note_bytes -= before.as_ref().map_or(0, Bytes::len);
     }
 
     fn put_offset(&mut self, topic: TopicId, partition: i32, committed: Option<Committed>) {
@@ -172,6 +200,9 @@ impl Stored {
             name,
             stored: None,
             head: None,
+            consumer_notes: BTreeMap::new(),
+            consumer_note_bytes: 0,
+            consumers: None,
             offsets: BTreeMap::new(),
             offset_bytes: 0,
             lingers: false,
@@ -233,6 +264,17 @@ impl Stored {
                 }
                 self.settle(number);
                 committed.map(|_| None)
+            }
+            Key::Consumer { name, member } => {
+                let read = note.value.clone().map(notes::decode::<ConsumerNote>).transpose();
+                let number = self.make(&name);
+                let mut asleep = None;
+                if let Some(group) = self.groups.get_mut(&number) {
+                    group.put_consumer(member, note.value.as_ref().filter(|_| read.is_ok()));
+                    asleep = (note.value.is_some() && group.consumers.is_none()).then_some(number);
+                }
+                self.settle(number);
+                read.map(|_| asleep)
             }
             Key::Kind(name) => {
                 let head = note.value.as_ref().map(Head::read).transpose();
@@ -301,6 +343,10 @@ impl Stored {
                 let group = self.number(&name).and_then(|number| self.get(number));
                 group.and_then(|group| group.head?.note(&name).value)
             }
+            Key::Consumer { name, member } => {
+                let group = self.number(&name).and_then(|number| self.get(number));
+                group.and_then(|group| group.consumer_notes.get(&member).cloned())
+            }
             Key::Offset { .. } if planted(Bug::OffsetsLeftOutOfCheckpoint) => None,
             Key::Offset { name, topic, partition } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
@@ -320,6 +366,10 @@ impl Stored {
             }
             if let Some(head) = &group.head {
                 emit(head.note(&group.name));
+            }
+            for (member, value) in &group.consumer_notes {
+                let key = Key::Consumer { name: group.name.clone(), member: member.clone() }.encode();
+                emit(Note { key, value: Some(value.clone()) });
             }
             if planted(Bug::OffsetsLeftOutOfCheckpoint) {
                 continue;

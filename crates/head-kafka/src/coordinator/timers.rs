@@ -21,6 +21,8 @@ pub enum Timer {
     Sync { group: u64 },
     /// The session timeout of a member or pending member.
     Session { group: u64, member: Text },
+    /// The timeout for a member of a consumer group to revoke partitions.
+    Rebalance { group: u64, member: Text },
 }
 
 /// A deadline that is cheap to postpone.
@@ -28,6 +30,12 @@ pub enum Timer {
 pub struct Alarm {
     due_us: Option<u64>,
     queued_us: Option<u64>,
+}
+
+impl Alarm {
+    pub fn is_set(&self) -> bool {
+        self.due_us.is_some()
+    }
 }
 
 /// Queued timers, earliest first.

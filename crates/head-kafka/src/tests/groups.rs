@@ -638,6 +638,7 @@ fn an_answer_about_many_groups_stops_growing() {
     let described = Answer::Described(Described {
         error_code: 0,
         state: Text::from("Stable"),
+        group_type: Text::from("classic"),
         protocol_type: Text::EMPTY,
         protocol_name: Text::EMPTY,
         generation_id: 1,

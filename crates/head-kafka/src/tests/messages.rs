@@ -155,6 +155,8 @@ mod agree {
         describe_quorum: DescribeQuorum, DescribeQuorumRequest, DescribeQuorumResponse;
         describe_cluster: DescribeCluster, DescribeClusterRequest, DescribeClusterResponse;
         describe_producers: DescribeProducers, DescribeProducersRequest, DescribeProducersResponse;
+        consumer_group_heartbeat: ConsumerGroupHeartbeat, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse;
+        consumer_group_describe: ConsumerGroupDescribe, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse;
         update_features: UpdateFeatures, UpdateFeaturesRequest, UpdateFeaturesResponse;
         list_config_resources: ListConfigResources, ListConfigResourcesRequest, ListConfigResourcesResponse;
         describe_topic_partitions:
@@ -303,6 +305,8 @@ fn header_versions_agree() {
     check::<oracle::DescribeQuorumRequest>(ApiKey::DescribeQuorum);
     check::<oracle::DescribeClusterRequest>(ApiKey::DescribeCluster);
     check::<oracle::DescribeProducersRequest>(ApiKey::DescribeProducers);
+    check::<oracle::ConsumerGroupHeartbeatRequest>(ApiKey::ConsumerGroupHeartbeat);
+    check::<oracle::ConsumerGroupDescribeRequest>(ApiKey::ConsumerGroupDescribe);
     check::<oracle::UpdateFeaturesRequest>(ApiKey::UpdateFeatures);
     check::<oracle::ListConfigResourcesRequest>(ApiKey::ListConfigResources);
     check::<oracle::DescribeTopicPartitionsRequest>(ApiKey::DescribeTopicPartitions);

@@ -6,6 +6,7 @@ mod any_bytes;
 mod client;
 mod cluster;
 mod configs;
+mod consumer_groups;
 mod conversations;
 mod fetch;
 mod groups;

@@ -64,11 +64,11 @@ no named loggers and collects no client metrics, so altering `BROKER_LOGGER` fai
 const GROUPS: &str = "
 ## Groups
 
-These configs belong to group types that Polylog does not implement. Polylog stores and lists the values
-(`DYNAMIC_GROUP_CONFIG`), so that admin tools work.
+A group keeps its configs (`DYNAMIC_GROUP_CONFIG`) whether or not the group exists. The defaults are Apache Kafka's.
+Polylog has no streams groups, and only stores their configs.
 
-| name | default | valid values |
-|---|---|---|
+| name | default | valid values | effect |
+|---|---|---|---|
 ";
 
 fn code(value: Option<&str>) -> String {
@@ -109,7 +109,7 @@ fn page() -> String {
     page += BROKER_REST;
     page += GROUPS;
     for definition in group::TABLE {
-        writeln!(page, "{} |", row(definition)).unwrap();
+        writeln!(page, "{} | {} |", row(definition), definition.does).unwrap();
     }
     page
 }

@@ -59,6 +59,11 @@ fn exactly_the_supported_versions_are_announced() {
             (21, 0, 2),
             (22, 0, 5),
             (23, 2, 4),
+            (24, 0, 3),
+            (25, 0, 4),
+            (26, 0, 5),
+            (27, 1, 2),
+            (28, 0, 5),
             (29, 1, 3),
             (30, 1, 3),
             (31, 1, 3),
@@ -79,13 +84,17 @@ fn exactly_the_supported_versions_are_announced() {
             (50, 0, 0),
             (51, 0, 0),
             (55, 0, 2),
+            (57, 0, 2),
             (60, 0, 2),
             (61, 0, 0),
+            (65, 0, 0),
+            (66, 0, 2),
+            (68, 0, 1),
+            (69, 0, 1),
             (74, 0, 1),
             (75, 0, 0),
         ];
         assert_eq!(ranges, expected, "version {version}");
-        assert!(answer.supported_features.is_empty() && answer.finalized_features.is_empty());
     }
 }
 

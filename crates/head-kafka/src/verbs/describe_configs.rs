@@ -159,7 +159,7 @@ impl Running {
             BROKER_LOGGER if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Broker id must not be empty."),
             BROKER_LOGGER => is_this_broker(cx, name).map(|()| Vec::new()),
             GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
-            GROUP => Ok(writer.group(given.groups.get(&resource.resource_name))),
+            GROUP => Ok(writer.group(cx, given.groups.get(&resource.resource_name))),
             CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics."),
             other => refuse(ErrorCode::InvalidRequest, &format!("Unexpected resource type {other}.")),
         }
@@ -244,12 +244,16 @@ impl Rows<'_> {
         wanted.map(row).collect()
     }
 
-    fn group(&self, given: Option<&Values>) -> Vec<DescribeConfigsResourceResult> {
+    fn group(&self, cx: &Cx<'_>, given: Option<&Values>) -> Vec<DescribeConfigsResourceResult> {
         let wanted = group::TABLE.iter().filter(|definition| self.wants(definition.name));
         let row = |definition: &Definition| {
             let name = definition.name;
             let mut values = Vec::new();
             values.extend(given.and_then(|given| given.get(name)).map(|value| (name, value.clone(), Source::Group)));
+            // A node setting counts only where it departs from Apache Kafka's default.
+            let own = cx.settings.broker_config.iter().find(|(own, _)| own.strip_prefix("group.") == Some(name));
+            let own = own.filter(|(_, value)| definition.default != Some(value));
+            values.extend(own.map(|(own, value)| (&**own, Text::from(&**value), Source::Node)));
             values.extend(default_of(definition, group::broker_name(name)));
             self.row(definition, definition.documentation(), false, values)
         };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DescribeGroups. A group that does not exist is `Dead` without an error up to version 5, GROUP_ID_NOT_FOUND from then
-//! on.
+//! on. A consumer group of KIP-848 appears as a classic group, for consoles that know no other request.
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
 use super::context::Cx;
@@ -85,11 +85,20 @@ fn answered(cx: &Cx<'_>, group: &DescribedGroup, described: Described, operation
         error_code: 0,
         error_message: None,
         group_id,
-        group_state: described.state,
+        group_state: classic_state(described.state),
         protocol_type: described.protocol_type,
         protocol_data: described.protocol_name,
         members: described.members.into_iter().map(member).collect(),
         authorized_operations: operations,
+    }
+}
+
+/// The classic state that comes closest to a state of KIP-848.
+fn classic_state(state: Text) -> Text {
+    match state.as_str() {
+        "Assigning" => Text::from("PreparingRebalance"),
+        "Reconciling" => Text::from("CompletingRebalance"),
+        _ => state,
     }
 }
 

@@ -14,6 +14,8 @@ pub mod api_versions;
 pub mod asks;
 mod client_quotas;
 mod config_changes;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod context;
 pub mod create_acls;
 pub mod create_partitions;
@@ -78,6 +80,8 @@ use outcome::unexpected_reply;
 pub enum Running {
     AlterClientQuotas(client_quotas::Running),
     ConfigChanges(config_changes::Running),
+    ConsumerGroupDescribe(consumer_group_describe::Running),
+    ConsumerGroupHeartbeat,
     CreateAcls(create_acls::Running),
     CreatePartitions(create_partitions::Running),
     CreateTopics(create_topics::Running),
@@ -134,6 +138,12 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
         }
         Request::AlterReplicaLogDirs(request) => Started::Done(alter_replica_log_dirs::answer(cx, request)),
         Request::ApiVersions(request) => Started::Done(api_versions::answer(cx, request)),
+        Request::ConsumerGroupDescribe(request) => {
+            consumer_group_describe::start(cx, request).map(Running::ConsumerGroupDescribe)
+        }
+        Request::ConsumerGroupHeartbeat(request) => {
+            consumer_group_heartbeat::start(cx, client_id, request).map(|()| Running::ConsumerGroupHeartbeat)
+        }
         Request::CreateAcls(request) => create_acls::start(cx, &request).map(Running::CreateAcls),
         Request::CreatePartitions(request) => create_partitions::start(cx, request).map(Running::CreatePartitions),
         Request::CreateTopics(request) => create_topics::start(cx, request).map(Running::CreateTopics),
@@ -238,6 +248,8 @@ impl Running {
         };
         let coordinated = GroupReply { answer, bytes };
         match self {
+            Running::ConsumerGroupDescribe(running) => running.reply(cx, part, coordinated),
+            Running::ConsumerGroupHeartbeat => Some(consumer_group_heartbeat::reply(cx, coordinated)),
             Running::DeleteGroups(running) => running.reply(cx, part, coordinated),
             Running::DescribeGroups(running) => running.reply(cx, part, coordinated),
             Running::Heartbeat => Some(heartbeat::reply(cx, coordinated)),

@@ -54,6 +54,11 @@ impl Request {
             }
             Request::AlterClientQuotas(request) => with(&request.entries, |entry| entry.entity.len() + entry.ops.len()),
             Request::DescribeClientQuotas(request) => request.components.len(),
+            Request::ConsumerGroupDescribe(request) => request.group_ids.len(),
+            Request::ConsumerGroupHeartbeat(request) => {
+                request.subscribed_topic_names.as_ref().map_or(0, Vec::len)
+                    + request.topic_partitions.as_ref().map_or(0, |topics| with(topics, |topic| topic.partitions.len()))
+            }
             Request::CreatePartitions(request) => with(&request.topics, |topic| {
                 topic.assignments.as_ref().map_or(0, |all| with(all, |assignment| assignment.broker_ids.len()))
             }),

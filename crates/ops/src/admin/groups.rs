@@ -52,8 +52,12 @@ pub struct GroupSummary {
     pub protocol: String,
     /// `consumer` for consumers; empty for a group that only commits offsets.
     pub protocol_type: String,
-    /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
+    /// `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Assigning`, `Reconciling` or `Stable`.
     pub state: String,
+    /// `classic`, `consumer` (KIP-848) or `share` for Kafka; otherwise the protocol.
+    pub group_type: String,
+    /// The number of members.
+    pub member_count: u32,
 }
 
 /// A group.
@@ -63,13 +67,15 @@ pub struct GroupAnswer {
     pub group_id: String,
     /// The protocol of the members.
     pub protocol: String,
-    /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
+    /// `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Assigning`, `Reconciling` or `Stable`.
     pub state: String,
+    /// `classic`, `consumer` (KIP-848) or `share` for Kafka; otherwise the protocol.
+    pub group_type: String,
     /// `consumer` for consumers; empty for a group that only commits offsets.
     pub protocol_type: String,
     /// The assignment strategy, or the kind of consumer; empty until the members agree.
     pub protocol_name: String,
-    /// The generation, which increases with each rebalance.
+    /// The generation or group epoch, which increases with each rebalance.
     pub generation_id: i32,
     /// The members.
     pub members: Vec<MemberShape>,
@@ -165,8 +171,8 @@ impl Row for GroupSummary {
 /// The lag of all groups of a namespace.
 #[derive(Debug, Default)]
 pub struct Lags {
-    /// The number of groups in each state.
-    pub states: BTreeMap<String, u64>,
+    /// Every group.
+    pub groups: Vec<GroupSummary>,
     /// Records by group and topic.
     pub records: BTreeMap<(Arc<str>, Arc<str>), u64>,
     /// The number of groups whose offsets were not all counted.
@@ -254,7 +260,7 @@ impl Admin {
         for chunk in self.groups(namespace, protocol, &Query::all()).await?.rows.chunks(LAG_GROUPS_MAX) {
             let ids: Vec<&str> = chunk.iter().map(|group| group.group_id.as_str()).collect();
             for (group, commits) in chunk.iter().zip(self.host.log_dialect().commits(&system, &ids).await?) {
-                *lags.states.entry(group.state.clone()).or_default() += 1;
+                lags.groups.push(group.clone());
                 let (id, room) = (Arc::<str>::from(group.group_id.as_str()), LAG_OFFSETS_MAX - found.len());
                 lags.incomplete += u64::from(!commits.as_ref().is_ok_and(|commits| commits.len() <= room));
                 let commits = named(&scope, commits.unwrap_or_default()).into_iter().take(room);

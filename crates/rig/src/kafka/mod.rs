@@ -13,6 +13,7 @@
 
 pub mod admin;
 pub mod codec;
+pub mod consumers;
 pub mod groups;
 
 use bytes::Bytes;
@@ -105,8 +106,11 @@ apis! {
     ListPartitionReassignments = 46, 0, Flexible;
     OffsetDelete = 47, 0, Plain;
     DescribeQuorum = 55, 0, Flexible;
+    UpdateFeatures = 57, 2, Flexible;
     DescribeCluster = 60, 0, Flexible;
     DescribeProducers = 61, 0, Flexible;
+    ConsumerGroupHeartbeat = 68, 1, Flexible;
+    ConsumerGroupDescribe = 69, 1, Flexible;
     ListConfigResources = 74, 0, Flexible;
     DescribeTopicPartitions = 75, 0, Flexible;
 }

@@ -92,7 +92,7 @@ impl Answer {
         header.and_then(|header| serde_json::from_slice(header).ok()).unwrap_or_default()
     }
 
-    /// The first error code of Produce, OffsetCommit, JoinGroup, CreateTopics and SaslAuthenticate.
+    /// The first error code of Produce, OffsetCommit, JoinGroup, CreateTopics, SaslAuthenticate and ConsumerGroupHeartbeat.
     fn kafka_error(&self) -> Option<&[u8]> {
         let after_name = |at: usize| Some(at + 2 + big_endian(self.bytes.get(at..at + 2)?));
         let at = match big_endian(self.bytes.get(4..8)?) {
@@ -101,6 +101,7 @@ impl Answer {
             11 => 12,
             19 => after_name(16)?,
             36 => 8,
+            68 => 13,
             _ => return None,
         };
         self.bytes.get(at..at + 2)

@@ -65,6 +65,8 @@ impl GroupDialect for KafkaDialect {
                 protocol: self.protocol().to_owned(),
                 protocol_type: group.protocol_type.to_string(),
                 state: group.state.to_string(),
+                group_type: group.group_type.to_string(),
+                member_count: group.member_count.unsigned_abs(),
             });
             Ok(groups.collect())
         })
@@ -88,6 +90,7 @@ impl GroupDialect for KafkaDialect {
                 protocol: self.protocol().to_owned(),
                 state: group.state.to_string(),
                 protocol_type: group.protocol_type.to_string(),
+                group_type: group.group_type.to_string(),
                 protocol_name: group.protocol_name.to_string(),
                 generation_id: group.generation_id,
                 members: members.collect(),

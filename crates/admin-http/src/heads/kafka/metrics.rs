@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The states and the lag of Kafka's consumer groups on `/metrics`.
+//! The states, the members and the lag of Kafka's consumer groups on `/metrics`.
 //!
 //! Counting asks the coordinator about every group, so scrapes share a cached count and report its age.
 //!
@@ -10,7 +10,8 @@ use kernel::auth::registry::DEFAULT_NAMESPACE;
 use ops::admin::Admin;
 use ops::admin::groups::Lags;
 use ops::admin::host::Pending;
-use ops::metrics::page::{Measure, Samples, labelled, one, render};
+use ops::metrics::page::{Measure, Samples, one, render};
+use std::collections::BTreeMap;
 use std::fmt;
 use tokio::time::timeout;
 
@@ -36,7 +37,10 @@ impl Exporter for LagExporter {
 
 /// One count, within the bound on series.
 struct Groups {
+    /// Groups by state and type.
     states: Samples<u64>,
+    /// Members by group, within the same bound as `lags`.
+    members: Samples<u64>,
     /// Records by group and topic.
     lags: Samples<u64>,
     /// Pairs of group and topic that `lags` omits because of the bound or a long name.
@@ -53,8 +57,17 @@ impl Groups {
                 (vec![("group", group.to_string()), ("topic", topic.to_string())], records)
             })
             .collect();
+        let mut states: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+        lags.groups.iter().for_each(|group| *states.entry((&group.state, &group.group_type)).or_default() += 1);
+        let states = states.into_iter();
+        let states = states.map(|((state, kind), count)| (vec![("state", state.into()), ("type", kind.into())], count));
+        let members = lags.groups.iter().filter(|group| group.group_id.len() <= LABEL_BYTES_MAX).take(series_max);
+        let members = members.map(|group| {
+            (vec![("group", group.group_id.clone()), ("type", group.group_type.clone())], group.member_count.into())
+        });
         Groups {
-            states: labelled("state", lags.states),
+            states: states.collect(),
+            members: members.collect(),
             left_out: (lags.records.len() - shown.len()) as u64 + lags.incomplete,
             largest_lag: lags.records.values().copied().max().unwrap_or(0),
             lags: shown,
@@ -67,8 +80,9 @@ fn text(counted: Option<Counted<Groups>>) -> Result<String, fmt::Error> {
         let mut family = |name: &str, of: Measure, help: &str, samples: fn(&Counted<Groups>) -> Samples<u64>| {
             page.levels(name, of, help, counted.as_ref().map(samples).unwrap_or_default())
         };
-        let help = "Consumer groups, by state";
+        let help = "Consumer groups, by state and type";
         family("kafka_groups", Measure::Count, help, |counted| counted.figures.states.clone())?;
+        family("kafka_group_members", Measure::Count, "Members of a group", |counted| counted.figures.members.clone())?;
         let help = "Records that a group has not committed yet, by topic";
         family("kafka_group_lag", Measure::Count, help, |counted| counted.figures.lags.clone())?;
         let help = "The largest lag of any group on any topic, including omitted series";
@@ -84,12 +98,16 @@ fn text(counted: Option<Counted<Groups>>) -> Result<String, fmt::Error> {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use ops::admin::groups::GroupSummary;
     use std::time::Duration;
 
     /// A page with a sample for every family.
     pub fn example() -> Result<String, fmt::Error> {
         let records = [(("a \"group\"".into(), "t".into()), 7), (("b".into(), "t".into()), 9)].into();
-        let lags = Lags { states: [("Stable".into(), 2)].into(), records, incomplete: 0 };
+        let [group_id, protocol, protocol_type, state, group_type] =
+            ["b", "kafka", "consumer", "Stable", "consumer"].map(String::from);
+        let group = GroupSummary { group_id, protocol, protocol_type, state, group_type, member_count: 2 };
+        let lags = Lags { groups: vec![group], records, incomplete: 0 };
         text(Some(Counted { figures: Groups::of(lags, 1).into(), age: Duration::ZERO }))
     }
 

@@ -16,7 +16,7 @@ use ops::admin::dialect::{Commits, Committed, GroupDialect};
 use ops::admin::groups::{GroupAnswer, GroupSummary, LeaseShape, MemberShape, Resent, Unfinished};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -106,16 +106,19 @@ impl GroupDialect for RocketMqDialect {
 
 async fn list(broker: Broker) -> Outcome<Vec<GroupSummary>> {
     let (groups, clients) = (broker.groups().await?, broker.clients(Selection::All).await?);
-    let online: BTreeSet<&String> = clients.iter().flat_map(|client| client.consumers.keys()).collect();
-    Ok(groups.keys().map(|id| summary(id, online.contains(id))).collect())
+    let mut online: BTreeMap<&String, u32> = BTreeMap::new();
+    clients.iter().flat_map(|client| client.consumers.keys()).for_each(|id| *online.entry(id).or_default() += 1);
+    Ok(groups.keys().map(|id| summary(id, online.get(id).copied().unwrap_or(0))).collect())
 }
 
-fn summary(id: &str, has_members: bool) -> GroupSummary {
+fn summary(id: &str, member_count: u32) -> GroupSummary {
     GroupSummary {
         group_id: id.to_owned(),
         protocol: PROTOCOL.to_owned(),
         protocol_type: "consumer".to_owned(),
-        state: if has_members { "Stable" } else { "Empty" }.to_owned(),
+        state: if member_count > 0 { "Stable" } else { "Empty" }.to_owned(),
+        group_type: PROTOCOL.to_owned(),
+        member_count,
     }
 }
 
@@ -124,11 +127,12 @@ async fn describe(broker: Broker, id: String) -> Outcome<GroupAnswer> {
     head_rocketmq::groups::check_name(&id).map_err(|_| Error::NoGroup(id.clone()))?;
     let unfinished = Some(unfinished(&broker, &id).await?);
     let clients = broker.clients(Selection::ConsumerGroup(id.clone())).await?;
-    let GroupSummary { group_id, protocol, protocol_type, state } = summary(&id, !clients.is_empty());
+    let GroupSummary { group_id, protocol, protocol_type, state, group_type, .. } = summary(&id, clients.len() as u32);
     Ok(GroupAnswer {
         group_id,
         protocol,
         state,
+        group_type,
         protocol_type,
         protocol_name: clients.iter().find_map(|client| client.consumers.get(&id)).map_or("", kind).to_owned(),
         generation_id: 0,

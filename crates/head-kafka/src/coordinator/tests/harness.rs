@@ -4,11 +4,13 @@
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
 use bytes::Bytes;
-use kernel::Ctx;
 use kernel::auth::Principal;
+use kernel::catalog::{Placement, Topic};
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
-use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
+use kernel::{Catalog, Ctx};
+use model::{HolderId, NamespaceId, Now, PartitionId, ShardId, Ticket, TopicId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// An answer with its recipient and ticket.
 pub type Answered = (HolderId, Ticket, Answer);
@@ -20,6 +22,11 @@ pub struct Harness {
     /// The notes that the WAL would hold.
     pub notes: BTreeMap<Bytes, Bytes>,
     pub last_ticket: u64,
+    /// The caller of the next requests.
+    pub principal: Principal,
+    pub catalog: Catalog,
+    /// The number of notes written so far.
+    pub note_count: usize,
     /// Checks all invariants after every decision. Off in large tests, for speed.
     pub is_strict: bool,
 }
@@ -41,13 +48,16 @@ impl Harness {
             now: Now { mono_us: 5, wall_ms: 1_700_000_000_000 },
             notes: BTreeMap::new(),
             last_ticket: 0,
+            principal: Principal::Anonymous,
+            catalog: Catalog::default(),
+            note_count: 0,
             is_strict: true,
         }
     }
 
     pub fn ask(&mut self, holder: u64, ask: &Ask) -> Vec<Answered> {
         self.last_ticket += 1;
-        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(holder) };
+        let ctx = Ctx { principal: self.principal.clone(), namespace: NamespaceId::DEFAULT, holder: HolderId(holder) };
         let decision = self.groups.handle(self.now, &ctx, Ticket(self.last_ticket), &ask.encode());
         self.decided(decision)
     }
@@ -56,6 +66,7 @@ impl Harness {
         let bytes: usize =
             decision.notes.iter().map(|note| 32 + note.key.len() + note.value.as_ref().map_or(0, Bytes::len)).sum();
         assert!(bytes <= DECISION_BYTES_MAX, "a decision of {bytes} bytes");
+        self.note_count += decision.notes.len();
         for note in decision.notes {
             self.groups.apply(&note);
             match note.value {
@@ -81,6 +92,13 @@ impl Harness {
             if let Some(live) = &group.live {
                 live.check().unwrap_or_else(|why| panic!("{why}"));
             }
+            if let Some(consumers) = &group.consumers {
+                consumers.check();
+                let notes = consumers.members.iter().map(|(id, member)| (id.clone(), member.note()));
+                assert_eq!(BTreeMap::from_iter(notes), group.consumer_notes, "every change of a member is noted");
+                assert_eq!(group.head.map(|head| head.epoch), Some(consumers.epoch));
+            }
+            assert!(group.head.is_none() || group.stored.is_none(), "a group has one kind");
             bytes += group.counted_bytes;
         }
         assert_eq!(self.groups.stored.bytes, bytes);
@@ -108,9 +126,25 @@ impl Harness {
     /// Rebuilds the coordinator from its notes.
     pub fn restart(&mut self) {
         self.groups = replayed(&self.settings, &self.notes);
+        self.groups.topics_changed(&self.catalog);
         // The monotonic clock restarts too.
         self.now.mono_us = 17;
         self.check();
+    }
+
+    /// Creates a topic, or changes its partition count.
+    pub fn put_topic(&mut self, name: &str, partition_count: usize) {
+        let placement = Placement { partition: PartitionId(0), shard: ShardId::META, epoch_base: 0 };
+        let topic = Topic {
+            id: topic_id(name),
+            namespace: NamespaceId::DEFAULT,
+            name: name.into(),
+            partitions: vec![placement; partition_count].into(),
+            settings: Default::default(),
+            owner: None,
+        };
+        self.catalog = std::mem::take(&mut self.catalog).with(Arc::new(topic));
+        self.groups.topics_changed(&self.catalog);
     }
 
     pub fn forget_topic(&mut self, topic: TopicId) {

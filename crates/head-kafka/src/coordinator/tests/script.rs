@@ -356,6 +356,7 @@ fn show(answer: &Answer) -> String {
                 .map(|group| format!("{} '{}' {} {}", group.group, group.protocol_type, group.state, group.group_type));
             format!("groups: {}", groups.collect::<Vec<_>>().join(", "))
         }
+        other => format!("{other:?}"),
     }
 }
 

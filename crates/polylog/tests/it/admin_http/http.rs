@@ -289,12 +289,13 @@ fn groups_show_members_offsets_and_lag() {
     assert_eq!((&page["total"], &page["next_after"]), (&json!(2), &json!("audit")));
     assert_eq!(
         page["groups"],
-        json!([{ "group_id": "audit", "protocol": "kafka", "protocol_type": "", "state": "Empty" }])
+        json!([{ "group_id": "audit", "protocol": "kafka", "protocol_type": "", "state": "Empty",
+            "group_type": "classic", "member_count": 0 }])
     );
     let page = shaped("/v1/groups?limit=1&after=audit", "GroupsAnswer");
     assert_eq!(page["next_after"], Value::Null);
-    let billing =
-        json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer", "state": "Stable" }]);
+    let billing = json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer", "state": "Stable",
+            "group_type": "classic", "member_count": 1 }]);
     assert_eq!(page["groups"], billing);
 
     let group = shaped("/v1/groups/billing%2Feu", "GroupAnswer");
@@ -318,8 +319,8 @@ fn groups_show_members_offsets_and_lag() {
     // The first scrape measures the lag.
     let (_, text) = node.get("/metrics");
     for line in [
-        "polylog_kafka_groups{state=\"Empty\"} 1",
-        "polylog_kafka_groups{state=\"Stable\"} 1",
+        "polylog_kafka_groups{state=\"Empty\",type=\"classic\"} 1",
+        "polylog_kafka_groups{state=\"Stable\",type=\"classic\"} 1",
         "polylog_kafka_group_lag{group=\"audit\",topic=\"u\"} 3",
         "polylog_kafka_group_lag{group=\"billing/eu\",topic=\"t\"} 2",
         "polylog_kafka_group_lag{group=\"billing/eu\",topic=\"u\"} 0",

@@ -8,7 +8,9 @@ use crate::support::process::{Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::{GroupId, JoinGroupRequest, OffsetCommitRequest, TopicName};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, TopicName,
+};
 use serde_json::json;
 
 /// One user's connections, which keep that user's volatile state alive.
@@ -48,7 +50,7 @@ const DURABLE: [Kind; 4] = [
     }),
 ];
 
-const VOLATILE: [Kind; 4] = [
+const VOLATILE: [Kind; 5] = [
     ("will", |tenant, name| tenant.connect(&format!("id={name} will=w:x^8000"))),
     ("RocketMQ client", |tenant, name| {
         let groups: Vec<_> = (0..4).map(|number| json!({ "groupName": format!("{number:0200}") })).collect();
@@ -71,6 +73,13 @@ const VOLATILE: [Kind; 4] = [
             "79" => Ok(()),
             _ => Err(code),
         })
+    }),
+    ("Kafka member of KIP-848", |tenant, name| {
+        let request = ConsumerGroupHeartbeatRequest::default().with_group_id(GroupId(name.to_owned().into()));
+        let request = request.with_member_id("m".into()).with_rack_id(Some("r".repeat(1000).into()));
+        let request = request.with_rebalance_timeout_ms(600_000).with_topic_partitions(Some(Vec::new()));
+        let request = request.with_subscribed_topic_names(Some(vec![TopicName("t".into())]));
+        kafka(Client::connect(tenant.node.kafka).call(1, &request).error_code)
     }),
 ];
 

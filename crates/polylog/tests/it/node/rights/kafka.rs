@@ -53,6 +53,7 @@ fn attempt(case: &Case<'_>) -> Result<bool, String> {
         "Produce to a missing topic" => 3,
         "SyncGroup" | "Heartbeat" | "LeaveGroup" => 25,
         "JoinGroup" => 26,
+        "ConsumerGroupDescribe" => 69,
         "InitProducerId with an id" => 35,
         "AlterReplicaLogDirs" => 57,
         "AlterUserScramCredentials" => 91,
@@ -128,6 +129,17 @@ fn describe_topic(client: &mut Client, case: &Case<'_>) -> Option<i16> {
             let request = DescribeProducersRequest::default().with_topics(vec![topic.with_partition_indexes(one())]);
             client.call(0, &request).topics[0].partitions[0].error_code
         }
+        "ConsumerGroupHeartbeat for a topic" => client.call(1, &consumer_join(&own_group(case), case.name)).error_code,
+        "ConsumerGroupHeartbeat for a pattern" => {
+            let join = consumer_join(&own_group(case), "").with_subscribed_topic_names(None);
+            let joined = client.call(1, &join.with_subscribed_topic_regex(Some(text(case.name))));
+            unless(joined.assignment.is_some_and(|assigned| !assigned.topic_partitions.is_empty()), TOPIC_DENIED)
+        }
+        "ConsumerGroupDescribe for a topic" => {
+            let group = own_group(case);
+            assert_eq!(Client::connect(case.node.kafka).call(1, &consumer_join(&group, case.name)).error_code, 0);
+            describe_consumers(client, &group)
+        }
         "DescribeConfigs of a topic" => describe_configs(client, TOPIC_CONFIGS, case.name),
         _ => return None,
     })
@@ -166,6 +178,8 @@ fn use_group(client: &mut Client, case: &Case<'_>) -> Option<i16> {
         "SyncGroup" => client.call(3, &SyncGroupRequest::default().with_group_id(id)).error_code,
         "Heartbeat" => client.call(3, &HeartbeatRequest::default().with_group_id(id)).error_code,
         "LeaveGroup" => client.call(2, &LeaveGroupRequest::default().with_group_id(id)).error_code,
+        "ConsumerGroupHeartbeat" => client.call(1, &consumer_join(name, OWN_TOPIC)).error_code,
+        "ConsumerGroupDescribe" => describe_consumers(client, name),
         "OffsetCommit" => commit(client, name, OWN_TOPIC),
         "OffsetFetch" => committed(client, name, OWN_TOPIC).error_code,
         "OffsetDelete" => client.call(0, &OffsetDeleteRequest::default().with_group_id(id)).error_code,
@@ -208,6 +222,7 @@ fn use_cluster(client: &mut Client, case: &Case<'_>) -> Option<i16> {
             let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
             unless(client.call(0, &request).cluster_authorized_operations != 0, CLUSTER_DENIED)
         }
+        "UpdateFeatures" => client.call(1, &UpdateFeaturesRequest::default()).error_code,
         "ElectLeaders" => client.call(2, &ElectLeadersRequest::default()).error_code,
         "ListPartitionReassignments" => client.call(0, &ListPartitionReassignmentsRequest::default()).error_code,
         "AlterPartitionReassignments" => client.call(0, &AlterPartitionReassignmentsRequest::default()).error_code,
@@ -245,6 +260,21 @@ fn use_transaction(client: &mut Client, case: &Case<'_>) -> Option<i16> {
 /// A list with one default item, such as partition 0.
 fn one<T: Default>() -> Vec<T> {
     vec![T::default()]
+}
+
+/// A group that every user may join, and that no other case uses.
+fn own_group(case: &Case<'_>) -> String {
+    format!("own-{}-{}", case.user, case.operation)
+}
+
+fn consumer_join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
+    let join = ConsumerGroupHeartbeatRequest::default().with_group_id(text(group)).with_member_id(text("m"));
+    let join = join.with_rebalance_timeout_ms(1_000).with_topic_partitions(Some(Vec::new()));
+    join.with_subscribed_topic_names(Some(vec![text(topic)]))
+}
+
+fn describe_consumers(client: &mut Client, group: &str) -> i16 {
+    client.call(1, &ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(group)])).groups[0].error_code
 }
 
 fn commit(client: &mut Client, group: &str, topic: &str) -> i16 {
