@@ -9,7 +9,7 @@ use crate::tasks::Broker;
 use crate::topics::Topic;
 use kernel::auth::Action;
 use kernel::command::Describe;
-use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start, unscoped};
 use kernel::reply::Described;
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId, TopicId};
@@ -158,7 +158,10 @@ impl Broker {
         let manage = Manage { group: group.map(Into::into), partitions: Vec::from_iter(partition), action };
         match self.ask(shard, Command::Ledgers(Box::new(manage))).await {
             Reply::Ledgers(Err(LeaseError::NotFound)) => Ok(Vec::new()),
-            Reply::Ledgers(figures) => Ok(figures?),
+            // A group with a scope belongs to another head.
+            Reply::Ledgers(figures) => {
+                Ok(figures?.into_iter().filter(|one| unscoped(&one.group).1.is_none()).collect())
+            }
             _ => Err(Error::unexpected()),
         }
     }

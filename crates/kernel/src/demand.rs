@@ -40,9 +40,7 @@ impl Reply {
             Reply::Found(found) => {
                 found.iter().flat_map(|found| &found.records).map(|one| record_price(one.record.len())).sum()
             }
-            Reply::Acquired(got) => {
-                got.iter().flat_map(|got| &got.records).map(|one| record_price(one.record.len())).sum()
-            }
+            Reply::Acquired(got) => got.iter().flat_map(|got| got.sizes()).map(record_price).sum(),
             Reply::Taken(taken) => taken.iter().flatten().map(|taken| record_price(taken.delivery.record.len())).sum(),
             Reply::Coordinated(answer) => answer.as_ref().map_or(0, |answer| unless_free(answer.len())),
             Reply::Described(_)

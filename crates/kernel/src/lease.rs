@@ -4,7 +4,7 @@
 //! Owns: the commands and replies. Must not know: how a ledger decides (`group_ledger/`), or any protocol.
 //!
 //! A group has one ledger on each partition that the group reads. The ledger lives on the partition's shard and copies
-//! no record. A lease belongs to no connection: leases, receipts and delivery counts survive disconnects and restarts.
+//! no record. Leases, receipts and delivery counts survive restarts, and by default also disconnects.
 //! The rules of delivery travel with each [`Acquire`], so the kernel stores no settings for a group.
 //!
 //! A command names partitions of one shard. [`crate::spread_poll::SpreadPoll`] polls the partitions of several shards.
@@ -20,10 +20,26 @@ use std::sync::Arc;
 
 /// The longest group name in bytes.
 pub const GROUP_BYTES_MAX: usize = 255;
+/// The longest scope in bytes. See [`scoped`].
+pub const SCOPE_BYTES_MAX: usize = 16;
 /// The most sources, partitions or receipts in one command. More fail with [`LeaseError::Invalid`].
 pub const ITEMS_MAX: usize = 16_384;
 /// The number of stamps in one millisecond. See [`Receipt::stamp`].
 pub const STAMPS_PER_MS: u64 = 512;
+
+/// Separates a group's name from its scope.
+const SCOPE_MARK: char = '\0';
+
+/// Names a group within a head's own `scope`, so that another head's group of the same name gets other ledgers.
+/// Permissions and log lines use the plain name. `scope` has at most [`SCOPE_BYTES_MAX`] bytes, and no NUL.
+pub fn scoped(group: &str, scope: &str) -> Arc<str> {
+    format!("{group}{SCOPE_MARK}{scope}").into()
+}
+
+/// Splits the name in a command or reply into the group's plain name and its scope. See [`scoped`].
+pub fn unscoped(name: &str) -> (&str, Option<&str>) {
+    name.rsplit_once(SCOPE_MARK).map_or((name, None), |(group, scope)| (group, Some(scope)))
+}
 
 /// Leases records, and waits for records if none is ready. Needs `Read` on the group and on every source.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -34,7 +50,7 @@ pub struct Acquire {
     pub sources: Vec<Source>,
     /// The position of a ledger that this command creates. A queue's ledger always starts at the first record.
     pub start: Start,
-    /// At most 1,024 count. With 0 the poll is a probe, which waits as usual but leases nothing.
+    /// At most 1,024 count, or 4,096 in batches. With 0 the poll is a probe, which waits as usual but leases nothing.
     pub records_max: u32,
     /// Size limit of the reply, at most 16 MiB. The first record may exceed the limit.
     pub bytes_max: u32,
@@ -52,6 +68,26 @@ pub struct Acquire {
     pub deliveries_max: Option<u32>,
     /// `None` drops exhausted records.
     pub dead_letters: Option<DeadLetters>,
+    pub form: Form,
+    /// A record with this many earlier deliveries gets a reply of its own, so that a poison record exhausts no other.
+    pub alone_from: Option<u32>,
+    /// A source with this many running leases of the group yields no further record.
+    pub leased_max: Option<u32>,
+    /// The holder's [`crate::Command::Gone`] releases the leases, and the deliveries count. Excludes `attempt`.
+    pub ends_with_holder: bool,
+    /// Also leases the records of open and aborted transactions. A poll with `dead_letters` never does, because every
+    /// protocol can read a dead letter.
+    pub reads_uncommitted: bool,
+}
+
+/// The shape of the records in a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Form {
+    /// Decoded records, in [`Acquired::records`].
+    Records,
+    /// Stored batches of partitions, in [`Acquired::batches`]. Without filter and order, a batch without gaps is never
+    /// decompressed. With `fills_batch`, the reply exceeds `records_max` up to the end of its last batch.
+    Batches { fills_batch: bool },
 }
 
 impl Acquire {
@@ -71,6 +107,11 @@ impl Acquire {
             attempt: None,
             deliveries_max: None,
             dead_letters: None,
+            form: Form::Records,
+            alone_from: None,
+            leased_max: None,
+            ends_with_holder: false,
+            reads_uncommitted: false,
         }
     }
 }
@@ -98,7 +139,7 @@ pub enum Start {
     },
 }
 
-/// The records that must wait for each other. One reply may hold several such records, in offset order.
+/// The records that must wait for each other. Except under `KeyAlone`, one reply may hold several, in offset order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Order {
     None,
@@ -106,6 +147,14 @@ pub enum Order {
     Key,
     /// A record waits while any record of its source is leased or delayed.
     Source,
+    /// Like `Key`, but a record waits until every earlier record with the same key is settled.
+    KeyAlone,
+}
+
+impl Order {
+    pub(crate) fn is_by_key(self) -> bool {
+        matches!(self, Order::Key | Order::KeyAlone)
+    }
 }
 
 type Predicate = dyn Fn(Origin, &Record<'_>) -> bool + Send + Sync;
@@ -164,14 +213,26 @@ impl Eq for Filter {}
 
 /// The partition that receives a group's dead letters, on any shard but in the same namespace.
 ///
-/// The right to read the group covers this write. A head must therefore derive the topic from the group, and never
-/// from a client's request.
+/// The right to read the group covers this write. A head must therefore derive the topic from the group or from
+/// settings that need a right on the topic, and never from a consumer's request.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeadLetters {
     pub shard: ShardId,
     pub partition: PartitionId,
     /// Names and values of headers that each dead letter gets after its own headers.
-    pub headers: Vec<(Bytes, Bytes)>,
+    pub headers: Vec<(Bytes, HeaderValue)>,
+}
+
+/// The value of a header that a dead letter gets. Numbers are decimal text.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum HeaderValue {
+    Fixed(Bytes),
+    /// The name of the record's topic or queue.
+    Source,
+    /// The index of the record's partition.
+    Index,
+    Offset,
+    Deliveries,
 }
 
 /// The reply to an [`Acquire`]. Every lease in the reply is durable.
@@ -179,10 +240,46 @@ pub struct DeadLetters {
 pub struct Acquired {
     /// Grouped by source. Empty if the wait ended or the poll was cancelled.
     pub records: Vec<Leased>,
+    /// Replaces `records` under [`Form::Batches`]: one item for each partition with new leases.
+    pub batches: Vec<LeasedBatches>,
     /// Records of the sources that are neither settled, leased nor delayed, before filtering.
     pub backlog: u64,
     /// Set only for a probe: whether a record is ready.
     pub probe: Option<bool>,
+}
+
+impl Acquired {
+    /// True if the reply holds no lease.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.batches.is_empty()
+    }
+
+    /// The size of each record or batch in the reply.
+    pub fn sizes(&self) -> impl Iterator<Item = usize> {
+        let batches = self.batches.iter().flat_map(|leased| &leased.batches);
+        self.records.iter().map(|leased| &leased.record).chain(batches).map(Bytes::len)
+    }
+}
+
+/// The leased records of one partition, inside their stored batches.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LeasedBatches {
+    pub partition: PartitionId,
+    /// The stamp of every [`Receipt`] for these records.
+    pub stamp: u64,
+    /// In offset order. A batch may also hold records that the reply does not lease.
+    pub batches: Vec<Bytes>,
+    /// In offset order. Every offset of a range holds a record.
+    pub ranges: Vec<LeasedRange>,
+}
+
+/// Consecutive records with the same delivery count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LeasedRange {
+    pub first: Offset,
+    pub count: u32,
+    /// 1 for the first delivery.
+    pub deliveries: u32,
 }
 
 /// A leased record.
@@ -217,8 +314,32 @@ pub struct Receipt {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Resolve {
     pub group: Arc<str>,
-    pub receipts: Vec<Receipt>,
-    pub how: Resolution,
+    /// Each resolution with its receipts.
+    pub runs: Vec<(Resolution, Vec<Receipt>)>,
+    /// One ended lease fails every receipt with [`ReceiptError::Stale`], and nothing changes. The receipt of a record
+    /// that retention has removed succeeds. A lease may still end while a dead letter waits for a disk read.
+    pub is_whole: bool,
+}
+
+impl Resolve {
+    /// Applies one resolution to each receipt that is valid.
+    pub fn each(group: Arc<str>, receipts: Vec<Receipt>, how: Resolution) -> Resolve {
+        Resolve { group, runs: vec![(how, receipts)], is_whole: false }
+    }
+
+    pub fn receipts(&self) -> impl Iterator<Item = &Receipt> {
+        self.runs.iter().flat_map(|(_, receipts)| receipts)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.runs.iter().map(|(_, receipts)| receipts.len()).sum()
+    }
+
+    /// The partitions of the receipts. A partition may come up more than once.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        let mut last = None;
+        self.receipts().map(|receipt| receipt.partition).filter(move |id| last.replace(*id) != Some(*id))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -321,7 +442,7 @@ pub enum LeaseError {
     Denied,
     /// The group name is empty or too long, or the command has too many items.
     Invalid,
-    /// The queue is volatile, has priorities, or serves consumers or another group.
+    /// The queue is volatile, has priorities, serves consumers or another group, or the poll wants batches.
     Unsupported,
     /// A bound on polls is reached, or the log has no room. Retry later.
     Overloaded,

@@ -92,7 +92,7 @@ impl SpreadPoll {
 
     fn swept(&mut self, now: Now, acquired: Acquired) -> Option<Acquired> {
         self.backlog += acquired.backlog;
-        match self.sweeping.take().filter(|_| acquired.records.is_empty() && self.runs.len() > 1) {
+        match self.sweeping.take().filter(|_| acquired.is_empty() && self.runs.len() > 1) {
             Some(run) if run + 1 < self.runs.len() => self.sweep(run + 1),
             Some(_) if now.mono_us < self.until_us => self.probe(now),
             _ => return Some(Acquired { backlog: self.backlog, ..acquired }),

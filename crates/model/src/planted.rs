@@ -117,6 +117,12 @@ pub enum Bug {
     PollNotWoken,
     /// A group's record is settled one frame after its dead letter is logged.
     LeaseDeadLetterTwice,
+    /// A disconnect leaves the leases running that should end with their holder.
+    LeaseOutlivesHolder,
+    /// The valid receipts of a refused resolution take effect.
+    ResolvedInPart,
+    /// A share consumer's release settles the record.
+    ShareReleaseAccepts,
     /// A record is settled one frame after its dead letter is logged.
     DeadLetterTwice,
     /// A checkpoint leaves bindings out.
@@ -217,7 +223,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 102] = [
+    pub const ALL: [Bug; 105] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -272,6 +278,9 @@ impl Bug {
         Bug::KeyOrderIgnored,
         Bug::PollNotWoken,
         Bug::LeaseDeadLetterTwice,
+        Bug::LeaseOutlivesHolder,
+        Bug::ResolvedInPart,
+        Bug::ShareReleaseAccepts,
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
         Bug::FedLater,
@@ -390,6 +399,9 @@ impl Bug {
             | Bug::KeyOrderIgnored
             | Bug::PollNotWoken
             | Bug::LeaseDeadLetterTwice
+            | Bug::LeaseOutlivesHolder
+            | Bug::ResolvedInPart
+            | Bug::ShareReleaseAccepts
             | Bug::FedLater
             | Bug::TransferSentEarly
             | Bug::TransferConfirmedEarly

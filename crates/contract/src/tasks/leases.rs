@@ -71,7 +71,7 @@ impl Leases {
 
     pub fn give_back(&mut self, unsent: Unsent) {
         for Taken { shard, ctx, group, receipts, .. } in unsent.0.into_iter().filter(|taken| !taken.has_attempt) {
-            let resolve = Resolve { group, receipts, how: Resolution::Release { delay_ms: 0, counts: false } };
+            let resolve = Resolve::each(group, receipts, Resolution::Release { delay_ms: 0, counts: false });
             // No task has this ticket, so the runner discards the reply.
             let (ticket, command) = (Ticket(super::TICKET_MIN), Command::Resolve(Box::new(resolve)));
             self.releases.push_back(Submission { shard, ctx, ticket, command });

@@ -11,6 +11,7 @@
 //! Bound: the owner limits [`Tasks::count`] and [`Tasks::held_bytes`], and stops reading requests at its limits.
 
 mod leases;
+mod poll;
 
 pub use leases::Unsent;
 
@@ -446,7 +447,7 @@ fn record_bytes(reply: &Reply) -> usize {
     match reply {
         Reply::Read(Ok(read)) => read.bytes,
         Reply::Found(Ok(found)) => found.records.iter().map(|stored| stored.record.len()).sum(),
-        Reply::Acquired(Ok(acquired)) => acquired.records.iter().map(|leased| leased.record.len()).sum(),
+        Reply::Acquired(Ok(acquired)) => acquired.sizes().sum(),
         _ => 0,
     }
 }

@@ -162,7 +162,11 @@ pub async fn upkeep(broker: Broker, members: Shared<Members>) {
             // Unchecked: the member got these leases with its own rights, and a renewal shows no message.
             let system = broker.acting_as(member.ctx.clone()).as_system();
             for (shard, resolve) in extensions(&member.leases, RENEWED_LEASE_MS) {
-                asks.push((id.clone(), resolve.receipts.clone(), system.ask(shard, Command::Resolve(resolve))));
+                asks.push((
+                    id.clone(),
+                    resolve.receipts().copied().collect::<Vec<_>>(),
+                    system.ask(shard, Command::Resolve(resolve)),
+                ));
             }
         }
         members.upkeep_us = members.by_id.values().map(|member| member.expires_us.min(member.renewal_us)).min();
@@ -202,7 +206,7 @@ fn extensions(leases: &Leases, lease_ms: u64) -> Vec<(ShardId, Box<Resolve>)> {
     let runs = leases.chunk_by(|left, right| left.0.partition == right.0.partition && left.1.group == right.1.group);
     let extend = |run: &[(&Receipt, &Lease)]| {
         let (first, receipts) = (run[0].1, run.iter().map(|(receipt, _)| **receipt).collect());
-        (first.shard, Box::new(Resolve { group: first.group.clone(), receipts, how: Resolution::Extend { lease_ms } }))
+        (first.shard, Box::new(Resolve::each(first.group.clone(), receipts, Resolution::Extend { lease_ms })))
     };
     runs.flat_map(|run| run.chunks(ITEMS_MAX)).map(extend).collect()
 }

@@ -8,7 +8,6 @@
 //! wait hides no message, and the user's rights are checked again before each lease.
 
 pub mod lite;
-mod poll;
 
 use crate::coordinator::Verb;
 use crate::copies;
@@ -25,8 +24,8 @@ use bytes::Bytes;
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Placement;
 use kernel::lease::{
-    Acquire, Acquired, DeadLetters, LedgerAction, LedgerFigures, Manage, Order, Receipt, ReceiptError, Resolution,
-    Resolve, Resolved, Start,
+    Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerFigures, Manage, Order, Receipt,
+    ReceiptError, Resolution, Resolve, Resolved, Start,
 };
 use kernel::{Command, Reply};
 use model::batch::Record;
@@ -95,7 +94,7 @@ impl Broker {
         let system = self.acting_as(self.ctx.unchecked().into());
         loop {
             let asker = self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?.asker;
-            let mut acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
+            let mut acquired = system.lease(rules.clone(), &sources, std::future::pending()).await?;
             if rules.dead_letters.is_none()
                 && system.send_first_dead_letters(receive, &group, &topic, &sources, &mut acquired).await
             {
@@ -122,10 +121,26 @@ impl Broker {
                 return Ok(acquired);
             }
             let probe = Acquire { records_max: 0, wait_ms, ..rules.clone() };
-            if poll::run(&system, probe, &sources, &mut interrupt).await?.probe != Some(true) {
+            if system.lease(probe, &sources, &mut interrupt).await?.probe != Some(true) {
                 self.count_leased(receive, &topic, &acquired);
                 return Ok(acquired);
             }
+        }
+    }
+
+    /// Polls `sources`. A poll whose shard changes its owner returns nothing: the client polls again, but would show an
+    /// error to its application.
+    async fn lease(
+        &self,
+        acquire: Acquire,
+        sources: &[Placement],
+        interrupt: impl Future<Output = ()> + Unpin,
+    ) -> Result<Acquired, Error> {
+        let acquire = Acquire { poll: self.unique_number(), ..acquire };
+        let partitions: Vec<_> = sources.iter().map(|at| (at.shard, at.partition)).collect();
+        match self.poll(acquire, partitions, interrupt).await {
+            Err(LeaseError::LogFailed) if self.catalog().nodes().is_cluster() => Ok(Acquired::default()),
+            outcome => Ok(outcome?),
         }
     }
 
@@ -170,7 +185,7 @@ impl Broker {
         // Unchecked: the rights on group and topic also cover the leases on resent messages.
         let reader = self.as_system();
         let submit = |run: &[Receipt]| {
-            let resolve = Box::new(Resolve { group: group.into(), receipts: run.to_vec(), how: how.clone() });
+            let resolve = Box::new(Resolve::each(group.into(), run.to_vec(), how.clone()));
             (run.len(), self.shard_of(group, topic, &run[0]).map(|shard| reader.ask(shard, Command::Resolve(resolve))))
         };
         let asks: Vec<_> = receipts.chunk_by(|left, right| left.partition == right.partition).map(submit).collect();
@@ -223,7 +238,7 @@ impl Broker {
             let Some(at) = sources.iter().find(|at| at.partition == receipt.partition) else { continue };
             let Ok(to) = self.dead_letters(receive.group, origin).await else { break };
             let how = Resolution::Reject(Some(to));
-            let reject = Box::new(Resolve { group: receive.group.into(), receipts: vec![receipt], how });
+            let reject = Box::new(Resolve::each(receive.group.into(), vec![receipt], how));
             // A short lease may have ended by now. The next poll then sends the dead letter, because the topic exists.
             self.ask(at.shard, Command::Resolve(reject)).await;
             acquired.records.retain(|leased| leased.receipt != receipt);
@@ -294,7 +309,8 @@ fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {
 }
 
 fn destination(Placement { shard, partition, .. }: Placement, origin: &Topic) -> DeadLetters {
-    DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin.name().to_owned().into())] }
+    let origin = HeaderValue::Fixed(origin.name().to_owned().into());
+    DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin)] }
 }
 
 fn deliveries_max(group: &GroupSettings) -> u32 {

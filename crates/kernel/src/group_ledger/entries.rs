@@ -25,7 +25,7 @@ pub struct Entry {
     pub stamp: u64,
     /// The end of the latest lease or delay, or 0.
     pub until_ms: u64,
-    /// The hash of the latest lease's attempt id, or 0.
+    /// The hash of the latest lease's attempt id or of its holder, or 0.
     pub attempt: u64,
 }
 
@@ -40,6 +40,8 @@ pub(super) struct Entries {
     by_offset: BTreeMap<u64, Entry>,
     /// Deadline and offset of each held entry.
     held: BTreeSet<(u64, u64)>,
+    /// The held entries that are leased, and not merely delayed.
+    leased_count: usize,
     /// Attempt and offset of each held entry that has an attempt.
     attempts: BTreeSet<(u64, u64)>,
     by_key: BTreeSet<(u64, u64)>,
@@ -62,6 +64,10 @@ impl Entries {
 
     pub(super) fn held_count(&self) -> usize {
         self.held.len()
+    }
+
+    pub(super) fn leased_count(&self) -> usize {
+        self.leased_count
     }
 
     pub(super) fn next_deadline_ms(&self) -> Option<u64> {
@@ -106,6 +112,7 @@ impl Entries {
         self.by_offset.insert(offset, entry);
         if is_held {
             self.held.insert((entry.until_ms, offset));
+            self.leased_count += usize::from(entry.stamp != 0);
             self.attempts.extend((entry.attempt != 0).then_some((entry.attempt, offset)));
         }
         if entry.key == UNORDERED || planted(Bug::KeyOrderIgnored) {
@@ -127,8 +134,12 @@ impl Entries {
     fn remove(&mut self, offset: u64) -> Option<Entry> {
         let entry = self.by_offset.remove(&offset)?;
         let was_held = self.held.remove(&(entry.until_ms, offset));
-        self.attempts.remove(&(entry.attempt, offset));
-        self.ready.remove(&offset);
+        if was_held {
+            self.leased_count -= usize::from(entry.stamp != 0);
+            self.attempts.remove(&(entry.attempt, offset));
+        } else {
+            self.ready.remove(&offset);
+        }
         if let Some(chain) = self.chains.get_mut(&entry.key) {
             self.by_key.remove(&(entry.key, offset));
             chain.len -= 1;

@@ -24,7 +24,10 @@ pub use entries::Entry;
 
 use crate::find::StoredRecord;
 use crate::lease::{Filter, Order, ReceiptError, Totals};
+use crate::origin::Origin;
+use bytes::Bytes;
 use entries::{Entries, UNORDERED};
+use model::Offset;
 use model::batch::Record;
 use model::partitioner::stable_hash;
 use model::planted::{Bug, planted};
@@ -69,12 +72,16 @@ pub(crate) struct Limits {
     pub chain_max: usize,
     /// Each skipped key costs another scan of the log. Further keys go on collecting entries.
     pub skipped_keys_max: usize,
+    /// At this many running leases the ledger leases no further record.
+    pub leased_max: usize,
 }
 
 /// The content of an offset.
 #[derive(Debug)]
 pub(crate) enum Slot {
     Record(StoredRecord),
+    /// A record that the log has not decoded. Only a pass for which [`GroupLedger::needs_content`] is false meets one.
+    Unread(Offset),
     /// No record exists from the offset up to `end`.
     Gap {
         end: u64,
@@ -86,7 +93,7 @@ pub(crate) trait Log {
     /// The reason why a lookup must be repeated later.
     type Stall;
 
-    /// The offset after the last durable record.
+    /// The offset after the last record that the pass may see.
     fn end(&self) -> u64;
 
     fn at(&mut self, offset: u64) -> Result<Slot, Self::Stall>;
@@ -219,7 +226,13 @@ impl GroupLedger {
         self.entries.expire(now_ms);
     }
 
+    /// True if the pass must see the keys or the content of records.
+    pub(crate) fn needs_content(&self, pass: &Pass<'_>) -> bool {
+        pass.order.is_by_key() || pass.filter.is_some() || !self.summary.skipped.is_empty()
+    }
+
     /// Finds the next record that the pass may lease, with the number of its earlier deliveries.
+    /// The record of a [`Slot::Unread`] is empty.
     ///
     /// # Errors
     /// The log stalled. The ledger keeps its progress, and a later call continues there.
@@ -228,14 +241,21 @@ impl GroupLedger {
         pass: &mut Pass<'_>,
         log: &mut L,
     ) -> Result<Option<(StoredRecord, u32)>, L::Stall> {
+        if self.entries.leased_count() >= pass.limits.leased_max {
+            return Ok(None);
+        }
+        // An earlier pass may have seen further, into an open transaction.
+        let end = log.end();
         loop {
             let known = self.entries.first_ready().into_iter().chain(pass.followers.first().copied()).min();
-            let moving = self.summary.skipped.iter().find(|(key, _)| self.is_open(**key, pass));
+            let known = known.filter(|offset| *offset < end);
+            let mut skipped = self.summary.skipped.iter();
+            let moving = skipped.find(|(key, skipped)| skipped.from < end && self.is_open(**key, pass));
             let found = if let Some(offset) = known {
                 self.revisit(offset, pass, log.at(offset)?)
             } else if let Some((&key, &skipped)) = moving {
                 self.rescan(key, skipped, pass, log.at(skipped.from)?)
-            } else if self.may_scan(pass, log.end()) {
+            } else if self.may_scan(pass, end) {
                 self.scan(pass, log.at(self.summary.frontier)?)
             } else {
                 return Ok(None);
@@ -251,7 +271,7 @@ impl GroupLedger {
     /// True if the pass may lease a record that joins the end of the key's chain.
     fn is_open(&self, key: u64, pass: &Pass<'_>) -> bool {
         let last = self.entries.chain(key, 0).next_back().and_then(|offset| self.entries.get(offset));
-        last.is_none_or(|last| last.stamp == pass.stamp)
+        last.is_none_or(|last| last.stamp == pass.stamp && pass.order != Order::KeyAlone)
     }
 
     fn may_scan(&self, pass: &Pass<'_>, end: u64) -> bool {
@@ -259,28 +279,31 @@ impl GroupLedger {
         self.summary.frontier < end && self.entries().len() < pass.limits.entries_max && !is_blocked
     }
 
-    /// Returns an entry's record, or settles the entry if compaction has removed the record.
+    /// Returns an entry's record, or settles the entry if compaction or an abort has removed the record.
     fn revisit(&mut self, offset: u64, pass: &mut Pass<'_>, slot: Slot) -> Option<StoredRecord> {
         pass.followers.remove(&offset);
-        match slot {
-            Slot::Record(stored) => Some(stored),
-            Slot::Gap { .. } => {
-                self.settle(offset);
-                None
-            }
+        let (_, stored) = slot.split();
+        if stored.is_none() {
+            self.settle(offset);
         }
+        stored
     }
 
     /// Moves the frontier past one slot. Returns the record if the pass may lease the record.
     fn scan(&mut self, pass: &Pass<'_>, slot: Slot) -> Option<StoredRecord> {
         self.mark_changed();
+        let is_unread = matches!(slot, Slot::Unread(_));
         let (end, stored) = slot.split();
         self.summary.frontier = end;
         let stored = stored?;
+        if is_unread {
+            let key = if pass.order == Order::Source { WHOLE_SOURCE } else { UNORDERED };
+            return self.enter(pass, stored.offset.0, Entry { key, ..Entry::default() }).then_some(stored);
+        }
         let record = Record::of(&stored.record, stored.timestamp_ms)?;
         let skipped = &mut self.summary.skipped;
         // A skipped key stays skipped under any order, or the second scan would deliver its records twice.
-        let key = if pass.order == Order::Key || !skipped.is_empty() { key_of(&record) } else { UNORDERED };
+        let key = if pass.order.is_by_key() || !skipped.is_empty() { key_of(&record) } else { UNORDERED };
         let is_long = self.entries.chain_len(key) >= pass.limits.chain_max;
         if skipped.contains_key(&key) || (is_long && skipped.len() < pass.limits.skipped_keys_max) {
             skipped.entry(key).or_insert(Skipped { from: stored.offset.0, count: 0 }).count += 1;
@@ -288,7 +311,7 @@ impl GroupLedger {
         }
         let key = match pass.order {
             Order::None => UNORDERED,
-            Order::Key => key,
+            Order::Key | Order::KeyAlone => key,
             Order::Source => WHOLE_SOURCE,
         };
         self.admit(pass, key, &stored, &record).then_some(stored)
@@ -317,8 +340,13 @@ impl GroupLedger {
             self.mark_changed().settled.push((stored.offset.0, bytes));
             return false;
         }
-        let is_open = self.is_open(key, pass);
-        self.put(stored.offset.0, Entry { key, bytes, ..Entry::default() });
+        self.enter(pass, stored.offset.0, Entry { key, bytes, ..Entry::default() })
+    }
+
+    /// Stores a new entry. Returns true if the pass may lease the record.
+    fn enter(&mut self, pass: &Pass<'_>, offset: u64, entry: Entry) -> bool {
+        let is_open = entry.key == UNORDERED || self.is_open(entry.key, pass);
+        self.put(offset, entry);
         is_open
     }
 
@@ -330,7 +358,9 @@ impl GroupLedger {
         self.put(offset, entry);
         self.summary.stamp = stamp;
         self.summary.totals.delivered += 1;
-        pass.followers.extend(self.entries.chain(entry.key, offset + 1).next());
+        if entry.key != UNORDERED && pass.order != Order::KeyAlone {
+            pass.followers.extend(self.entries.chain(entry.key, offset + 1).next());
+        }
         entry
     }
 
@@ -375,6 +405,10 @@ impl Slot {
     fn split(self) -> (u64, Option<StoredRecord>) {
         match self {
             Slot::Record(stored) => (stored.offset.0 + 1, Some(stored)),
+            Slot::Unread(offset) => {
+                let unread = StoredRecord { offset, timestamp_ms: 0, origin: Origin::VERBATIM, record: Bytes::new() };
+                (offset.0 + 1, Some(unread))
+            }
             Slot::Gap { end } => (end, None),
         }
     }

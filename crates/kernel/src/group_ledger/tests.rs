@@ -4,9 +4,6 @@
 use super::*;
 use crate::format::v1::fields::Fields;
 use crate::format::v1::ledger::{delta_bytes, put_delta, read_delta};
-use crate::origin::Origin;
-use bytes::Bytes;
-use model::Offset;
 use model::batch::{Builder, HEADER_BYTES, Numbering, Records};
 use proptest::prelude::*;
 
@@ -87,6 +84,7 @@ struct Pair {
     start: u64,
     stamp: u64,
     now_ms: u64,
+    leased_max: Option<usize>,
 }
 
 fn through_bytes(delta: &Delta) -> Delta {
@@ -138,38 +136,42 @@ impl Pair {
         self.log.records.push(Bytes::copy_from_slice(record.fields));
         let key = match order {
             Order::None => None,
-            Order::Key => key,
+            Order::Key | Order::KeyAlone => key,
             Order::Source => Some(0),
         };
         self.plain.push(Plain { key, is_settled: !is_wanted, ..Plain::default() });
     }
 
     /// The rule in full: no record of the key is held elsewhere, and this reply has all earlier records of the key.
-    fn is_leasable(&self, at: usize) -> bool {
+    fn is_leasable(&self, order: Order, at: usize) -> bool {
         let own = self.plain[at];
         let blocks = |(other_at, other): (usize, &Plain)| {
-            let is_rival = own.key.is_some() && other.key == own.key && !other.is_settled && other.stamp != self.stamp;
+            let is_companion = other.stamp == self.stamp && order != Order::KeyAlone;
+            let is_rival = own.key.is_some() && other.key == own.key && !other.is_settled && !is_companion;
             is_rival && (other_at < at || other.until_ms > self.now_ms)
         };
-        !own.is_settled && own.until_ms <= self.now_ms && !self.plain.iter().enumerate().any(blocks)
+        let is_leased = |other: &&Plain| !other.is_settled && other.stamp != 0 && other.until_ms > self.now_ms;
+        let has_room = self.plain.iter().filter(is_leased).count() < self.leased_max.unwrap_or(usize::MAX);
+        has_room && !own.is_settled && own.until_ms <= self.now_ms && !self.plain.iter().enumerate().any(blocks)
     }
 
     fn lease(&mut self, order: Order, count: usize, until_ms: u64) {
         self.stamp += 1;
         let (stamp, filter) = (self.stamp, Filter::new(|_, record| record.value.is_some()));
-        let limits = Limits { entries_max: usize::MAX, chain_max: 2, skipped_keys_max: 2 };
+        let leased_max = self.leased_max.unwrap_or(usize::MAX);
+        let limits = Limits { entries_max: usize::MAX, chain_max: 2, skipped_keys_max: 2, leased_max };
         let followers = BTreeSet::new();
         let mut pass = Pass { stamp, until_ms, attempt: stamp, order, filter: Some(&filter), limits, followers };
         self.ledger.expire(self.now_ms);
         for _ in 0..count {
-            let first = (0..self.plain.len()).find(|at| self.is_leasable(*at));
+            let first = (0..self.plain.len()).find(|at| self.is_leasable(order, *at));
             let mut tries = std::iter::repeat_with(|| self.ledger.next(&mut pass, &mut self.log));
             let Some((stored, _)) = tries.find_map(Result::ok).unwrap() else {
                 return assert_eq!(first, None, "a ready record is held up");
             };
             let at = stored.offset.0 as usize;
-            assert!(self.is_leasable(at), "record {at} must wait");
-            assert!(order == Order::Key || first == Some(at));
+            assert!(self.is_leasable(order, at), "record {at} must wait");
+            assert!(order.is_by_key() || first == Some(at));
             self.plain[at] = Plain { deliveries: self.plain[at].deliveries + 1, stamp, until_ms, ..self.plain[at] };
             assert_eq!(self.ledger.lease(&mut pass, at as u64).deliveries, self.plain[at].deliveries);
             self.receipts.push((at as u64, stamp));
@@ -204,10 +206,11 @@ impl Pair {
 proptest! {
     #[test]
     fn a_ledger_agrees_with_the_plain_model(
-        order in prop::sample::select(vec![Order::None, Order::Key, Order::Key, Order::Source]),
+        order in prop::sample::select(vec![Order::None, Order::Key, Order::Key, Order::KeyAlone, Order::Source]),
+        leased_max in prop::option::weighted(0.3, 1..6usize),
         ops in prop::collection::vec(op(), 0..200),
     ) {
-        let mut pair = Pair::default();
+        let mut pair = Pair { leased_max, ..Pair::default() };
         for op in ops.into_iter().chain([Op::Wait(100), Op::Lease { count: 200, ms: 1 }]) {
             pair.run(order, op);
         }

@@ -18,8 +18,10 @@ use std::sync::Arc;
 /// A read-only view of the partition under a borrowed ledger.
 pub(crate) struct LedgerSource<'a> {
     pub id: PartitionId,
-    /// The offset after the last durable record.
+    /// The offset after the last durable record that precedes every open transaction.
     pub end: u64,
+    /// The offset after the last durable record.
+    pub high: u64,
     pub records: LoggedRecords<'a>,
     pub queue: Option<&'a LiveQueue>,
     pub transactions: Option<&'a Transactions>,
@@ -36,11 +38,11 @@ impl Journal {
     ) -> Option<(&mut GroupLedger, LedgerSource<'_>)> {
         let partition = self.state.partitions.get_mut(id)?;
         self.state.changes.before_change(partition);
-        let (end, queue) = (partition.stable().0, partition.queue.as_deref());
+        let (end, high, queue) = (partition.stable().0, partition.high.0, partition.queue.as_deref());
         let records = LoggedRecords { entries: &partition.tail, runs: &partition.runs, frames: &self.tail, open: &[] };
         let hosted = partition.ledgers.as_mut()?.get_mut(group)?;
         let (transactions, forget_count) = (partition.transactions.as_deref(), self.state.transactions.forget_count);
-        Some((&mut hosted.ledger, LedgerSource { id, end, records, queue, transactions, forget_count }))
+        Some((&mut hosted.ledger, LedgerSource { id, end, high, records, queue, transactions, forget_count }))
     }
 
     /// Logs a delta that the ledger has already applied.

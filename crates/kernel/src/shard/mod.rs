@@ -388,7 +388,7 @@ impl Shard {
     fn gone(&mut self, now: Now, holder: HolderId) {
         self.journal.unwatch(holder);
         self.journal.forget_demands(holder);
-        self.leases(now).cancel(holder, None);
+        self.leases(now).holder_gone(holder);
         self.gate.holder_gone(&mut self.journal, holder);
         self.queues().leave_queues(now, holder);
         self.coordinators().holder_gone(now, holder);

@@ -108,6 +108,7 @@ impl PlacementOps<'_> {
             Command::Acquire(acquire) => {
                 acquire.sources.iter().any(|source| matches!(source, Source::Partition(id) if awaits(*id)))
             }
+            Command::Ledgers(manage) => manage.partitions.iter().any(|id| awaits(*id)),
             _ => false,
         }
     }

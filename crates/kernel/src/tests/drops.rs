@@ -161,7 +161,7 @@ fn retention_drops_only_the_unsettled_records_behind_a_stuck_lease() {
     let poll = Acquire { records_max: 4, ..Acquire::plain("g".into(), sources, 1_000_000) };
     let Reply::Acquired(Ok(acquired)) = system.call(Command::Acquire(Box::new(poll))) else { panic!("no leases") };
     let receipts = acquired.records[1..].iter().map(|leased| leased.receipt).collect();
-    let ack = crate::lease::Resolve { group: "g".into(), receipts, how: crate::lease::Resolution::Ack };
+    let ack = crate::lease::Resolve::each("g".into(), receipts, crate::lease::Resolution::Ack);
     system.call_all([Command::Resolve(Box::new(ack))]);
     assert_eq!(shown(&mut later(system)).unwrap().of(DropReason::Retention), 2);
 }

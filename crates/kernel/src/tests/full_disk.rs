@@ -88,7 +88,7 @@ fn a_new_group_leases_and_acknowledges() {
         let Reply::Acquired(Ok(acquired)) = system.call(Command::Acquire(Box::new(poll))) else {
             panic!("{fullness:?}")
         };
-        let resolve = Resolve { group: "g".into(), receipts: vec![acquired.records[0].receipt], how: Resolution::Ack };
+        let resolve = Resolve::each("g".into(), vec![acquired.records[0].receipt], Resolution::Ack);
         assert_eq!(system.call(Command::Resolve(Box::new(resolve))), Reply::Resolved(Ok(vec![Ok(())])));
     }
 }

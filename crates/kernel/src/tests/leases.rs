@@ -28,9 +28,13 @@ fn with_topic(shard_count: u32, partition_count: u32) -> (System, Vec<Placement>
 
 /// One record for each letter, with the letter as its key.
 fn letters(keys: &str) -> Batch {
+    letters_from(ORIGIN, keys)
+}
+
+fn letters_from(origin: Origin, keys: &str) -> Batch {
     let mut builder = Builder::default();
     keys.bytes().for_each(|key| builder.push(1_700_000_000_000, Some(&[key]), Some(b"value"), (0, &[])));
-    builder.finish(ORIGIN.numbering())
+    builder.finish(origin.numbering())
 }
 
 fn poll(places: &[Placement]) -> Acquire {
@@ -62,7 +66,7 @@ fn answered(system: &mut System) -> Vec<String> {
 
 fn resolution(records: &[Leased], how: Resolution) -> Command {
     let receipts = records.iter().map(|leased| leased.receipt).collect();
-    Command::Resolve(Box::new(Resolve { group: "g".into(), receipts, how }))
+    Command::Resolve(Box::new(Resolve::each("g".into(), receipts, how)))
 }
 
 fn resolve(system: &mut System, records: &[Leased], how: Resolution) -> Resolved {
@@ -161,7 +165,8 @@ fn rejected_and_exhausted_records_become_one_dead_letter_each() {
         places.retain(|place| place.shard == ShardId::META);
         let dead = declare(&mut system, "dead", shard_count, TopicSettings::default());
         let dead = dead.into_iter().max_by_key(|place| place.shard).unwrap();
-        let headers = vec![(Bytes::from("from"), Bytes::from("topic"))];
+        let facts = [HeaderValue::Source, HeaderValue::Offset, HeaderValue::Deliveries];
+        let headers = ["from", "at", "after"].into_iter().map(Bytes::from).zip(facts).collect();
         let to = Some(DeadLetters { shard: dead.shard, partition: dead.partition, headers });
         let twice = Acquire { deliveries_max: Some(2), dead_letters: to.clone(), ..poll(&places) };
         publish(&mut system, places[0], letters("ab"));
@@ -177,7 +182,9 @@ fn rejected_and_exhausted_records_become_one_dead_letter_each() {
         }
         let letters = records(ask(&mut system, dead.shard, command(&poll(&[dead]))));
         assert_eq!((show(&letters).as_str(), letters[0].origin), ("b1 a1", ORIGIN));
-        assert!(Record::of(&letters[0].record, 0).unwrap().headers().eq([(&b"from"[..], Some(&b"topic"[..]))]));
+        let headers = [("from", "topic"), ("at", "1"), ("after", "1")];
+        let headers = headers.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+        assert!(Record::of(&letters[0].record, 0).unwrap().headers().eq(headers));
     }
 }
 
@@ -409,4 +416,109 @@ fn a_poll_over_four_shards_keeps_priorities_and_leases_nothing_in_vain() {
     system.advance(500);
     assert_eq!(system.out.len(), 4, "the first poll left no probe behind");
     assert_eq!(drive(&mut system, &mut spread).as_deref(), Some(""));
+}
+
+fn batched(places: &[Placement], fills_batch: bool, records_max: u32) -> Acquire {
+    Acquire { form: Form::Batches { fills_batch }, records_max, ..poll(places) }
+}
+
+fn lease_batches(system: &mut System, acquire: &Acquire) -> Vec<LeasedBatches> {
+    let Reply::Acquired(Ok(acquired)) = ask(system, ShardId::META, command(acquire)) else { panic!() };
+    acquired.batches
+}
+
+/// Shows the first offset of each batch, and then each range as `first+count x deliveries`.
+fn show_batches(leased: &[LeasedBatches]) -> String {
+    let first = |batch: &Bytes| format!("[{}]", batch::Header::read(batch).unwrap().base_offset.0);
+    let range = |range: &LeasedRange| format!("{}+{}x{}", range.first.0, range.count, range.deliveries);
+    let words = leased.iter().flat_map(|one| one.batches.iter().map(first).chain(one.ranges.iter().map(range)));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_poll_for_batches_gets_the_stored_bytes_and_leases_whole_batches_or_exact_counts() {
+    for is_spilled in [false, true] {
+        let (mut system, places) = with_topic(1, 1);
+        let packed = batch::compressed(&letters_from(Origin::VERBATIM, "abcd"), Compression::Lz4).unwrap();
+        for batch in [packed.clone(), letters_from(Origin::VERBATIM, "efg"), packed.clone()] {
+            publish(&mut system, places[0], batch);
+        }
+        if is_spilled {
+            spill(&mut system);
+        }
+        let first = lease_batches(&mut system, &batched(&places, false, 3));
+        assert_eq!(show_batches(&first), "[0] 0+3x1");
+        assert_eq!(first[0].batches[0][batch::HEADER_BYTES..], packed.bytes()[batch::HEADER_BYTES..]);
+        assert_eq!(show_batches(&lease_batches(&mut system, &batched(&places, true, 2))), "[0] [4] 3+4x1");
+        system.advance(LEASE_MS);
+        let small = Acquire { bytes_max: 1, ..batched(&places, true, 99) };
+        assert_eq!(show_batches(&lease_batches(&mut system, &small)), "[0] 0+4x2");
+        let by_key = Acquire { order: Order::KeyAlone, ..batched(&places, true, 99) };
+        let last = lease_batches(&mut system, &by_key);
+        assert_eq!(show_batches(&last), "[4] [7] 4+3x2 7+4x1");
+        assert_eq!(last[0].batches[1][batch::HEADER_BYTES..], packed.bytes()[batch::HEADER_BYTES..]);
+    }
+}
+
+#[test]
+fn a_record_that_failed_often_goes_alone_and_a_cap_limits_the_running_leases() {
+    let (mut system, places) = with_topic(1, 1);
+    publish(&mut system, places[0], letters("abcde"));
+    let capped = Acquire { leased_max: Some(3), alone_from: Some(1), ..poll(&places) };
+    let first = lease(&mut system, &capped);
+    assert_eq!((show(&first).as_str(), lease(&mut system, &capped)), ("a1 b1 c1", vec![]));
+    resolve(&mut system, &first[..2], Resolution::Release { delay_ms: 0, counts: true });
+    resolve(&mut system, &first[2..], Resolution::Release { delay_ms: LEASE_MS, counts: true });
+    for expected in ["a2", "b2", "d1", ""] {
+        assert_eq!(show(&lease(&mut system, &capped)), expected);
+    }
+}
+
+#[test]
+fn only_the_leases_that_end_with_their_holder_return_at_a_disconnect() {
+    let (mut system, places) = with_topic(1, 1);
+    publish(&mut system, places[0], letters("abc"));
+    for (holder, ends_with_holder) in [(1, true), (1, false), (2, true)] {
+        let one = Acquire { records_max: 1, ends_with_holder, ..poll(&places) };
+        system.submit(ShardId::META, holder, holder, command(&one));
+    }
+    assert_eq!(answered(&mut system), ["1:a1", "1:b1", "2:c1"]);
+    system.submit(ShardId::META, 3, 3, command(&Acquire { wait_ms: 500, ..poll(&places) }));
+    system.submit(ShardId::META, 1, 0, Command::Gone);
+    assert_eq!(answered(&mut system), ["3:a2"]);
+}
+
+#[test]
+fn a_whole_resolution_mixes_outcomes_and_changes_nothing_if_one_lease_has_ended() {
+    let (mut system, places) = with_topic(1, 1);
+    publish(&mut system, places[0], letters("abcd"));
+    let leased = lease(&mut system, &poll(&places));
+    let resolve_whole = |system: &mut System, runs: &[(usize, Resolution)]| {
+        let runs = runs.iter().map(|(at, how)| (how.clone(), vec![leased[*at].receipt])).collect();
+        let whole = Command::Resolve(Box::new(Resolve { group: "g".into(), runs, is_whole: true }));
+        let Reply::Resolved(results) = ask(system, ShardId::META, whole) else { panic!() };
+        results.unwrap()
+    };
+    let release = Resolution::Release { delay_ms: 0, counts: true };
+    assert_eq!(resolve_whole(&mut system, &[(3, Resolution::Ack)]), [Ok(())]);
+    assert_eq!(
+        resolve_whole(&mut system, &[(1, Resolution::Ack), (3, Resolution::Ack)]),
+        [Err(ReceiptError::Stale); 2]
+    );
+    ask(&mut system, ShardId::META, Command::Trim(Trim { partition: places[0].partition, before: Some(Offset(1)) }));
+    assert_eq!(
+        resolve_whole(&mut system, &[(0, Resolution::Ack), (1, release), (2, Resolution::Reject(None))]),
+        [Ok(()); 3]
+    );
+    assert_eq!(show(&lease(&mut system, &poll(&places))), "b2");
+}
+
+#[test]
+fn groups_of_one_name_in_two_scopes_share_no_ledger() {
+    let (mut system, places) = with_topic(1, 1);
+    publish(&mut system, places[0], letters("a"));
+    for group in ["g".into(), scoped("g", "other")] {
+        assert_eq!(show(&lease(&mut system, &Acquire { group, ..poll(&places) })), "a1");
+    }
+    assert_eq!(unscoped(&scoped("g\0h", "other")), ("g\0h", Some("other")));
 }

@@ -104,7 +104,7 @@ pub fn fetched_bytes(reply: &Reply) -> Option<usize> {
     match reply {
         Reply::Read(Ok(read)) => Some(read.bytes),
         Reply::Taken(Ok(Some(taken))) => Some(taken.delivery.record.len()),
-        Reply::Acquired(Ok(got)) => Some(got.records.iter().map(|one| one.record.len()).sum()),
+        Reply::Acquired(Ok(got)) => Some(got.sizes().sum()),
         Reply::Found(Ok(got)) => Some(got.records.iter().map(|one| one.record.len()).sum()),
         _ => None,
     }

@@ -1,78 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A poll's turn: leases records from the poll's sources, in order of priority.
 //!
-//! Owns: the limits of a reply, stamps, repeated attempts, and when a poll waits.
+//! Owns: stamps, repeated attempts, and when a poll waits.
 //! Must not know: which record of a ledger is next, or how a waiting poll is woken.
 //!
 //! A source that stalls ends the turn. A later source therefore never overtakes records that merely are on disk.
 
+use super::filling::{Filling, Target};
+use super::holders;
 use super::reader::Stall;
 use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
 use crate::auth::{Action, Resource};
 use crate::command::Ctx;
-use crate::demand::{PORTION_BYTES_MAX, record_price};
-use crate::find::StoredRecord;
-use crate::group_ledger::{Entry, Limits, Pass, Slot};
-use crate::lease::{Acquire, Acquired, LeaseError, Leased, Receipt, STAMPS_PER_MS, Source};
+use crate::demand::PORTION_BYTES_MAX;
+use crate::group_ledger::{Limits, Pass, Slot};
+use crate::lease::{Acquire, Form, LeaseError, STAMPS_PER_MS, Source};
 use crate::queue::VOLATILE_FROM;
 use crate::reply::Reply;
 use model::partitioner::stable_hash;
-use model::{PartitionId, Ticket};
+use model::{HolderId, PartitionId, Ticket};
 use std::collections::BTreeSet;
 
-const RECORDS_MAX: usize = 1_024;
-const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Sixteen skipped keys hold a quarter of the entries. A full ledger takes 60 MiB of memory.
-const LIMITS: Limits = Limits { entries_max: 256 * 1024, chain_max: 4_096, skipped_keys_max: 16 };
-
-/// The reply that a turn is filling.
-struct Filling<'a> {
-    acquire: &'a Acquire,
-    stamp: u64,
-    attempt: u64,
-    records: Vec<Leased>,
-    bytes: usize,
-    /// The fetch memory of `records`, and the most that the reply may take.
-    price: u64,
-    price_max: u64,
-    /// The reply takes no more records. For a probe, a record is ready.
-    is_full: bool,
-    /// The price of a ready record that found no memory, or 0.
-    lacking_bytes: u64,
-}
-
-/// A source of a poll with its partition.
-#[derive(Clone, Copy)]
-struct Target<'a> {
-    source: &'a Source,
-    id: PartitionId,
-    index: u32,
-}
-
-impl Filling<'_> {
-    fn fits(&self, stored: &StoredRecord) -> bool {
-        let has_room = self.bytes + stored.record.len() <= BYTES_MAX.min(self.acquire.bytes_max as usize);
-        self.acquire.records_max > 0 && (has_room || self.records.is_empty())
-    }
-
-    fn push(&mut self, target: Target<'_>, stored: StoredRecord, entry: Entry) {
-        let StoredRecord { offset, timestamp_ms, origin, record } = stored;
-        self.bytes += record.len();
-        self.price += record_price(record.len());
-        self.records.push(Leased {
-            source: target.source.clone(),
-            index: target.index,
-            receipt: Receipt { partition: target.id, offset, stamp: entry.stamp },
-            deliveries: entry.deliveries,
-            until_ms: entry.until_ms,
-            timestamp_ms,
-            origin,
-            record,
-        });
-        self.is_full = self.records.len() >= RECORDS_MAX.min(self.acquire.records_max as usize);
-    }
-}
+const LIMITS: Limits =
+    Limits { entries_max: 256 * 1024, chain_max: 4_096, skipped_keys_max: 16, leased_max: usize::MAX };
 
 impl LeaseOps<'_> {
     pub(in crate::shard) fn acquire(&mut self, ctx: &Ctx, ticket: Ticket, mut acquire: Box<Acquire>) {
@@ -92,6 +44,12 @@ impl LeaseOps<'_> {
     /// Drops missing and repeated sources, creates missing ledgers, and returns the partition of each source.
     fn open_sources(&mut self, ctx: &Ctx, acquire: &mut Acquire) -> Result<Vec<PartitionId>, LeaseError> {
         self.admit(ctx, &acquire.group, Action::Read, acquire.sources.len())?;
+        if acquire.form != Form::Records && acquire.sources.iter().any(|source| matches!(source, Source::Queue(_))) {
+            return Err(LeaseError::Unsupported);
+        }
+        if acquire.ends_with_holder && acquire.attempt.is_some() {
+            return Err(LeaseError::Invalid);
+        }
         let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
         for source in std::mem::take(&mut acquire.sources) {
             if let Some(id) = self.find_source(ctx, &source)?.filter(|id| seen.insert(*id)) {
@@ -127,7 +85,7 @@ impl LeaseOps<'_> {
 
     pub(super) fn acquire_turn(
         &mut self,
-        acquire: &Acquire,
+        (holder, acquire): (HolderId, &Acquire),
         ids: &[PartitionId],
         unreadable: &BTreeSet<PartitionId>,
         (until_us, price_max): (u64, u64),
@@ -138,19 +96,22 @@ impl LeaseOps<'_> {
         }
         targets.retain(|target| !unreadable.contains(&target.id));
         let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
-        let attempt = acquire.attempt.as_ref().filter(|id| !id.is_empty()).map_or(0, |id| stable_hash(id).max(1));
-        let (records, bytes, price, is_full, lacking_bytes) = Default::default();
-        let mut reply = Filling { acquire, stamp, attempt, records, bytes, price, price_max, is_full, lacking_bytes };
+        let attempt = match &acquire.attempt {
+            Some(id) if !id.is_empty() => stable_hash(id).max(1),
+            None if acquire.ends_with_holder => holders::mark(holder),
+            _ => 0,
+        };
+        let mut reply = Filling::new(acquire, stamp, attempt, price_max);
         self.fill(&mut reply, &targets).map_err(Wait::Stalled)?;
         // Only a repeated attempt can exceed the price, and such an attempt has changed nothing.
         if reply.price > price_max {
             return Err(Wait::Memory { bytes: reply.price });
         }
-        if reply.records.is_empty() && reply.lacking_bytes > 0 {
+        if reply.count == 0 && reply.lacking_bytes > 0 {
             let portion_bytes = PORTION_BYTES_MAX.min(reply.lacking_bytes * u64::from(acquire.records_max));
             return Err(Wait::Memory { bytes: reply.lacking_bytes.max(portion_bytes) });
         }
-        if reply.records.is_empty() && !reply.is_full {
+        if reply.count == 0 && !reply.is_full {
             if !unreadable.is_empty() {
                 return Ok(Reply::Acquired(Err(LeaseError::Unreadable)));
             }
@@ -160,8 +121,11 @@ impl LeaseOps<'_> {
         }
         let backlog = |id| Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0));
         let backlog = ids.iter().copied().filter_map(backlog).sum();
-        let probe = (acquire.records_max == 0).then_some(reply.is_full);
-        Ok(Reply::Acquired(Ok(Acquired { records: reply.records, backlog, probe })))
+        let acquired = reply.finish(backlog);
+        if acquire.ends_with_holder {
+            self.note_holder(holder, &acquired);
+        }
+        Ok(Reply::Acquired(Ok(acquired)))
     }
 
     /// The sources whose ledgers still exist.
@@ -180,9 +144,9 @@ impl LeaseOps<'_> {
 
     /// Fills the reply. Stalls only before the first new lease.
     fn fill(&mut self, reply: &mut Filling<'_>, targets: &[Target<'_>]) -> Result<(), Stall> {
-        if reply.attempt != 0 && reply.acquire.records_max > 0 {
+        if reply.attempt != 0 && !reply.acquire.ends_with_holder && reply.acquire.records_max > 0 {
             targets.iter().try_for_each(|target| self.repeat_attempt(reply, *target))?;
-            if !reply.records.is_empty() {
+            if reply.count > 0 {
                 return Ok(());
             }
         }
@@ -193,7 +157,7 @@ impl LeaseOps<'_> {
             let drained = self.drain(reply, *target);
             self.log_changes(target.id, &reply.acquire.group);
             if drained.is_err() || reply.is_full {
-                return if reply.records.is_empty() { drained } else { Ok(()) };
+                return if reply.count == 0 { drained } else { Ok(()) };
             }
         }
         Ok(())
@@ -207,7 +171,7 @@ impl LeaseOps<'_> {
             if reply.records.first().is_none_or(|first| first.receipt.stamp == entry.stamp)
                 && let Slot::Record(stored) = reader.find(offset)?
             {
-                reply.push(target, stored, entry);
+                reply.push(target, &reader, stored, entry);
             }
         }
         Ok(())
@@ -217,18 +181,19 @@ impl LeaseOps<'_> {
     fn drain(&mut self, reply: &mut Filling<'_>, target: Target<'_>) -> Result<(), Stall> {
         let acquire = reply.acquire;
         let entries_max = self.ledger_entries_max(target.id, &acquire.group).min(LIMITS.entries_max);
+        let leased_max = acquire.leased_max.map_or(LIMITS.leased_max, |max| max as usize);
         let mut pass = Pass {
             stamp: reply.stamp,
             until_ms: self.now.wall_ms.saturating_add(acquire.lease_ms.max(1)),
             attempt: reply.attempt,
             order: acquire.order,
             filter: acquire.filter.as_ref(),
-            limits: Limits { entries_max, ..LIMITS },
+            limits: Limits { entries_max, leased_max, ..LIMITS },
             followers: BTreeSet::new(),
         };
         let mut deliveries_max = acquire.deliveries_max;
         while let Some(exhausted) = self.lease_ready(reply, target, &mut pass, deliveries_max)? {
-            if !self.discard(target.id, &acquire.group, &exhausted, acquire.dead_letters.as_ref())? {
+            if !self.discard(target.id, &acquire.group, exhausted, acquire.dead_letters.as_ref())? {
                 // Another delivery is better than a lost record.
                 deliveries_max = None;
             }
@@ -236,29 +201,26 @@ impl LeaseOps<'_> {
         Ok(())
     }
 
-    /// Leases records until the reply is full or nothing is ready. Returns early with an exhausted record.
+    /// Leases records until the reply is full or nothing is ready. Returns early with an exhausted offset.
     fn lease_ready(
         &mut self,
         reply: &mut Filling<'_>,
         target: Target<'_>,
         pass: &mut Pass<'_>,
         deliveries_max: Option<u32>,
-    ) -> Result<Option<StoredRecord>, Stall> {
+    ) -> Result<Option<u64>, Stall> {
         let Some((ledger, mut reader)) = self.borrow(target.id, &reply.acquire.group) else { return Ok(None) };
+        reader.skips_content = reply.acquire.form != Form::Records && !ledger.needs_content(pass);
+        reader.reads_uncommitted = reply.acquire.reads_uncommitted && reply.acquire.dead_letters.is_none();
         while !reply.is_full
             && let Some((stored, deliveries)) = ledger.next(pass, &mut reader)?
         {
             if deliveries_max.is_some_and(|max| deliveries >= max.max(1)) {
-                return Ok(Some(stored));
+                return Ok(Some(stored.offset.0));
             }
-            let price = record_price(stored.record.len());
-            if !reply.fits(&stored) {
-                reply.is_full = true;
-            } else if reply.price + price > reply.price_max {
-                (reply.is_full, reply.lacking_bytes) = (true, price);
-            } else {
+            if reply.admits(target.id, &reader, &stored, deliveries) {
                 let entry = ledger.lease(pass, stored.offset.0);
-                reply.push(target, stored, entry);
+                reply.push(target, &reader, stored, entry);
             }
         }
         Ok(None)

@@ -3,14 +3,18 @@
 //!
 //! Owns: the dead letter's form and its frame. Must not know: why the group gave the record up.
 //!
-//! Invariant: one frame settles the record and holds the dead letter, in the partition or in the outbox to its shard.
+//! Invariants:
+//! 1. One frame settles the record and holds the dead letter, in the partition or in the outbox to its shard.
+//! 2. Only a committed record becomes a dead letter.
 
 use super::LeaseOps;
 use super::reader::Stall;
 use crate::command::Publish;
 use crate::drops::DropReason;
 use crate::find::StoredRecord;
-use crate::lease::DeadLetters;
+use crate::group_ledger::{Log, Slot};
+use crate::lease::{DeadLetters, HeaderValue};
+use crate::log::partition::Partition;
 use crate::origin::Origin;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
 use model::batch::{self, Batch, Builder, Record};
@@ -23,25 +27,34 @@ use std::sync::Arc;
 const SETTLE_BYTES: usize = 2_048;
 
 impl LeaseOps<'_> {
-    /// Settles a record and sends its dead letter. Returns false, and changes nothing, if the destination refuses.
-    /// Without a destination, the record has exceeded its delivery limit.
+    /// Settles a record and sends its dead letter. Returns false, and changes nothing, if the destination refuses
+    /// or the record's transaction is open. Without a destination, the record has exceeded its delivery limit.
     pub(super) fn discard(
         &mut self,
         id: PartitionId,
         group: &Arc<str>,
-        stored: &StoredRecord,
+        offset: u64,
         to: Option<&DeadLetters>,
     ) -> Result<bool, Stall> {
         let Some(to) = to else {
             self.journal.count_partition_drop(id, DropReason::DeliveryLimit, 1);
-            self.settle_dead(id, group, stored);
+            self.settle_dead(id, group, offset);
             return Ok(true);
         };
         if !self.journal.has_room_for_consumers() {
             return Err(Stall::Yield);
         }
-        let namespace = self.partition(id).map(|partition| super::owner(partition).0);
-        let letter = namespace.zip(dead_letter(stored, to, self.now.wall_ms));
+        let Some((ledger, mut reader)) = self.borrow(id, group).filter(|(_, reader)| offset < reader.end()) else {
+            return Ok(false);
+        };
+        let Slot::Record(stored) = reader.at(offset)? else {
+            ledger.discard(offset);
+            return Ok(true);
+        };
+        let deliveries = ledger.entries().get(&offset).map_or(0, |entry| entry.deliveries);
+        let letter = self.partition(id).and_then(|source| {
+            Some((super::owner(source).0, dead_letter((source, &stored, deliveries), to, self.now.wall_ms)?))
+        });
         let Some((namespace, batch)) = letter.filter(|(namespace, batch)| self.accepts(*namespace, to, batch)) else {
             return Ok(false);
         };
@@ -50,15 +63,15 @@ impl LeaseOps<'_> {
         if planted(Bug::LeaseDeadLetterTwice) {
             self.journal.close_frame();
         }
-        self.settle_dead(id, group, stored);
+        self.settle_dead(id, group, offset);
         self.log_changes(id, group);
         self.journal.end_group();
         Ok(true)
     }
 
-    fn settle_dead(&mut self, id: PartitionId, group: &str, stored: &StoredRecord) {
+    pub(super) fn settle_dead(&mut self, id: PartitionId, group: &str, offset: u64) {
         if let Some((ledger, _)) = self.borrow(id, group) {
-            ledger.discard(stored.offset.0);
+            ledger.discard(offset);
         }
     }
 
@@ -108,11 +121,23 @@ fn publish(to: &DeadLetters, batch: Batch) -> Publish {
 }
 
 /// Copies a record with its origin and adds the group's headers. A publisher's header of the same name is removed.
-fn dead_letter(stored: &StoredRecord, to: &DeadLetters, now_ms: u64) -> Option<Batch> {
+fn dead_letter(
+    (source, stored, deliveries): (&Partition, &StoredRecord, u32),
+    to: &DeadLetters,
+    now_ms: u64,
+) -> Option<Batch> {
     let record = Record::of(&stored.record, stored.timestamp_ms)?;
+    let text = |value: &HeaderValue| match value {
+        HeaderValue::Fixed(bytes) => bytes.to_vec(),
+        HeaderValue::Source => super::owner(source).1.as_bytes().to_vec(),
+        HeaderValue::Index => source.index.to_string().into_bytes(),
+        HeaderValue::Offset => stored.offset.0.to_string().into_bytes(),
+        HeaderValue::Deliveries => deliveries.to_string().into_bytes(),
+    };
+    let added: Vec<_> = to.headers.iter().map(|(name, value)| (name, text(value))).collect();
     let own = record.headers().filter(|(name, _)| to.headers.iter().all(|(added, _)| added != name));
     let (mut headers, mut count) = (Vec::with_capacity(record.headers.len()), 0);
-    for (name, value) in own.chain(to.headers.iter().map(|(name, value)| (&name[..], Some(&value[..])))) {
+    for (name, value) in own.chain(added.iter().map(|(name, value)| (&name[..], Some(&value[..])))) {
         batch::write_header(&mut headers, name, value);
         count += 1;
     }

@@ -8,7 +8,7 @@ use crate::auth::Action;
 use crate::command::{Command, Ctx};
 use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger, Summary};
-use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start};
+use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start, unscoped};
 use crate::log::partition::Partition;
 use crate::payer::Payer;
 use crate::reply::Reply;
@@ -94,7 +94,7 @@ impl LeaseOps<'_> {
         }
         if !exists {
             let room = self.journal.ledger_room(ctx.principal.clone(), Some(&Payer::of(ctx)));
-            room.check(format_args!("group {group}"), LEDGER_BYTES).map_err(LeaseError::Full)?;
+            room.check(format_args!("group {}", unscoped(group).0), LEDGER_BYTES).map_err(LeaseError::Full)?;
         }
         // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
         let (frontier, stamp) = (first_offset(partition, start).0, self.journal.state().ledgers.stamp);
@@ -113,7 +113,7 @@ impl LeaseOps<'_> {
         };
         let is_listed = |group: &Arc<str>| match &manage.group {
             Some(wanted) => wanted == group,
-            None => ctx.allows_group(group, Action::Describe),
+            None => ctx.allows_group(unscoped(group).0, Action::Describe),
         };
         let mut all = Vec::new();
         for partition in ids.iter().filter_map(|id| self.partition(*id)) {

@@ -15,6 +15,8 @@
 
 mod acquire;
 mod dead_letters;
+mod filling;
+mod holders;
 mod manage;
 mod reader;
 mod resolve;
@@ -26,7 +28,7 @@ use crate::format::v1::entry::entry_bytes;
 use crate::format::v1::ledger::delta_bytes;
 use crate::group_ledger::GroupLedger;
 use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
-use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError};
+use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError, SCOPE_BYTES_MAX, unscoped};
 use crate::log::partition::{HostedLedger, Partition};
 use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::refusal::Requester;
@@ -47,6 +49,7 @@ const TURN_STEPS_MAX: usize = 4_096;
 pub(super) struct Leases {
     waiting: Waiting,
     cache: BatchCache,
+    holders: holders::Holders,
 }
 
 /// The leases with a borrowed journal and queues, at one instant of the queue clock.
@@ -60,7 +63,8 @@ pub(super) struct LeaseOps<'a> {
 
 impl Leases {
     pub(super) fn new(bytes_max: usize) -> Leases {
-        Leases { waiting: Waiting::new(bytes_max / 3 * 2), cache: BatchCache::new(bytes_max / 3) }
+        let (waiting, cache) = (Waiting::new(bytes_max / 3 * 2), BatchCache::new(bytes_max / 3));
+        Leases { waiting, cache, holders: holders::Holders::new() }
     }
 
     pub(super) fn with<'a>(&'a mut self, now: Now, journal: &'a mut Journal, queues: &'a mut Queues) -> LeaseOps<'a> {
@@ -162,7 +166,7 @@ impl LeaseOps<'_> {
         let turned = match &mut job.task {
             Task::Acquire(acquire, ids) => {
                 let price_max = self.journal.price_max(job.holder, job.ticket);
-                self.acquire_turn(acquire, ids, &job.unreadable, (job.until_us, price_max))
+                self.acquire_turn((job.holder, acquire), ids, &job.unreadable, (job.until_us, price_max))
             }
             Task::Resolve(resolve, results) => self.resolve_turn(resolve, results, &job.unreadable),
         };
@@ -206,7 +210,7 @@ impl LeaseOps<'_> {
             }
             (Task::Resolve(..), Some(LeaseError::LogFailed)) => Reply::Resolved(Err(LeaseError::LogFailed)),
             (Task::Resolve(resolve, results), _) => {
-                results.resize(resolve.receipts.len(), Err(ReceiptError::Unavailable));
+                results.resize(resolve.count(), Err(ReceiptError::Unavailable));
                 Reply::Resolved(Ok(std::mem::take(results)))
             }
         };
@@ -218,9 +222,7 @@ impl LeaseOps<'_> {
         let after = match &job.task {
             Task::Acquire(..) if planted(Bug::LeasedBeforeDurable) => None,
             Task::Acquire(acquire, ids) => ids.iter().map(|id| self.ledger_lsn(*id, &acquire.group)).max(),
-            Task::Resolve(resolve, _) => {
-                resolve.receipts.iter().map(|receipt| self.partition_lsn(receipt.partition)).max()
-            }
+            Task::Resolve(resolve, _) => resolve.partitions().map(|id| self.partition_lsn(id)).max(),
         };
         self.journal.reply_after(after.unwrap_or_default(), job.holder, job.ticket, reply);
     }
@@ -272,6 +274,7 @@ impl LeaseOps<'_> {
         // Unchecked: this only measures memory, and decides no right.
         let room = self.journal.ledger_room(Principal::System, hosted.payer.as_ref());
         if known > 0 && room.bytes() < ENTRY_BYTES {
+            let (group, _) = unscoped(group);
             let outcome = "the group gets no further messages until its members settle some";
             Requester { user, ..Requester::default() }.refused(format_args!("group {group}"), room.setting(), outcome);
         }
@@ -283,7 +286,9 @@ impl LeaseOps<'_> {
         if self.journal.has_failed() {
             return Err(LeaseError::LogFailed);
         }
-        if group.is_empty() || group.len() > GROUP_BYTES_MAX || items > ITEMS_MAX {
+        let (group, scope) = unscoped(group);
+        let is_too_long = group.len() > GROUP_BYTES_MAX || scope.is_some_and(|scope| scope.len() > SCOPE_BYTES_MAX);
+        if group.is_empty() || is_too_long || items > ITEMS_MAX {
             return Err(LeaseError::Invalid);
         }
         if ctx.may_group(group, action) { Ok(()) } else { Err(LeaseError::Denied) }

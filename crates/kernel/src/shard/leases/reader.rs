@@ -44,24 +44,21 @@ struct Span {
 enum Content {
     Nothing,
     /// A whole batch as stored.
-    Compressed(Header, Bytes),
-    /// The plain records of a batch.
-    Records(Header, Bytes),
+    Stored(Header, Bytes),
+    /// A compressed batch as stored, and its plain records.
+    Inflated(Header, Bytes, Bytes),
 }
 
 impl Content {
     fn of(header: Header, batch: Bytes) -> Content {
-        match header.compression() {
-            _ if header.control() => Content::Nothing,
-            Some(Compression::None) => Content::Records(header, batch.slice(HEADER_BYTES..)),
-            _ => Content::Compressed(header, batch),
-        }
+        if header.control() { Content::Nothing } else { Content::Stored(header, batch) }
     }
 
     fn bytes(&self) -> usize {
         match self {
             Content::Nothing => SPAN_BYTES,
-            Content::Compressed(_, bytes) | Content::Records(_, bytes) => SPAN_BYTES + bytes.len(),
+            Content::Stored(_, batch) => SPAN_BYTES + batch.len(),
+            Content::Inflated(_, batch, records) => SPAN_BYTES + batch.len() + records.len(),
         }
     }
 }
@@ -137,7 +134,10 @@ impl BatchCache {
 /// The batch of the last lookup, and the position after the last record found.
 struct OpenBatch {
     header: Header,
-    records: Bytes,
+    /// The whole batch as logged.
+    batch: Bytes,
+    /// The plain records. `None` if the reader leaves the batch unread.
+    records: Option<Bytes>,
     offset: u64,
     number: u32,
     at: usize,
@@ -149,12 +149,33 @@ pub(super) struct Reader<'a> {
     cache: &'a mut BatchCache,
     steps_left: &'a mut usize,
     open: Option<OpenBatch>,
+    /// A batch without gaps yields [`Slot::Unread`]. Set this before the first lookup.
+    pub skips_content: bool,
+    /// The records of open and aborted transactions count too.
+    pub reads_uncommitted: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(source: LedgerSource<'a>, cache: &'a mut BatchCache, steps_left: &'a mut usize) -> Reader<'a> {
         cache.renew(source.forget_count);
-        Reader { source, cache, steps_left, open: None }
+        Reader { source, cache, steps_left, open: None, skips_content: false, reads_uncommitted: false }
+    }
+
+    /// The header of the batch that holds the last record found.
+    pub(super) fn header(&self) -> Option<&Header> {
+        self.open.as_ref().map(|open| &open.header)
+    }
+
+    /// The batch that holds the last record found, as a client may receive the batch.
+    pub(super) fn batch(&self) -> Option<Bytes> {
+        let OpenBatch { header, batch, .. } = self.open.as_ref()?;
+        if batch.starts_with(&header.base_offset.0.to_be_bytes()) {
+            return Some(batch.clone());
+        }
+        // A batch that several logs share carries another log's offset.
+        let mut own = batch.to_vec();
+        batch::patch(&mut own, header.base_offset, header.leader_epoch);
+        Some(own.into())
     }
 
     /// Like [`Log::at`], but ignores an exhausted budget.
@@ -166,10 +187,14 @@ impl<'a> Reader<'a> {
         let mut open = match self.open.take().filter(is_ahead) {
             Some(open) => open,
             None => match self.span(offset)? {
-                Span { content: Content::Records(header, records), .. } => {
-                    OpenBatch { header, records, offset: header.base_offset.0, number: 0, at: 0 }
+                Span { content: Content::Stored(header, batch), .. } => {
+                    let records = (!self.leaves_unread(&header)).then(|| batch.slice(HEADER_BYTES..));
+                    OpenBatch::new(header, batch, records)
                 }
-                Span { end, .. } => return Ok(Slot::Gap { end }),
+                Span { content: Content::Inflated(header, batch, records), .. } => {
+                    OpenBatch::new(header, batch, Some(records))
+                }
+                Span { end, content: Content::Nothing } => return Ok(Slot::Gap { end }),
             },
         };
         let from = open.at;
@@ -188,19 +213,28 @@ impl<'a> Reader<'a> {
         *self.steps_left = self.steps_left.saturating_sub(bytes / BYTES_A_STEP);
     }
 
-    /// Returns the decompressed span around an offset.
+    fn leaves_unread(&self, header: &Header) -> bool {
+        self.skips_content && is_dense(header)
+    }
+
+    /// Returns the span around an offset, decompressed unless the reader leaves its batch unread.
     fn span(&mut self, offset: u64) -> Result<Span, Stall> {
         let (from, span) = match self.cache.get(self.source.id, offset) {
             Some((from, span)) => (from, span.clone()),
             None => self.uncached(offset)?,
         };
-        if let Content::Compressed(header, _) | Content::Records(header, _) = &span.content
+        if let Content::Stored(header, _) | Content::Inflated(header, ..) = &span.content
+            && !self.reads_uncommitted
             && self.source.transactions.is_some_and(|transactions| transactions.is_aborted(header))
         {
             return Ok(Span { end: span.end, content: Content::Nothing });
         }
-        let Content::Compressed(header, batch) = &span.content else { return Ok(span) };
-        let content = batch::inflate(batch, header).map_or(Content::Nothing, |plain| Content::Records(*header, plain));
+        let Content::Stored(header, batch) = &span.content else { return Ok(span) };
+        if header.compression() == Some(Compression::None) || self.leaves_unread(header) {
+            return Ok(span);
+        }
+        let inflated = |records| Content::Inflated(*header, batch.clone(), records);
+        let content = batch::inflate(batch, header).map_or(Content::Nothing, inflated);
         self.spend(content.bytes());
         self.cache.make_room(content.bytes());
         let span = Span { end: span.end, content };
@@ -215,7 +249,7 @@ impl<'a> Reader<'a> {
             return if run.first.0 <= offset { Err(Stall::Cold(self.source.id, offset)) } else { gap(run.first.0) };
         }
         let Some(entry) = records.entries.get(records.entries.partition_point(|entry| entry.end().0 <= offset)) else {
-            return gap(self.source.end.max(offset + 1));
+            return gap(self.end().max(offset + 1));
         };
         if offset < entry.base.0 {
             return gap(entry.base.0);
@@ -232,7 +266,7 @@ impl Log for Reader<'_> {
     type Stall = Stall;
 
     fn end(&self) -> u64 {
-        self.source.end
+        if self.reads_uncommitted { self.source.high } else { self.source.end }
     }
 
     fn at(&mut self, offset: u64) -> Result<Slot, Stall> {
@@ -242,32 +276,45 @@ impl Log for Reader<'_> {
 }
 
 impl OpenBatch {
+    fn new(header: Header, batch: Bytes, records: Option<Bytes>) -> OpenBatch {
+        OpenBatch { header, batch, records, offset: header.base_offset.0, number: 0, at: 0 }
+    }
+
     fn advance_to(&mut self, offset: u64) -> Slot {
         let (header, end) = (&self.header, self.header.next_offset().0);
-        let mut walk = Records::of(&self.records, header);
+        let Some(records) = &self.records else {
+            let first = header.base_offset.0;
+            return if offset < first { Slot::Gap { end: first } } else { Slot::Unread(Offset(offset)) };
+        };
+        let mut walk = Records::of(records, header);
         walk.resume(self.number, self.at);
         // Without gaps, a record's number follows from its offset.
-        if i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1 {
+        if is_dense(header) {
             let passed = offset.saturating_sub(self.offset) as u32;
             walk.pass(passed);
             (self.offset, self.number) = (self.offset + u64::from(passed), self.number + passed);
-            self.at = walk.at(&self.records);
+            self.at = walk.at(records);
         }
         while let Some(Ok(record)) = walk.next() {
             let found = header.base_offset.0.saturating_add_signed(record.offset_delta.into());
             if found > offset {
                 return Slot::Gap { end: found.min(end) };
             }
-            (self.offset, self.number, self.at) = (found + 1, self.number + 1, walk.at(&self.records));
+            (self.offset, self.number, self.at) = (found + 1, self.number + 1, walk.at(records));
             if found == offset {
                 return Slot::Record(StoredRecord {
                     offset: Offset(offset),
                     timestamp_ms: record.timestamp_ms,
                     origin: Origin::of_stored(header),
-                    record: self.records.slice_ref(record.fields),
+                    record: records.slice_ref(record.fields),
                 });
             }
         }
         Slot::Gap { end }
     }
+}
+
+/// True if every offset of the batch holds a record.
+fn is_dense(header: &Header) -> bool {
+    i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1
 }

@@ -11,11 +11,12 @@ use super::{LeaseOps, may_use};
 use crate::auth::Action;
 use crate::command::Ctx;
 use crate::drops::DropReason;
-use crate::group_ledger::{Log, Slot};
-use crate::lease::{LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
+use crate::lease::{DeadLetters, LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
 use crate::reply::Reply;
-use model::{PartitionId, Ticket};
+use model::planted::{Bug, planted};
+use model::{Offset, PartitionId, Ticket};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl LeaseOps<'_> {
     pub(in crate::shard) fn resolve(&mut self, ctx: &Ctx, ticket: Ticket, resolve: Box<Resolve>) {
@@ -27,8 +28,8 @@ impl LeaseOps<'_> {
     }
 
     fn may_resolve(&self, ctx: &Ctx, resolve: &Resolve) -> Result<(), LeaseError> {
-        self.admit(ctx, &resolve.group, Action::Read, resolve.receipts.len())?;
-        let mut partitions = by_partition(&resolve.receipts).filter_map(|(id, _)| self.partition(id));
+        self.admit(ctx, &resolve.group, Action::Read, resolve.count().max(resolve.runs.len()))?;
+        let mut partitions = resolve.partitions().filter_map(|id| self.partition(id));
         partitions.try_for_each(|partition| may_use(ctx, partition, Action::Read))
     }
 
@@ -39,53 +40,108 @@ impl LeaseOps<'_> {
         results: &mut Resolved,
         unreadable: &BTreeSet<PartitionId>,
     ) -> Result<Reply, Wait> {
-        if matches!(resolve.how, Resolution::Extend { .. }) && !self.journal.has_room_for_consumers() {
+        let extends = resolve.runs.iter().any(|(how, _)| matches!(how, Resolution::Extend { .. }));
+        if extends && !self.journal.has_room_for_consumers() {
             return Err(Wait::Stalled(Stall::Yield));
         }
-        for (id, receipts) in by_partition(&resolve.receipts[results.len()..]) {
-            let resolved = receipts.iter().try_for_each(|receipt| {
-                results.push(match self.resolve_one(resolve, *receipt) {
-                    Err(Stall::Cold(..)) if unreadable.contains(&id) => Err(ReceiptError::Unavailable),
-                    result => result?,
-                });
-                Ok(())
-            });
-            self.log_changes(id, &resolve.group);
-            self.leases.waiting.wake((id, resolve.group.clone()));
-            resolved.map_err(Wait::Stalled)?;
+        if resolve.is_whole && results.is_empty() && !self.are_running(resolve) && !planted(Bug::ResolvedInPart) {
+            return Ok(Reply::Resolved(Ok(vec![Err(ReceiptError::Stale); resolve.count()])));
         }
+        let runs = resolve.runs.iter().flat_map(|(how, receipts)| by_partition(receipts).map(move |run| (how, run)));
+        let (mut done_count, mut unlogged, mut resolved) = (results.len(), None, Ok(()));
+        for (how, (id, receipts)) in runs {
+            let left = &receipts[done_count.min(receipts.len())..];
+            done_count = done_count.saturating_sub(receipts.len());
+            if let Some(before) = unlogged.replace(id).filter(|before| *before != id) {
+                self.log_and_wake(before, resolve);
+            }
+            resolved = self.resolve_run(resolve, how, (id, left), unreadable.contains(&id), results);
+            if resolved.is_err() {
+                break;
+            }
+        }
+        if let Some(id) = unlogged {
+            self.log_and_wake(id, resolve);
+        }
+        resolved.map_err(Wait::Stalled)?;
         Ok(Reply::Resolved(Ok(std::mem::take(results))))
     }
 
-    fn resolve_one(&mut self, resolve: &Resolve, receipt: Receipt) -> Result<Result<(), ReceiptError>, Stall> {
-        let (now_ms, offset) = (self.now.wall_ms, receipt.offset.0);
-        let Some((ledger, mut reader)) = self.borrow(receipt.partition, &resolve.group) else {
-            return Ok(Err(ReceiptError::Stale));
-        };
-        let entry = match ledger.check(offset, receipt.stamp, now_ms) {
-            Ok(entry) => entry,
-            Err(error) => return Ok(Err(error)),
-        };
-        match &resolve.how {
-            Resolution::Ack => ledger.ack(offset),
-            Resolution::Extend { lease_ms } => ledger.extend(offset, entry, now_ms.saturating_add(*lease_ms)),
-            Resolution::Release { delay_ms, counts } => {
-                ledger.release(offset, entry, now_ms.saturating_add(*delay_ms), *counts);
-            }
-            Resolution::Reject(None) => {
-                ledger.discard(offset);
-                self.journal.count_partition_drop(receipt.partition, DropReason::Rejected, 1);
-            }
-            Resolution::Reject(to) => match reader.at(offset)? {
-                Slot::Gap { .. } => ledger.discard(offset),
-                Slot::Record(stored) => {
-                    if !self.discard(receipt.partition, &resolve.group, &stored, to.as_ref())? {
-                        return Ok(Err(ReceiptError::Unavailable));
+    fn log_and_wake(&mut self, id: PartitionId, resolve: &Resolve) {
+        self.log_changes(id, &resolve.group);
+        self.leases.waiting.wake((id, resolve.group.clone()));
+    }
+
+    /// True if every receipt names a running lease, or a record that retention has removed.
+    fn are_running(&self, resolve: &Resolve) -> bool {
+        resolve.runs.iter().flat_map(|(_, receipts)| by_partition(receipts)).all(|(id, receipts)| {
+            let (Some(partition), Some(hosted)) = (self.partition(id), self.ledger(id, &resolve.group)) else {
+                return false;
+            };
+            let check = |receipt: &Receipt| hosted.ledger.check(receipt.offset.0, receipt.stamp, self.now.wall_ms);
+            receipts.iter().all(|receipt| receipt.offset < partition.start || check(receipt).is_ok())
+        })
+    }
+
+    /// Resolves receipts of one partition, and appends their results.
+    fn resolve_run(
+        &mut self,
+        resolve: &Resolve,
+        how: &Resolution,
+        (id, receipts): (PartitionId, &[Receipt]),
+        is_unreadable: bool,
+        results: &mut Resolved,
+    ) -> Result<(), Stall> {
+        let now_ms = self.now.wall_ms;
+        let start = self.partition(id).filter(|_| resolve.is_whole).map_or(Offset(0), |partition| partition.start);
+        let mut receipts = receipts.iter();
+        // A reject needs the journal, so each reject ends the borrow.
+        while let Some((ledger, _)) = self.borrow(id, &resolve.group) {
+            let rejected = loop {
+                let Some(&Receipt { offset: Offset(offset), stamp, .. }) = receipts.next() else { return Ok(()) };
+                match (ledger.check(offset, stamp, now_ms), how) {
+                    (Err(_), _) if offset < start.0 => {}
+                    (Err(error), _) => {
+                        results.push(Err(error));
+                        continue;
                     }
+                    (Ok(_), Resolution::Ack) => ledger.ack(offset),
+                    (Ok(entry), Resolution::Extend { lease_ms }) => {
+                        ledger.extend(offset, entry, now_ms.saturating_add(*lease_ms));
+                    }
+                    (Ok(entry), Resolution::Release { delay_ms, counts }) => {
+                        // Without a deadline, the record is ready even if the clock goes back across a restart.
+                        let until_ms = if *delay_ms == 0 { 0 } else { now_ms.saturating_add(*delay_ms) };
+                        ledger.release(offset, entry, until_ms, *counts);
+                    }
+                    (Ok(_), Resolution::Reject(to)) => break (offset, to.as_ref()),
                 }
-            },
+                results.push(Ok(()));
+            };
+            results.push(match self.reject(id, &resolve.group, rejected) {
+                Err(Stall::Cold(..)) if is_unreadable => Err(ReceiptError::Unavailable),
+                Err(stall) => return Err(stall),
+                Ok(false) => Err(ReceiptError::Unavailable),
+                Ok(true) => Ok(()),
+            });
         }
-        Ok(Ok(()))
+        results.extend(receipts.map(|_| Err(ReceiptError::Stale)));
+        Ok(())
+    }
+
+    /// Returns false, and changes nothing, if the dead letter cannot leave.
+    fn reject(
+        &mut self,
+        id: PartitionId,
+        group: &Arc<str>,
+        (offset, to): (u64, Option<&DeadLetters>),
+    ) -> Result<bool, Stall> {
+        if to.is_some() {
+            return self.discard(id, group, offset, to);
+        }
+        self.journal.count_partition_drop(id, DropReason::Rejected, 1);
+        self.settle_dead(id, group, offset);
+        Ok(true)
     }
 }
 

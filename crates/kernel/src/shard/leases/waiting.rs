@@ -48,7 +48,7 @@ impl Job {
     fn bytes(&self) -> usize {
         let (items, attempt) = match &self.task {
             Task::Acquire(acquire, partitions) => (partitions.len(), acquire.attempt.as_ref()),
-            Task::Resolve(resolve, _) => (resolve.receipts.len(), None),
+            Task::Resolve(resolve, _) => (resolve.count(), None),
         };
         JOB_BYTES + items * ITEM_BYTES + attempt.map_or(0, Bytes::len)
     }

@@ -190,7 +190,7 @@ impl<'a> Run<'a> {
             Verb::Release { ms } => Resolution::Release { delay_ms: ms, counts: true },
             Verb::Reject => Resolution::Reject(Some(self.dead_letters(group))),
         };
-        let resolve = Resolve { group: group_name(group), receipts: vec![receipt], how };
+        let resolve = Resolve::each(group_name(group), vec![receipt], how);
         let shard = self.topic[self.judge.records[number].partition].shard;
         self.ask(shard, Request::Resolve { lease }, Command::Resolve(Box::new(resolve)));
     }
