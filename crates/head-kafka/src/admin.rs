@@ -12,6 +12,8 @@ use kernel::command::TopicSettings;
 use kernel::{Catalog, Command, Ctx};
 use std::collections::BTreeMap;
 
+pub use crate::share_session::ledger_name;
+
 /// Checks the name of a new topic.
 ///
 /// # Errors

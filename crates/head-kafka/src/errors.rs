@@ -5,12 +5,14 @@
 //! outcome gets REQUEST_TIMED_OUT, the only code that clients read as "possibly done". Among equivalent codes, the one
 //! with the clearest message wins.
 
+use crate::map::Refusal;
 use crate::wire::{ApiKey, ErrorCode};
 use kernel::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
     PublishError, ReadError, TrimError, WriterError,
 };
 use kernel::transaction::TransactionError;
+use kernel::lease::{LeaseError, ReceiptError};
 use model::batch::BatchError;
 
 fn epoch(mismatch: &EpochMismatch) -> ErrorCode {
@@ -24,7 +26,9 @@ fn epoch(mismatch: &EpochMismatch) -> ErrorCode {
 pub fn deciding_setting(key: ApiKey, error_code: i16) -> Option<&'static str> {
     let is = |code: ErrorCode| code.number() == error_code;
     match key {
-        ApiKey::JoinGroup if is(ErrorCode::GroupMaxSizeReached) => Some("kafka.group_members_max"),
+        ApiKey::JoinGroup | ApiKey::ShareGroupHeartbeat if is(ErrorCode::GroupMaxSizeReached) => {
+            Some("kafka.group_members_max")
+        }
         ApiKey::JoinGroup if is(ErrorCode::InvalidSessionTimeout) => Some("kafka.group_session_timeout_ms_min or _max"),
         ApiKey::JoinGroup | ApiKey::SyncGroup if is(ErrorCode::MessageTooLarge) => Some("size of a group member"),
         ApiKey::InitProducerId if is(ErrorCode::InvalidTransactionTimeout) => Some("kafka.transaction_timeout_ms_max"),
@@ -234,7 +238,65 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
     }
 }
 
-/// A batch that failed validation in the head.
+/// The poll of a ShareFetch. Java's client fails for good on a partition's code that Fetch does not use.
+pub fn share_fetch(error: &LeaseError) -> Refusal {
+    match error {
+        LeaseError::NotFound => Refusal::new(ErrorCode::UnknownTopicId, ""),
+        LeaseError::Denied => Refusal::new(ErrorCode::TopicAuthorizationFailed, ""),
+        LeaseError::NotOwner | LeaseError::LogFailed => Refusal::new(ErrorCode::NotLeaderOrFollower, ""),
+        LeaseError::Full(full) => Refusal::new(ErrorCode::KafkaStorageError, full.to_string()),
+        LeaseError::Overloaded => {
+            Refusal::new(ErrorCode::KafkaStorageError, "The broker is busy, or its disk is full.")
+        }
+        LeaseError::Unreadable => {
+            Refusal::new(ErrorCode::KafkaStorageError, "A partition's next record is unreadable.")
+        }
+        // The verb checks the group's id and the number of items.
+        LeaseError::Invalid | LeaseError::Unsupported => Refusal::new(ErrorCode::InvalidRequest, ""),
+    }
+}
+
+/// The acknowledgements of one partition.
+pub fn acknowledge(error: &LeaseError) -> Refusal {
+    match error {
+        LeaseError::LogFailed => Refusal::new(ErrorCode::RequestTimedOut, ""),
+        // No member holds more records than one command can name.
+        LeaseError::Invalid => receipt(ReceiptError::Stale),
+        LeaseError::NotFound
+        | LeaseError::Denied
+        | LeaseError::NotOwner
+        | LeaseError::Full(_)
+        | LeaseError::Overloaded
+        | LeaseError::Unreadable
+        | LeaseError::Unsupported => share_fetch(error),
+    }
+}
+
+/// One acknowledged record.
+pub fn receipt(error: ReceiptError) -> Refusal {
+    match error {
+        ReceiptError::Stale | ReceiptError::Settled => {
+            Refusal::new(ErrorCode::InvalidRecordState, "The lock of a record has ended.")
+        }
+        ReceiptError::Unavailable => {
+            Refusal::new(ErrorCode::KafkaStorageError, "A record's dead letter or renewal cannot be stored now.")
+        }
+    }
+}
+
+/// The offsets of a share group. Admin clients retry the coordinator's codes.
+pub fn share_offsets(error: &LeaseError) -> Refusal {
+    match error {
+        LeaseError::NotFound => Refusal::new(ErrorCode::UnknownTopicOrPartition, ""),
+        LeaseError::Denied => Refusal::new(ErrorCode::TopicAuthorizationFailed, ""),
+        LeaseError::Full(full) => Refusal::new(ErrorCode::PolicyViolation, full.to_string()),
+        LeaseError::Invalid | LeaseError::Unsupported => Refusal::new(ErrorCode::InvalidGroupId, ""),
+        LeaseError::NotOwner | LeaseError::LogFailed | LeaseError::Overloaded | LeaseError::Unreadable => {
+            Refusal::new(ErrorCode::CoordinatorLoadInProgress, "")
+        }
+    }
+}
+
 fn writer(error: WriterError) -> ErrorCode {
     match error {
         WriterError::Denied => ErrorCode::TransactionalIdAuthorizationFailed,
@@ -275,6 +337,7 @@ pub fn fenced_in(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
     if code == ErrorCode::ProducerFenced && !knows_fenced { ErrorCode::InvalidProducerEpoch } else { code }
 }
 
+/// A batch that failed validation in the head.
 pub fn batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length | BatchError::Crc => ErrorCode::CorruptMessage,

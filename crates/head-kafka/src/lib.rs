@@ -26,6 +26,7 @@ mod metadata_cache;
 mod random;
 pub mod session;
 mod settings;
+mod share_session;
 mod verbs;
 pub mod wire;
 

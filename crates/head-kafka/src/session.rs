@@ -17,7 +17,8 @@ use crate::Settings;
 use crate::brokers::{Brokers, LedShards};
 use crate::fetch_session::FetchState;
 use crate::login::{Login, Phase};
-use crate::verbs::{self, Cx, Outcome, Request, Running, Started, fetch};
+use crate::share_session::ShareSession;
+use crate::verbs::{self, Cx, Outcome, Request, Running, Started, fetch, task};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
@@ -53,6 +54,8 @@ pub struct Session {
     client_host: Arc<str>,
     random: Random,
     fetches: FetchState,
+    /// `None` also while a request works with the share session.
+    share: Option<Box<ShareSession>>,
     led: LedShards,
     /// Unanswered requests, in arrival order.
     queue: VecDeque<Queued>,
@@ -165,6 +168,13 @@ impl contract::Session for Session {
             return;
         }
         self.step_fetch(now, catalog, fetch::Running::handle_timeout);
+        if self.running_task().is_some() {
+            self.step(now, catalog, self.started - 1, |running, cx| match running {
+                Running::Task(task) => task.advance(cx),
+                _ => None,
+            });
+            self.advance(now, catalog);
+        }
         if let Some(arriving) = self.arriving
             && now.mono_us >= arriving.arrival_deadline_us
         {
@@ -224,7 +234,7 @@ impl contract::Session for Session {
         });
         let arrival = self.arriving.map(|arriving| arriving.arrival_deadline_us);
         let idle = self.is_quiet().then(|| self.idle_deadline_us());
-        [fetch, arrival, idle].into_iter().flatten().min()
+        [fetch, self.running_task().and_then(task::Running::deadline_us), arrival, idle].into_iter().flatten().min()
     }
 
     fn poll_close(&self) -> Option<Close> {
@@ -250,7 +260,7 @@ impl contract::Session for Session {
     fn held_bytes(&self) -> usize {
         match self.running_fetch().map(|at| &self.queue[at].state) {
             Some(State::Running(Running::Fetch(fetch))) => fetch.bytes(),
-            _ => 0,
+            _ => self.running_task().map_or(0, task::Running::bytes),
         }
     }
 
@@ -276,6 +286,7 @@ impl Session {
     ) -> Session {
         Session {
             fetches: FetchState::new(memory),
+            share: None,
             led: LedShards::default(),
             charge: memory.charge(),
             throttled_until_us: 0,
@@ -418,7 +429,9 @@ impl Session {
     /// The session memory that a request holds until its response is ready.
     fn price(&self, request: &Request, bytes: usize) -> usize {
         let may_wait_long = || {
-            self.queue.iter().any(|queued| matches!(queued.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup))
+            self.queue.iter().any(|queued| {
+                matches!(queued.key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+            })
         };
         let bytes = match request {
             Request::Produce(_) | Request::Fetch(_) if bytes <= FREE_BYTES_MAX || may_wait_long() => bytes,
@@ -433,6 +446,14 @@ impl Session {
     fn running_fetch(&self) -> Option<usize> {
         let at = self.started.checked_sub(1)?;
         matches!(self.queue.get(at)?.state, State::Running(Running::Fetch(_))).then_some(at)
+    }
+
+    /// The running task, which is always the last started request.
+    fn running_task(&self) -> Option<&task::Running> {
+        match &self.queue.get(self.started.checked_sub(1)?)?.state {
+            State::Running(Running::Task(task)) => Some(task),
+            _ => None,
+        }
     }
 
     /// Moves finished responses to the output and starts waiting requests.
@@ -552,6 +573,7 @@ impl Session {
             login: &mut self.login,
             random: &mut self.random,
             fetches: &mut self.fetches,
+            share: &mut self.share,
             led: &mut self.led,
             commands: &mut self.commands,
             sequence: self.front.wrapping_add(at as u32),

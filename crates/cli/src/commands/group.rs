@@ -380,7 +380,10 @@ fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
 fn unfinished_text(unfinished: &Unfinished) -> String {
     let Unfinished { leased, retrying, dead_letters, dead_letter_topic, leases, .. } = unfinished;
     let mut text = format!("leased       {leased}\nretrying     {retrying}\n");
-    text += &format!("dead letters {dead_letters} in {}\n", plain(dead_letter_topic));
+    text += &match dead_letter_topic.as_str() {
+        "" => format!("given up     {dead_letters}\n"),
+        topic => format!("dead letters {dead_letters} in {}\n", plain(topic)),
+    };
     if !leases.is_empty() {
         let numbers = ["PARTITION", "OFFSET", "DELIVERIES", "SECONDS-LEFT"].map(Column::Number);
         let mut table = Table::new(&[&[Column::Text("LEASED-FROM")], &numbers[..]].concat());

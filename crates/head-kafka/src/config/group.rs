@@ -2,11 +2,16 @@
 //! Group configs. The configs of streams groups are stored without effect, so that admin tools work.
 //!
 //! The ranges are Kafka's default broker limits, except that consumers may send heartbeats more often.
+//! The lock duration, the delivery limit and the number of locks of share groups have the widest ranges that Kafka's
+//! brokers can be given, because Polylog has no such broker settings.
 
 use super::change::ConfigError;
 use super::kind::INT;
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
+
+/// Setting this config needs the right to write to the topic, because the kernel checks no dead letter.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Every setting of a group, sorted by name.
 pub const TABLE: &[Definition] = &[
@@ -28,19 +33,73 @@ pub const TABLE: &[Definition] = &[
         Kind::Int(45_000, 60_000),
         "Acts. Unless set, the node's kafka.consumer_session_ms applies.",
     ),
+    Definition::new(
+        DEAD_LETTER_TOPIC,
+        Some(""),
+        Kind::Word,
+        "The topic that gets a share group's rejected and exhausted records. Apache Kafka 4.3 lacks this config.",
+    ),
     Definition::kept("share.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
-    Definition::kept("share.auto.offset.reset", Some("latest"), Kind::OffsetReset),
-    Definition::kept("share.delivery.count.limit", Some("5"), Kind::Int(2, 10)),
-    Definition::kept("share.heartbeat.interval.ms", Some("5000"), Kind::Int(5_000, 15_000)),
-    Definition::kept(
+    Definition::new(
+        "share.auto.offset.reset",
+        Some("latest"),
+        Kind::OffsetReset,
+        "The first record that a share group gets from a partition that the group has not read before.",
+    ),
+    Definition::new(
+        "share.delivery.count.limit",
+        Some("5"),
+        Kind::Int(2, 25),
+        "A share group gives a record up after this many deliveries.",
+    ),
+    Definition::new(
+        "share.heartbeat.interval.ms",
+        Some("5000"),
+        Kind::Int(5_000, 15_000),
+        "The time between the heartbeats of a share group's member.",
+    ),
+    Definition::new(
         "share.isolation.level",
         Some("read_uncommitted"),
         Kind::OneOf(&["read_committed", "read_uncommitted"]),
+        "Whether a share group gets the records of open and aborted transactions. With a dead-letter topic, never.",
     ),
-    Definition::kept("share.partition.max.record.locks", Some("2000"), Kind::Int(100, 4_000)),
-    Definition::kept("share.record.lock.duration.ms", Some("30000"), Kind::Int(15_000, 60_000)),
-    Definition::kept("share.renew.acknowledge.enable", Some("true"), Kind::Bool),
-    Definition::kept("share.session.timeout.ms", Some("45000"), Kind::Int(45_000, 60_000)),
+    Definition::new(
+        "share.order",
+        Some("none"),
+        Kind::OneOf(&["key", "none"]),
+        "With key, a record waits until the earlier records with its key are settled. Only Polylog has this config.",
+    ),
+    Definition::new(
+        "share.partition.max.record.locks",
+        Some("2000"),
+        Kind::Int(100, 10_000),
+        "The most records of one partition that a share group's members hold at once.",
+    ),
+    Definition::new(
+        "share.record.lock.duration.ms",
+        Some("30000"),
+        Kind::Int(1_000, 3_600_000),
+        "A record returns to its share group if the member has not acknowledged the record within this time.",
+    ),
+    Definition::new(
+        "share.renew.acknowledge.enable",
+        Some("true"),
+        Kind::Bool,
+        "Whether a share group's members may renew their locks.",
+    ),
+    Definition::new(
+        "share.retry.delay.ms",
+        Some("0"),
+        Kind::Int(0, 86_400_000),
+        "A released record waits this long for its next delivery. Only Polylog has this config.",
+    ),
+    Definition::new(
+        "share.session.timeout.ms",
+        Some("45000"),
+        Kind::Int(45_000, 60_000),
+        "A member leaves its share group after this time without a heartbeat.",
+    ),
     Definition::kept("streams.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
     Definition::kept("streams.heartbeat.interval.ms", Some("5000"), Kind::Int(5_000, 15_000)),
     Definition::kept("streams.initial.rebalance.delay.ms", Some("3000"), Kind::Int(0, INT)),
@@ -81,7 +140,7 @@ mod tests {
                 assert_eq!(broker.default, definition.default, "{name}");
             }
         }
-        assert_eq!(TABLE.iter().filter(|definition| broker_name(definition.name).is_none()).count(), 3);
+        assert_eq!(TABLE.iter().filter(|definition| broker_name(definition.name).is_none()).count(), 6);
         assert_eq!(find("retention.ms").unwrap_err().0.number(), 40);
     }
 }

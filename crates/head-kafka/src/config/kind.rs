@@ -62,7 +62,7 @@ impl Kind {
             Kind::Double(min, max) => value.parse::<f64>().is_ok_and(|number| (min..=max).contains(&number)),
             Kind::GzipLevel => value.parse::<i64>().is_ok_and(|level| level == -1 || (1..=9).contains(&level)),
             Kind::OneOf(words) => words.contains(&value),
-            Kind::OffsetReset => is_offset_reset(value),
+            Kind::OffsetReset => matches!(value, "latest" | "earliest") || reset_duration_ms(value).is_some(),
             Kind::ListOf(words) => items(value).all(|word| words.contains(&word)),
             Kind::Replicas => value == "*" || items(value).all(is_replica),
             Kind::Word | Kind::List | Kind::Class | Kind::Password => true,
@@ -81,22 +81,18 @@ fn is_replica(item: &str) -> bool {
     item.split_once(':').is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
 }
 
-/// `latest`, `earliest`, or `by_duration:` and a duration like `P1DT2H3.5S`.
-fn is_offset_reset(value: &str) -> bool {
-    if matches!(value, "latest" | "earliest") {
-        return true;
+/// Reads `by_duration:` and a duration like `P1DT2H3.5S`. `None` for any other text.
+pub fn reset_duration_ms(value: &str) -> Option<u64> {
+    let duration =
+        value.strip_prefix("by_duration:P").filter(|duration| !duration.is_empty() && !duration.ends_with('T'))?;
+    let (days, time) = duration.split_once('T').unwrap_or((duration, ""));
+    let amount = |text: &str| text.parse::<f64>().ok().filter(|amount| *amount >= 0.0 && amount.is_finite());
+    let mut seconds = if days.is_empty() { 0.0 } else { amount(days.strip_suffix('D')?)? * 86_400.0 };
+    for piece in time.split_inclusive(['H', 'M', 'S']) {
+        let units = [('H', 3_600.0), ('M', 60.0), ('S', 1.0)];
+        seconds += units.into_iter().find_map(|(unit, size)| Some(amount(piece.strip_suffix(unit)?)? * size))?;
     }
-    let Some(duration) = value.strip_prefix("by_duration:").and_then(|duration| duration.strip_prefix('P')) else {
-        return false;
-    };
-    let (days, time) = duration.split_once('T').map_or((duration, None), |(days, time)| (days, Some(time)));
-    let is_amount = |text: &str| text.parse::<f64>().is_ok_and(|amount| amount >= 0.0 && amount.is_finite());
-    let days_fit = days.is_empty() || days.strip_suffix('D').is_some_and(is_amount);
-    let time_fits = time.is_none_or(|time| {
-        let mut pieces = time.split_inclusive(['H', 'M', 'S']).peekable();
-        pieces.peek().is_some() && pieces.all(|piece| is_amount(piece.trim_end_matches(['H', 'M', 'S'])))
-    });
-    days_fit && time_fits && !duration.is_empty()
+    Some((seconds * 1_000.0) as u64)
 }
 
 impl fmt::Display for Kind {

@@ -15,7 +15,7 @@ pub mod group;
 mod kind;
 pub mod topic;
 
-pub use kind::Kind;
+pub use kind::{Kind, reset_duration_ms};
 pub use topic::TopicConfig;
 
 /// The definition of one config.

@@ -120,6 +120,9 @@ fn state_of(group: &Group) -> &'static str {
     if let Some(consumers) = &group.consumers {
         return consumers.state();
     }
+    if group.kind() == Kind::Share {
+        return super::share::state(&group.share_members);
+    }
     group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state).name()
 }
 

@@ -9,6 +9,9 @@
 
 use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
 use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use super::share::{NamedGroup, Rules, ShareHeartbeat};
+use crate::wire::messages::share_group_describe::DescribedShareGroup;
+use crate::wire::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
 use kernel::Ctx;
@@ -344,6 +347,12 @@ numbered! {
         Delete(Delete) = 9,
         ConsumerHeartbeat(ConsumerHeartbeat) = 20,
         DescribeConsumers(Describe) = 21,
+        ShareHeartbeat(ShareHeartbeat) = 30,
+        ShareDescribe(NamedGroup) = 31,
+        ShareRules(NamedGroup) = 32,
+        ShareOpen(NamedGroup) = 33,
+        ShareCheck(NamedGroup) = 34,
+        ShareDelete(NamedGroup) = 35,
     }
 }
 
@@ -362,6 +371,11 @@ numbered! {
         Deleted(Done) = 9,
         ConsumerHeartbeatDone(ConsumerGroupHeartbeatResponse) = 20,
         DescribedConsumers(DescribedConsumerGroup) = 21,
+        ShareHeartbeatDone(ShareGroupHeartbeatResponse) = 30,
+        ShareDescribed(DescribedShareGroup) = 31,
+        ShareRules(Rules) = 32,
+        // Whether a share group is empty. Also answers ShareCheck, and a Delete that names a share group.
+        ShareChecked(Done) = 33,
     }
 }
 
@@ -381,6 +395,12 @@ impl Ask {
             // ConsumerHeartbeat, DescribeConsumers.
             Ok(20) => Action::Read,
             Ok(21) => Action::Describe,
+            // ShareHeartbeat, ShareOpen.
+            Ok(30 | 33) => Action::Read,
+            // ShareDescribe, ShareRules.
+            Ok(31 | 32) => Action::Describe,
+            // ShareCheck, ShareDelete.
+            Ok(34 | 35) => Action::Delete,
             // List filters its answer instead.
             Ok(8) => return true,
             _ => return false,
@@ -405,7 +425,7 @@ impl Ask {
 
     /// True for FetchOffsets, List and the descriptions, which change not even a timer.
     pub fn is_query(bytes: &Bytes) -> bool {
-        matches!(bytes.first(), Some(5 | 7 | 8 | 21))
+        matches!(bytes.first(), Some(5 | 7 | 8 | 21 | 31 | 32 | 34))
     }
 }
 

@@ -13,6 +13,7 @@
 //! timers    the deadline queue                   subscription  a member's topics
 //! kind      classic, consumer or share           topics        the cell's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
+//! share     the members of share groups
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -36,6 +37,7 @@ mod offsets;
 mod rebalance;
 mod settings;
 mod staged;
+pub mod share;
 mod stored;
 mod subscription;
 mod timers;
@@ -137,6 +139,7 @@ impl Groups {
             self.set_check(now, self.settings.offsets_check_ms);
         }
         while let Some(number) = self.asleep.pop_first() {
+            self.wake_share_members(now, number);
             self.wake(now, number);
             self.wake_consumers(now, number);
             self.settle(number);
@@ -171,10 +174,15 @@ impl Groups {
         });
     }
 
+    /// The caller's room within the memory of all groups.
+    fn room_for_groups(&self) -> Room {
+        let bytes_max = self.settings.memory_bytes_max as u64 * COPIES;
+        self.room.within(Bound { setting: "memory of groups", bytes_max, used_bytes: self.held_bytes() })
+    }
+
     /// Runs `act` on an active group.
     fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
-        let bytes_max = self.settings.memory_bytes_max as u64 * COPIES;
-        let room = self.room.within(Bound { setting: "memory of groups", bytes_max, used_bytes: self.held_bytes() });
+        let room = self.room_for_groups();
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
             && let Some(live) = &mut group.live
         {
@@ -230,6 +238,11 @@ impl Groups {
             Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), requester, &heartbeat, out),
             Ask::Leave(leave) => self.leave(now, &name(&leave.group), requester, &leave, out),
             Ask::Commit(commit) => self.commit(now, &name(&commit.group), requester, &commit, out),
+            Ask::FetchOffsets(fetch) if self.number_for(&name(&fetch.group), Kind::Share).is_some() => {
+                let refused =
+                    messages::FetchedOffsets { error_code: ErrorCode::GroupIdNotFound.number(), topics: Vec::new() };
+                answer(out, requester, &Answer::FetchedOffsets(refused));
+            }
             Ask::FetchOffsets(fetch) => {
                 let number = self.stored.number(&name(&fetch.group));
                 let group = number.and_then(|number| self.stored.get(number));
@@ -247,6 +260,23 @@ impl Groups {
             Ask::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(now, who, requester, &heartbeat, out),
             Ask::DescribeConsumers(describe) => self.describe_consumers(now, &name(&describe.group), requester, out),
             Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
+            Ask::ShareHeartbeat(beat) => {
+                let done = self.share_heartbeat(now, &name(&beat.request.group_id), beat, out);
+                answer(out, requester, &done);
+            }
+            Ask::ShareDescribe(of) => answer(out, requester, &self.describe_share(&name(&of.group))),
+            Ask::ShareRules(of) => answer(out, requester, &self.share_rules(&name(&of.group))),
+            Ask::ShareOpen(of) => {
+                let opened = self.open_share(now, &name(&of.group), out);
+                answer(out, requester, &Answer::ShareChecked(opened));
+            }
+            Ask::ShareCheck(of) => {
+                answer(out, requester, &Answer::ShareChecked(self.check_empty_share(&name(&of.group))))
+            }
+            Ask::ShareDelete(of) => self.delete_share(who, &name(&of.group), requester, out),
+            Ask::Delete(of) if self.number_for(&name(&of.group), Kind::Share).is_some() => {
+                answer(out, requester, &Answer::ShareChecked(self.check_empty_share(&name(&of.group))));
+            }
             Ask::Delete(delete) => match self.stored.number(&name(&delete.group)) {
                 Some(number) => self.visit(now, number, out, |turn| turn.delete(who, requester, &delete.group)),
                 None => {
@@ -529,6 +559,7 @@ impl Coordinator for Groups {
                         break;
                     }
                 }
+                Some(Timer::ShareSession { group, member }) => self.expire_share_member(now, group, member, &mut out),
                 Some(Timer::Join { group }) => self.visit(now, group, &mut out, |turn| turn.expire_join()),
                 Some(Timer::Sync { group }) => self.visit(now, group, &mut out, |turn| turn.expire_sync()),
                 Some(Timer::Rebalance { group, member }) => {

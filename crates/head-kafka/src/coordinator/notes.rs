@@ -12,6 +12,7 @@
 //! topic   3 u8 | topic id 16 B
 //! kind    8 u8 | namespace u64 | group id, to the end
 //! member  9 u8 | namespace u64 | member id text | group id, to the end; `consumer/note.rs` has the value
+//! sharer 10 u8 | namespace u64 | length of the member id u8 | member id | group id, to the end
 //! ```
 //! Values, version 0:
 //! ```text
@@ -22,6 +23,7 @@
 //! offset  version i16 | offset i64 | leader epoch i32 | committed i64 | metadata text
 //! topic   version i16 | name text
 //! kind    version i16 | kind i8 (1 consumer, 2 share) | group epoch i32 | since i64
+//! sharer  the member of a share group: see `share/members.rs`
 //! ```
 //! `since` and `committed` are wall-clock milliseconds. For a group without members, `since` is when it became empty. A
 //! member's metadata belongs to the chosen protocol.
@@ -39,6 +41,7 @@ const OFFSET: u8 = 2;
 const TOPIC: u8 = 3;
 const KIND: u8 = 8;
 const CONSUMER: u8 = 9;
+const SHARE_MEMBER: u8 = 10;
 
 const VERSION: i16 = 0;
 
@@ -60,6 +63,7 @@ pub enum Key {
     Topic(TopicId),
     Kind(GroupName),
     Consumer { name: GroupName, member: Text },
+    ShareMember { name: GroupName, member: Text },
 }
 
 crate::wire::field::messages! {
@@ -125,6 +129,13 @@ impl Key {
                 key.put_slice(&id.into_bytes());
                 key.put_slice(name.group.as_str().as_bytes());
             }
+            Key::ShareMember { name, member } => {
+                key.put_u8(SHARE_MEMBER);
+                key.put_u64(name.namespace.0);
+                key.put_u8(member.as_str().len() as u8);
+                key.put_slice(member.as_str().as_bytes());
+                key.put_slice(name.group.as_str().as_bytes());
+            }
             Key::Topic(topic) => {
                 key.put_u8(TOPIC);
                 key.put_slice(&topic.0);
@@ -144,6 +155,11 @@ impl Key {
             CONSUMER => {
                 let (namespace, member) = (namespace(reader)?, Text::read(reader, format(VERSION))?);
                 Ok(Key::Consumer { name: GroupName { namespace, group: rest(reader)? }, member })
+            }
+            SHARE_MEMBER => {
+                let (namespace, length) = (namespace(reader)?, reader.i8()? as u8);
+                let member = Text::new(reader.take(length.into())?)?;
+                Ok(Key::ShareMember { name: GroupName { namespace, group: rest(reader)? }, member })
             }
             OFFSET => {
                 let namespace = namespace(reader)?;
@@ -197,7 +213,7 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
 
 /// False if the key's kind or the value's version comes from a later version.
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
-    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND | CONSUMER)))
+    matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND | CONSUMER | SHARE_MEMBER)))
         && value.is_none_or(|value| value.starts_with(&VERSION.to_be_bytes()))
 }
 
@@ -220,6 +236,7 @@ pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
             let count: usize = note.assigned.iter().map(|topic| topic.partitions.len()).sum();
             Some(format!("group {:?}: member {member:?}, epoch {}, partitions: {count}", name.group, note.epoch))
         }
+        Key::ShareMember { name, member } => Some(format!("share group {:?}: member {member:?}", name.group)),
         Key::Kind(name) => {
             let note: KindNote = decode(value).ok()?;
             Some(format!("group {:?}: kind {}, epoch {}", name.group, note.kind, note.epoch))

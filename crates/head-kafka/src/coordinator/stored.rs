@@ -13,6 +13,7 @@ use super::consumer::state::ConsumerGroup;
 use super::group::ActiveGroup;
 use super::kind::{Head, Kind};
 use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
+use super::share;
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
 use kernel::coordinator::Note;
@@ -73,6 +74,7 @@ pub struct Group {
     consumer_note_bytes: usize,
     /// `None` unless this is a consumer group with members.
     pub consumers: Option<Box<ConsumerGroup>>,
+    pub share_members: share::Members,
     pub offsets: BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
     /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
@@ -95,6 +97,7 @@ impl Group {
             && self.head.is_none()
             && self.consumer_notes.is_empty()
             && self.consumers.is_none()
+            && self.share_members.by_id.is_empty()
             && self.offsets.is_empty()
             && self.live.is_none()
             && !self.lingers
@@ -102,7 +105,7 @@ impl Group {
 
     fn bytes(&self) -> usize {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.value.len());
-        stored + self.offset_bytes + self.consumer_note_bytes + self.live_bytes()
+        stored + self.share_members.bytes + self.offset_bytes + self.consumer_note_bytes + self.live_bytes()
     }
 
     /// The memory of the volatile half.
@@ -203,6 +206,7 @@ impl Stored {
             consumer_notes: BTreeMap::new(),
             consumer_note_bytes: 0,
             consumers: None,
+            share_members: share::Members::default(),
             offsets: BTreeMap::new(),
             offset_bytes: 0,
             lingers: false,
@@ -276,6 +280,13 @@ impl Stored {
                 self.settle(number);
                 read.map(|_| asleep)
             }
+            Key::ShareMember { name, member } => {
+                let number = self.make(&name);
+                let put =
+                    self.groups.get_mut(&number).map(|group| group.share_members.put(member, note.value.as_ref()));
+                self.settle(number);
+                Ok(put.transpose()?.and_then(|is_asleep| is_asleep.then_some(number)))
+            }
             Key::Kind(name) => {
                 let head = note.value.as_ref().map(Head::read).transpose();
                 let number = self.make(&name);
@@ -347,6 +358,10 @@ impl Stored {
                 let group = self.number(&name).and_then(|number| self.get(number));
                 group.and_then(|group| group.consumer_notes.get(&member).cloned())
             }
+            Key::ShareMember { name, member } => {
+                let group = self.number(&name).and_then(|number| self.get(number));
+                group.and_then(|group| Some(group.share_members.by_id.get(&member)?.value.clone()))
+            }
             Key::Offset { .. } if planted(Bug::OffsetsLeftOutOfCheckpoint) => None,
             Key::Offset { name, topic, partition } => {
                 let group = self.number(&name).and_then(|number| self.get(number));
@@ -370,6 +385,10 @@ impl Stored {
             for (member, value) in &group.consumer_notes {
                 let key = Key::Consumer { name: group.name.clone(), member: member.clone() }.encode();
                 emit(Note { key, value: Some(value.clone()) });
+            }
+            for (id, member) in &group.share_members.by_id {
+                let key = Key::ShareMember { name: group.name.clone(), member: id.clone() }.encode();
+                emit(Note { key, value: Some(member.value.clone()) });
             }
             if planted(Bug::OffsetsLeftOutOfCheckpoint) {
                 continue;

@@ -23,6 +23,8 @@ pub enum Timer {
     Session { group: u64, member: Text },
     /// The timeout for a member of a consumer group to revoke partitions.
     Rebalance { group: u64, member: Text },
+    /// The session timeout of a share group's member.
+    ShareSession { group: u64, member: Text },
 }
 
 /// A deadline that is cheap to postpone.

@@ -120,6 +120,29 @@ mod agree {
         agrees_in_all::<DeleteAclsResponse, oracle::DeleteAclsResponse>(ApiKey::DeleteAcls);
     }
 
+    #[test]
+    fn share_group_offsets() {
+        use messages::share_group_offsets::*;
+        agrees_in_all::<DescribeShareGroupOffsetsRequest, oracle::DescribeShareGroupOffsetsRequest>(
+            ApiKey::DescribeShareGroupOffsets,
+        );
+        agrees_in_all::<DescribeShareGroupOffsetsResponse, oracle::DescribeShareGroupOffsetsResponse>(
+            ApiKey::DescribeShareGroupOffsets,
+        );
+        agrees_in_all::<AlterShareGroupOffsetsRequest, oracle::AlterShareGroupOffsetsRequest>(
+            ApiKey::AlterShareGroupOffsets,
+        );
+        agrees_in_all::<AlterShareGroupOffsetsResponse, oracle::AlterShareGroupOffsetsResponse>(
+            ApiKey::AlterShareGroupOffsets,
+        );
+        agrees_in_all::<DeleteShareGroupOffsetsRequest, oracle::DeleteShareGroupOffsetsRequest>(
+            ApiKey::DeleteShareGroupOffsets,
+        );
+        agrees_in_all::<DeleteShareGroupOffsetsResponse, oracle::DeleteShareGroupOffsetsResponse>(
+            ApiKey::DeleteShareGroupOffsets,
+        );
+    }
+
     all_agree! {
         offset_commit: OffsetCommit, OffsetCommitRequest, OffsetCommitResponse;
         offset_fetch: OffsetFetch, OffsetFetchRequest, OffsetFetchResponse;
@@ -158,6 +181,10 @@ mod agree {
         consumer_group_heartbeat: ConsumerGroupHeartbeat, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse;
         consumer_group_describe: ConsumerGroupDescribe, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse;
         update_features: UpdateFeatures, UpdateFeaturesRequest, UpdateFeaturesResponse;
+        share_fetch: ShareFetch, ShareFetchRequest, ShareFetchResponse;
+        share_acknowledge: ShareAcknowledge, ShareAcknowledgeRequest, ShareAcknowledgeResponse;
+        share_group_heartbeat: ShareGroupHeartbeat, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse;
+        share_group_describe: ShareGroupDescribe, ShareGroupDescribeRequest, ShareGroupDescribeResponse;
         list_config_resources: ListConfigResources, ListConfigResourcesRequest, ListConfigResourcesResponse;
         describe_topic_partitions:
             DescribeTopicPartitions, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse;

@@ -18,4 +18,5 @@ mod produce;
 mod session;
 mod settings_page;
 mod shards;
+mod share;
 mod topics;

@@ -93,6 +93,13 @@ fn exactly_the_supported_versions_are_announced() {
             (69, 0, 1),
             (74, 0, 1),
             (75, 0, 0),
+            (76, 1, 1),
+            (77, 1, 1),
+            (78, 1, 2),
+            (79, 1, 2),
+            (90, 0, 1),
+            (91, 0, 0),
+            (92, 0, 0),
         ];
         assert_eq!(ranges, expected, "version {version}");
     }

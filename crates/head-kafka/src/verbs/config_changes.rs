@@ -8,6 +8,7 @@ use super::context::{Cx, Sender};
 use super::outcome::{Outcome, Started, first_error};
 use super::topic_defaults;
 use crate::config::change::{self, Change, ConfigError, Operation};
+use crate::config::group::DEAD_LETTER_TOPIC;
 use crate::config::topic::Defaults;
 use crate::config::{TopicConfig, topic};
 use crate::coordinator::configs::{Alter, AlterOperation, Answer, Ask, BROKER, GROUP, Resource};
@@ -106,6 +107,26 @@ pub fn authorize(cx: &Cx<'_>, resource_type: i8, name: &str, action: Action) -> 
     if is_allowed { Ok(()) } else { refuse(code, "") }
 }
 
+/// Checks that a share group's new dead-letter topic exists, and that the client may write to that topic.
+fn check_dead_letter_topic(cx: &Cx<'_>, operations: &[AlterOperation]) -> std::result::Result<(), ConfigError> {
+    let sets = |operation: &&AlterOperation| {
+        operation.name.as_str() == DEAD_LETTER_TOPIC && operation.operation != Operation::Delete as i8
+    };
+    let names = operations.iter().filter(sets).filter_map(|operation| Some(operation.value.as_ref()?.as_str().trim()));
+    for name in names.filter(|name| !name.is_empty()) {
+        match map::topic_named(cx.catalog, cx.who, name, Action::Write) {
+            Ok(_) => {}
+            Err(code @ ErrorCode::TopicAuthorizationFailed) => {
+                return refuse(code, "A dead-letter topic needs the right to write to that topic.");
+            }
+            Err(_) => {
+                return refuse(ErrorCode::InvalidConfig, format!("Create the dead-letter topic {name:.255} first."));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> std::result::Result<T, ConfigError> {
     Err((code, message.into()))
 }
@@ -162,7 +183,7 @@ impl Running {
             GROUP if name.is_empty() => {
                 return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
             }
-            GROUP => {}
+            GROUP => check_dead_letter_topic(cx, &wanted.operations)?,
             BROKER_LOGGER => {
                 is_this_broker(cx, name)?;
                 let logger = wanted.operations.first().map_or("", |operation| operation.name.as_str());

@@ -10,6 +10,7 @@ use crate::coordinator::messages::Ask;
 use crate::fetch_session::FetchState;
 use crate::login::Login;
 use crate::map;
+use crate::share_session::ShareSession;
 use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
@@ -31,6 +32,7 @@ pub struct Cx<'a> {
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,
+    pub share: &'a mut Option<Box<ShareSession>>,
     pub led: &'a mut LedShards,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
     /// The request's sequence number on this connection.

@@ -1,52 +1,47 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DeleteGroups: deletes empty groups and their offsets.
+//!
+//! A share group loses its ledgers first, so a crash never leaves a ledger without its group.
 
-use super::asks::{GroupReply, GroupRequests, GroupResult};
-use super::context::Cx;
-use super::outcome::{Outcome, Started, first_error, unexpected_reply};
+use super::outcome::first_error;
+use super::share::offsets::on_all_shards;
+use super::task::{self, Finish};
 use crate::coordinator::messages::{Answer, Ask, Delete};
-use crate::wire::Text;
+use crate::coordinator::share::NamedGroup;
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
+use crate::wire::{ErrorCode, Text};
+use contract::tasks::Task;
+use kernel::lease::LedgerAction;
 use std::collections::BTreeSet;
 
-/// A DeleteGroups request in flight.
-pub struct Running {
-    response: DeleteGroupsResponse,
-    asks: GroupRequests,
-}
+/// The deletions that share a sync.
+const WAVE_MAX: usize = 8;
 
-pub fn start(cx: &mut Cx<'_>, request: DeleteGroupsRequest) -> Started<Running> {
+pub async fn run(task: Task, request: DeleteGroupsRequest) -> Finish {
     // A group that is named twice is deleted and answered once.
     let mut seen = BTreeSet::new();
     let named: Vec<Text> = request.groups_names.into_iter().filter(|group| seen.insert(group.clone())).collect();
-    let asks = GroupRequests::new(named.iter().map(|group| Ask::Delete(Delete { group: group.clone() })));
-    let result = |group_id| DeletableGroupResult { group_id, error_code: 0 };
-    let results = named.into_iter().map(result).collect();
-    let mut running = Running { response: DeleteGroupsResponse { throttle_time_ms: 0, results }, asks };
-    match running.advance(cx) {
-        None => Started::Running(running),
-        Some(outcome) => Started::Done(outcome),
+    let mut results = Vec::new();
+    for wave in named.chunks(WAVE_MAX) {
+        let delete = |group: &Text| task::coordinate(&task, &Ask::Delete(Delete { group: group.clone() }));
+        for (group, asked) in wave.iter().zip(wave.iter().map(delete).collect::<Vec<_>>()) {
+            let answer = match asked.await {
+                Ok(Answer::ShareChecked(checked)) if checked.error_code == 0 => delete_share(&task, group).await,
+                other => other,
+            };
+            let error_code = match answer {
+                Ok(Answer::Deleted(done) | Answer::ShareChecked(done)) => done.error_code,
+                Ok(_) => ErrorCode::UnknownServerError.number(),
+                Err(code) => code.number(),
+            };
+            results.push(DeletableGroupResult { group_id: group.clone(), error_code });
+        }
     }
+    let error_code = first_error(results.iter().map(|result| result.error_code));
+    task::answer(DeleteGroupsResponse { throttle_time_ms: 0, results }, error_code)
 }
 
-impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
-        let error_code = match self.asks.take(coordinated) {
-            GroupResult::Answer(Answer::Deleted(done)) => done.error_code,
-            GroupResult::Answer(_) => return Some(unexpected_reply()),
-            GroupResult::Refused(code) => code.number(),
-        };
-        self.response.results.get_mut(part as usize)?.error_code = error_code;
-        self.advance(cx)
-    }
-
-    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        for (part, code) in self.asks.send(cx) {
-            if let Some(result) = self.response.results.get_mut(part as usize) {
-                result.error_code = code.number();
-            }
-        }
-        let codes = self.response.results.iter().map(|result| result.error_code);
-        self.asks.are_done().then(|| cx.answer(&self.response, first_error(codes)))
-    }
+async fn delete_share(task: &Task, group: &Text) -> Result<Answer, ErrorCode> {
+    on_all_shards(task, group, LedgerAction::Delete).await.map_err(|refusal| refusal.code)?;
+    task::coordinate(task, &Ask::ShareDelete(NamedGroup { group: group.clone() })).await
 }

@@ -2,7 +2,7 @@
 //! Request handlers ("verbs"), one API per file.
 //!
 //! A verb either finishes at once or sends commands and is *running*. Each reply carries the `part` number that the
-//! verb gave its command. Only Fetch also waits for timeouts and watches.
+//! verb gave its command. Only Fetch also waits for watches. A verb of several steps is an `async fn` (`task.rs`).
 //!
 //! This file passes each request and reply to its verb. A verb builds on `context.rs` and `outcome.rs`, and imports
 //! nothing that this file defines.
@@ -58,7 +58,9 @@ mod request;
 pub mod sasl;
 mod scram_credentials;
 mod sent;
+mod share;
 pub mod sync_group;
+pub mod task;
 pub mod topic_defaults;
 mod transaction;
 mod transaction_tools;
@@ -68,10 +70,12 @@ pub use outcome::{Outcome, Started};
 pub use request::Request;
 
 use crate::coordinator::messages::Answer;
+use crate::coordinator::share::ShareHeartbeat;
 use crate::wire::Text;
 use asks::GroupReply;
 use bytes::Bytes;
 use contract::login::Verdict;
+use contract::tasks::Task;
 use kernel::Reply;
 use kernel::error::CoordinatorError;
 use outcome::unexpected_reply;
@@ -86,7 +90,6 @@ pub enum Running {
     CreatePartitions(create_partitions::Running),
     CreateTopics(create_topics::Running),
     DeleteAcls(delete_acls::Running),
-    DeleteGroups(delete_groups::Running),
     DeleteRecords(delete_records::Running),
     DeleteTopics(delete_topics::Running),
     DescribeConfigs(describe_configs::Running),
@@ -112,6 +115,7 @@ pub enum Running {
     SyncGroup,
     Transaction(transaction::Running),
     TransactionTool(transaction_tools::Running),
+    Task(task::Running),
 }
 
 /// Starts a request.
@@ -148,7 +152,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
         Request::CreatePartitions(request) => create_partitions::start(cx, request).map(Running::CreatePartitions),
         Request::CreateTopics(request) => create_topics::start(cx, request).map(Running::CreateTopics),
         Request::DeleteAcls(request) => delete_acls::start(cx, &request).map(Running::DeleteAcls),
-        Request::DeleteGroups(request) => delete_groups::start(cx, request).map(Running::DeleteGroups),
+        Request::DeleteGroups(request) => spawn(cx, request, delete_groups::run),
         Request::DeleteRecords(request) => delete_records::start(cx, request).map(Running::DeleteRecords),
         Request::DeleteTopics(request) => delete_topics::start(cx, request).map(Running::DeleteTopics),
         Request::DescribeAcls(request) => Started::Done(describe_acls::answer(cx, &request)),
@@ -192,15 +196,35 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
             scram_credentials::alter(cx, request).map(Running::ScramCredentials)
         }
         Request::DescribeUserScramCredentials(request) => Started::Done(scram_credentials::describe(cx, request)),
+        Request::ShareGroupHeartbeat(request) => {
+            let heartbeat =
+                ShareHeartbeat { request, client_id: client_id.clone(), client_host: cx.client_host.into() };
+            spawn(cx, heartbeat, share::heartbeat::run)
+        }
+        Request::ShareGroupDescribe(request) => spawn(cx, request, share::describe::run),
+        Request::ShareFetch(request) => share::fetch::start(cx, request).map(Running::Task),
+        Request::ShareAcknowledge(request) => share::acknowledge::start(cx, request).map(Running::Task),
+        Request::DescribeShareGroupOffsets(request) => spawn(cx, request, share::offsets::describe),
+        Request::AlterShareGroupOffsets(request) => spawn(cx, request, share::offsets::alter),
+        Request::DeleteShareGroupOffsets(request) => spawn(cx, request, share::offsets::delete),
         Request::SyncGroup(request) => sync_group::start(cx, request).map(|()| Running::SyncGroup),
         Request::UpdateFeatures(request) => Started::Done(features::update(cx, request)),
     }
+}
+
+/// Starts a verb that is one `async fn`.
+fn spawn<R, F>(cx: &mut Cx<'_>, request: R, verb: fn(Task, R) -> F) -> Started<Running>
+where
+    F: Future<Output = task::Finish> + Send + 'static,
+{
+    task::start(cx, |task| verb(task, request)).map(Running::Task)
 }
 
 impl Running {
     /// Handles the reply to the command numbered `part`.
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
         match (self, reply) {
+            (Running::Task(running), reply) => running.reply(cx, part, reply),
             (Running::CreateTopics(running), Reply::Declared(result)) => running.reply(cx, part, result),
             (Running::CreateTopics(running), Reply::Coordinated(result)) => running.defaults(cx, result),
             (Running::CreateAcls(running), Reply::Coordinated(result)) => Some(running.reply(cx, result)),
@@ -250,7 +274,6 @@ impl Running {
         match self {
             Running::ConsumerGroupDescribe(running) => running.reply(cx, part, coordinated),
             Running::ConsumerGroupHeartbeat => Some(consumer_group_heartbeat::reply(cx, coordinated)),
-            Running::DeleteGroups(running) => running.reply(cx, part, coordinated),
             Running::DescribeGroups(running) => running.reply(cx, part, coordinated),
             Running::Heartbeat => Some(heartbeat::reply(cx, coordinated)),
             Running::JoinGroup(running) => Some(running.reply(cx, coordinated)),

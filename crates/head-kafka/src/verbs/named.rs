@@ -7,6 +7,7 @@
 
 use super::outcome::Outcome;
 use super::request::Request;
+use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, AcknowledgementBatch};
 
 /// Items per request.
 const ITEMS_MAX: usize = 200_000;
@@ -14,6 +15,12 @@ const ITEMS_MAX: usize = 200_000;
 /// Counts the elements of a list plus their nested items.
 fn with<T>(elements: &[T], inner: impl Fn(&T) -> usize) -> usize {
     elements.iter().map(|element| 1 + inner(element)).sum()
+}
+
+/// Counts topics, partitions, and runs of equal acknowledge types.
+fn acknowledged(topics: &[AcknowledgeTopic]) -> usize {
+    let runs = |batch: &AcknowledgementBatch| batch.acknowledge_types.windows(2).filter(|two| two[0] != two[1]).count();
+    with(topics, |topic| with(&topic.partitions, |partition| with(&partition.acknowledgement_batches, runs)))
 }
 
 impl Request {
@@ -112,6 +119,17 @@ impl Request {
             }
             Request::OffsetForLeaderEpoch(request) => with(&request.topics, |topic| topic.partitions.len()),
             Request::Produce(request) => with(&request.topic_data, |topic| topic.partition_data.len()),
+            Request::ShareGroupHeartbeat(request) => request.subscribed_topic_names.as_ref().map_or(0, Vec::len),
+            Request::ShareGroupDescribe(request) => request.group_ids.len(),
+            Request::ShareFetch(request) => {
+                acknowledged(&request.topics) + with(&request.forgotten_topics_data, |topic| topic.partitions.len())
+            }
+            Request::ShareAcknowledge(request) => acknowledged(&request.topics),
+            Request::DescribeShareGroupOffsets(request) => with(&request.groups, |group| {
+                group.topics.as_ref().map_or(0, |all| with(all, |topic| topic.partitions.len()))
+            }),
+            Request::AlterShareGroupOffsets(request) => with(&request.topics, |topic| topic.partitions.len()),
+            Request::DeleteShareGroupOffsets(request) => request.topics.len(),
             Request::SyncGroup(request) => request.assignments.len(),
             Request::UpdateFeatures(request) => request.feature_updates.len(),
         }

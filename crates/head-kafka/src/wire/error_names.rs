@@ -88,7 +88,11 @@ const TABLE: &[(i16, &str, bool)] = &[
     (113, "STALE_MEMBER_EPOCH", false),
     (114, "MISMATCHED_ENDPOINT_TYPE", false),
     (115, "UNSUPPORTED_ENDPOINT_TYPE", false),
+    (121, "INVALID_RECORD_STATE", false),
+    (122, "SHARE_SESSION_NOT_FOUND", false),
+    (123, "INVALID_SHARE_SESSION_EPOCH", false),
     (128, "INVALID_REGULAR_EXPRESSION", false),
+    (133, "SHARE_SESSION_LIMIT_REACHED", false),
 ];
 
 /// The protocol's name for an error code.

@@ -12,6 +12,7 @@ use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
+use kernel::lease::LedgerFigures;
 use kernel::reply::Described;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,7 @@ pub struct GroupSummary {
     pub group_id: String,
     /// The protocol of the members.
     pub protocol: String,
-    /// `consumer` for consumers; empty for a group that only commits offsets.
+    /// `consumer` for consumers, `share` for a share group; empty for a group that only commits offsets.
     pub protocol_type: String,
     /// `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Assigning`, `Reconciling` or `Stable`.
     pub state: String,
@@ -71,7 +72,7 @@ pub struct GroupAnswer {
     pub state: String,
     /// `classic`, `consumer` (KIP-848) or `share` for Kafka; otherwise the protocol.
     pub group_type: String,
-    /// `consumer` for consumers; empty for a group that only commits offsets.
+    /// `consumer` for consumers, `share` for a share group; empty for a group that only commits offsets.
     pub protocol_type: String,
     /// The assignment strategy, or the kind of consumer; empty until the members agree.
     pub protocol_name: String,
@@ -96,11 +97,11 @@ pub struct Unfinished {
     pub leased: u64,
     /// Messages that have failed and get another attempt. A pulling group's retry counts once the retry is due.
     pub retrying: u64,
-    /// Dead letters that nobody has sent back.
+    /// Dead letters that nobody has sent back. A share group counts the records that it gave up since its last reset.
     pub dead_letters: u64,
-    /// The topic that gets the dead letters.
+    /// The topic that gets the dead letters. Empty if a share group drops them.
     pub dead_letter_topic: String,
-    /// The offset of the first dead letter that nobody has sent back.
+    /// The offset of the first dead letter that nobody has sent back; 0 for a share group.
     pub dead_letter_offset: u64,
     /// Up to 100 of the leases.
     pub leases: Vec<LeaseShape>,
@@ -119,6 +120,19 @@ pub struct LeaseShape {
     pub deliveries: u32,
     /// The end of the lease, in Unix milliseconds.
     pub until_ms: u64,
+}
+
+impl LeaseShape {
+    /// The leases that a ledger's figures list.
+    pub fn all_of(ledger: &LedgerFigures) -> impl Iterator<Item = LeaseShape> {
+        ledger.leases.iter().map(|lease| LeaseShape {
+            topic: ledger.source.to_string(),
+            partition: ledger.index,
+            offset: lease.offset.0,
+            deliveries: lease.deliveries,
+            until_ms: lease.until_ms,
+        })
+    }
 }
 
 /// The result of sending dead letters back. All dead letters also stay in their topic.

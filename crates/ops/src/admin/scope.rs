@@ -79,7 +79,11 @@ impl Scope {
         self.ask_shards(vec![(shard, command)]).await?.pop().ok_or_else(AdminError::wrong_reply)
     }
 
-    pub(super) async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
+    /// Like [`Scope::ask_all`], with a shard for each command.
+    ///
+    /// # Errors
+    /// `Unavailable` if a shard does not reply in time.
+    pub async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
         let mut replies = Vec::with_capacity(commands.len());
         for chunk in commands.chunks(LINK_COMMANDS_MAX) {
             replies.extend(self.host.connect(&self.ctx).ask(chunk).await?);

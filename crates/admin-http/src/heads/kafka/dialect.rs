@@ -4,6 +4,7 @@
 //! Owns: the translation between administration's shapes and the group coordinator's messages.
 //! Must not know: rights, paging, lag.
 
+use super::share;
 use contract::Head;
 use head_kafka::coordinator::GROUPS;
 use head_kafka::coordinator::messages::{
@@ -76,6 +77,9 @@ impl GroupDialect for KafkaDialect {
         Box::pin(async move {
             let describe = Ask::Describe(Describe { group: group_id(id)? });
             let Answer::Described(group) = ask(scope, describe).await? else { return Err(AdminError::wrong_reply()) };
+            if group.error_code == ErrorCode::GroupIdNotFound.number() {
+                return share::group(scope, id, self.protocol()).await;
+            }
             check(group.error_code, id)?;
             let members = group.members.into_iter().map(|member| MemberShape {
                 member_id: member.member_id.to_string(),
@@ -111,7 +115,13 @@ impl GroupDialect for KafkaDialect {
             require_stable: false,
         };
         let commands = ids.iter().map(|id| command(&Ask::FetchOffsets(fetch(id)))).collect();
-        Box::pin(async move { Ok(scope.ask_all(commands).await?.into_iter().map(commits).collect()) })
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for (id, reply) in ids.iter().zip(scope.ask_all(commands).await?) {
+                all.push(commits(scope, id, reply).await);
+            }
+            Ok(all)
+        })
     }
 
     fn commit<'a>(
@@ -147,18 +157,26 @@ impl GroupDialect for KafkaDialect {
             let Answer::Committed(done) = ask(scope, Ask::Commit(commit)).await? else {
                 return Err(AdminError::wrong_reply());
             };
-            done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|result| check(result.error_code, id))
+            let codes = || done.topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code);
+            // A commit creates a missing group, so only a share group gives this answer.
+            if codes().any(|code| code == ErrorCode::GroupIdNotFound.number()) {
+                return share::reset(scope, id, offsets).await;
+            }
+            codes().try_for_each(|code| check(code, id))
         })
     }
 
     fn resend<'a>(&'a self, _: &'a Scope, _: &'a str, _: u32) -> Pending<'a, Result<Resent>> {
-        Box::pin(async { Err(AdminError::invalid("a Kafka group has no dead letters")) })
+        Box::pin(async {
+            Err(AdminError::invalid("a Kafka group cannot resend: consume a share group's dead-letter topic"))
+        })
     }
 
     fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>> {
         Box::pin(async move {
             match ask(scope, Ask::Delete(Delete { group: group_id(id)? })).await? {
-                Answer::Deleted(done) => check(done.error_code, id),
+                Answer::ShareChecked(empty) if empty.error_code == 0 => share::delete(scope, id).await,
+                Answer::Deleted(done) | Answer::ShareChecked(done) => check(done.error_code, id),
                 _ => Err(AdminError::wrong_reply()),
             }
         })
@@ -182,15 +200,17 @@ fn answer(reply: Reply) -> Result<Answer> {
     Answer::decode(bytes?).map_err(|_| AdminError::wrong_reply())
 }
 
-async fn ask(scope: &Scope, ask: Ask) -> Result<Answer> {
+pub(super) async fn ask(scope: &Scope, ask: Ask) -> Result<Answer> {
     answer(scope.ask(command(&ask)).await?)
 }
 
-fn commits(reply: Reply) -> Result<Commits> {
+async fn commits(scope: &Scope, id: &str, reply: Reply) -> Result<Commits> {
     let Answer::FetchedOffsets(fetched) = answer(reply)? else { return Err(AdminError::wrong_reply()) };
-    if fetched.error_code != ErrorCode::GroupIdNotFound.number() {
-        check(fetched.error_code, "")?;
+    // An unknown group has no commits, so only a share group gives this answer.
+    if fetched.error_code == ErrorCode::GroupIdNotFound.number() {
+        return share::commits(scope, id).await;
     }
+    check(fetched.error_code, "")?;
     let commits = fetched.topics.iter().flat_map(|topic| {
         // The offset -1 means that nothing is committed.
         topic.partitions.iter().filter_map(|found| {
@@ -201,7 +221,7 @@ fn commits(reply: Reply) -> Result<Commits> {
     Ok(commits.collect())
 }
 
-fn check(error_code: i16, group: &str) -> Result<()> {
+pub(super) fn check(error_code: i16, group: &str) -> Result<()> {
     match ErrorCode::from_number(error_code) {
         Some(ErrorCode::None) => Ok(()),
         Some(ErrorCode::GroupIdNotFound) => Err(AdminError::not_found("group", group)),

@@ -3,6 +3,7 @@
 
 mod dialect;
 pub(super) mod metrics;
+mod share;
 
 use crate::host::dialects::Dialect;
 use crate::plug::Plug;

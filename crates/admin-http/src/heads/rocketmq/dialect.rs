@@ -170,15 +170,7 @@ async fn unfinished(broker: &Broker, id: &str) -> Outcome<Unfinished> {
     let retrying = |one: &LedgerFigures| {
         if one.source.starts_with(RETRY_PREFIX) { one.backlog + one.leased } else { one.retried }
     };
-    let leases = ledgers.iter().flat_map(|ledger| {
-        ledger.leases.iter().map(|lease| LeaseShape {
-            topic: ledger.source.to_string(),
-            partition: ledger.index,
-            offset: lease.offset.0,
-            deliveries: lease.deliveries,
-            until_ms: lease.until_ms,
-        })
-    });
+    let leases = ledgers.iter().flat_map(LeaseShape::all_of);
     Ok(Unfinished {
         leased: ledgers.iter().map(|ledger| ledger.leased).sum(),
         retrying: due_retries + ledgers.iter().map(retrying).sum::<u64>(),

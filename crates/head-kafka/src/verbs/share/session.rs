@@ -1,0 +1,243 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The steps that ShareFetch and ShareAcknowledge have in common: the session, the group's configs, acknowledgements.
+//!
+//! Owns: the kernel's resolution for each verdict. Must not know: polls, or the form of a response.
+//!
+//! Invariant: each partition's acknowledgements travel in one whole `Resolve`, so all of them count or none.
+
+use crate::coordinator::messages::{Answer, Ask};
+use crate::coordinator::share::{NamedGroup, Rules};
+use crate::errors;
+use crate::fetch_session::next_epoch;
+use crate::map::{self, PartitionRef, Refusal};
+use crate::share_session::{Acknowledged, PartitionKey, ShareSession, Verdict};
+use crate::verbs::context::Cx;
+use crate::verbs::task;
+use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
+use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, AcknowledgementBatch};
+use crate::wire::{ErrorCode, Text, Uuid};
+use bytes::Bytes;
+use contract::tasks::{Asked, Task};
+use kernel::auth::Action;
+use kernel::lease::{DeadLetters, HeaderValue, Resolution, Resolve};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::partitioner::stable_hash;
+use model::planted::{Bug, planted};
+use std::collections::BTreeMap;
+
+/// The request epochs that open and close a session.
+pub const INITIAL_EPOCH: i32 = 0;
+pub const FINAL_EPOCH: i32 = -1;
+pub const NO_LEADER: LeaderIdAndEpoch = LeaderIdAndEpoch { leader_id: -1, leader_epoch: -1 };
+/// The longest member id, as in Apache Kafka: a UUID with dashes.
+const MEMBER_ID_BYTES_MAX: usize = 36;
+/// A session asks for its group's configs this often.
+const RULES_AGE_MAX_US: u64 = 1_000_000;
+/// A session that has configs waits this long for newer ones, so that an absent coordinator stops no consumer.
+const RULES_WAIT_MS: u64 = 100;
+
+/// The result of each partition's acknowledgements.
+pub type Results = BTreeMap<PartitionKey, Result<(), Refusal>>;
+
+pub fn is_member_id(id: &Text) -> bool {
+    (1..=MEMBER_ID_BYTES_MAX).contains(&id.as_str().len())
+}
+
+/// Checks a request's ids, and the right to read the group.
+pub fn identify(cx: &Cx<'_>, group: Option<Text>, member: Option<Text>) -> Result<(Text, Text), Refusal> {
+    let group = group.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "Invalid group id in the request."))?;
+    if !cx.who.may_group(group.as_str(), Action::Read) {
+        return Err(Refusal::new(ErrorCode::GroupAuthorizationFailed, ""));
+    }
+    let member = member.filter(is_member_id);
+    Ok((group, member.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "Invalid member id in the request."))?))
+}
+
+/// Takes the connection's session for a request that continues or closes the session.
+pub fn resume(cx: &mut Cx<'_>, (group, member): &(Text, Text), epoch: i32) -> Result<Box<ShareSession>, Refusal> {
+    let Some(mut session) = cx.share.take_if(|held| (&held.group, &held.member) == (group, member)) else {
+        return Err(Refusal::new(ErrorCode::ShareSessionNotFound, ""));
+    };
+    if epoch != FINAL_EPOCH && epoch != session.epoch {
+        *cx.share = Some(session);
+        return Err(Refusal::new(ErrorCode::InvalidShareSessionEpoch, ""));
+    }
+    session.epoch = next_epoch(session.epoch);
+    session.forget_expired(cx.now.mono_us);
+    Ok(session)
+}
+
+/// Returns the group's configs, which are at most a second old while the coordinator answers.
+///
+/// # Errors
+/// SHARE_SESSION_NOT_FOUND: the share group does not exist, or a new session cannot reach the coordinator.
+pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Refusal> {
+    let now = task.now();
+    let ask = || Ask::ShareRules(NamedGroup { group: session.group.clone() });
+    let answer = match &session.rules {
+        Some((rules, asked_us)) if now.mono_us < asked_us + RULES_AGE_MAX_US => return Ok(rules.clone()),
+        Some(_) => task.until(now.mono_us_after_ms(RULES_WAIT_MS), task::coordinate(task, &ask())).await,
+        None => Some(task::coordinate(task, &ask()).await),
+    };
+    let refused = |message: &str| Err(Refusal::new(ErrorCode::ShareSessionNotFound, message));
+    let rules = match (answer, session.rules.take()) {
+        (Some(Ok(Answer::ShareRules(rules))), _) if rules.exists => rules,
+        (Some(Ok(_)), _) => return refused("The share group does not exist. Join the group first."),
+        (_, Some((rules, _))) => rules,
+        (_, None) => return refused("The group's coordinator is not available."),
+    };
+    session.rules = Some((rules.clone(), now.mono_us));
+    Ok(rules)
+}
+
+/// The fate of the records that a group gives up.
+pub enum GivenUp {
+    Dropped,
+    Sent(DeadLetters),
+    /// The dead-letter topic has been deleted, so the records stay with the group.
+    Kept,
+}
+
+impl GivenUp {
+    pub fn of(catalog: &Catalog, who: &Ctx, group: &Text, rules: &Rules) -> GivenUp {
+        if rules.dead_letter_topic.is_empty() {
+            return GivenUp::Dropped;
+        }
+        // Setting the config has needed the right to write to the topic.
+        let topic = map::any_topic_named(catalog, who, rules.dead_letter_topic.as_str());
+        let name = Bytes::copy_from_slice(group.as_str().as_bytes());
+        // One partition keeps a group's dead letters in order.
+        let hash = stable_hash(&name) as usize;
+        let Some(place) = topic.ok().and_then(|topic| topic.partitions.get(hash.checked_rem(topic.partitions.len())?))
+        else {
+            let outcome = "the dead-letter topic does not exist, so the group keeps the records that it gives up";
+            who.refused(format_args!("group {group}"), "errors.deadletterqueue.topic.name", outcome);
+            return GivenUp::Kept;
+        };
+        let headers = [
+            ("__dlq.errors.topic", HeaderValue::Source),
+            ("__dlq.errors.partition", HeaderValue::Index),
+            ("__dlq.errors.offset", HeaderValue::Offset),
+            ("__dlq.errors.group", HeaderValue::Fixed(name)),
+            ("__dlq.errors.delivery.count", HeaderValue::Deliveries),
+        ];
+        let headers = headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
+        GivenUp::Sent(DeadLetters { shard: place.shard, partition: place.partition, headers })
+    }
+}
+
+/// Looks up a partition for reading.
+pub fn place(catalog: &Catalog, who: &Ctx, (topic, index): PartitionKey) -> Result<PartitionRef, ErrorCode> {
+    map::place(catalog, map::topic_with_id(catalog, who, topic, Action::Read)?, index)
+}
+
+/// A request's acknowledgements on their way to the shards.
+pub struct Acknowledging {
+    results: Results,
+    asked: Vec<(PartitionKey, Vec<Acknowledged>, Asked)>,
+    lock_ms: u64,
+}
+
+impl Acknowledging {
+    /// Sends the acknowledgements of every partition that has some. `is_renew` is the request's flag.
+    pub fn send(
+        task: &Task,
+        (session, rules, given_up): (&ShareSession, &Rules, &GivenUp),
+        topics: Vec<AcknowledgeTopic>,
+        is_renew: bool,
+    ) -> Acknowledging {
+        let mut by_partition = BTreeMap::<PartitionKey, Vec<AcknowledgementBatch>>::new();
+        for AcknowledgeTopic { topic_id, partitions } in topics {
+            for partition in partitions.into_iter().filter(|partition| !partition.acknowledgement_batches.is_empty()) {
+                by_partition
+                    .entry((topic_id, partition.partition_index))
+                    .or_default()
+                    .extend(partition.acknowledgement_batches);
+            }
+        }
+        let (catalog, mut results, mut asked) = (task.catalog(), Results::new(), Vec::new());
+        for (key, batches) in by_partition {
+            let place = place(&catalog, &task.ctx, key).map_err(|code| Refusal::new(code, ""));
+            match place.and_then(|place| Ok((place, session.find(key, &batches, is_renew)?))) {
+                Ok((_, found)) if !rules.may_renew && found.iter().any(|one| one.verdict == Verdict::Renew) => {
+                    let message = "Renewing acquisition locks is not enabled for the group.";
+                    results.insert(key, Err(Refusal::new(ErrorCode::InvalidRecordState, message)));
+                }
+                Ok((place, found)) => {
+                    let run = |one: &Acknowledged| (resolution(one, rules, given_up), one.receipts(place.partition));
+                    let runs = found.iter().map(run).collect();
+                    let resolve = Resolve { group: session.ledger.clone(), runs, is_whole: true };
+                    asked.push((key, found, task.ask(place.shard, Command::Resolve(Box::new(resolve)))));
+                }
+                Err(refusal) => drop(results.insert(key, Err(refusal))),
+            }
+        }
+        Acknowledging { results, asked, lock_ms: rules.lock_ms() }
+    }
+
+    /// Waits until the acknowledgements are durable, and notes them in the session.
+    pub async fn finish(mut self, task: &Task, session: &mut ShareSession) -> Results {
+        for (key, found, asked) in self.asked {
+            let result = match asked.await {
+                Reply::Resolved(Ok(all)) => all.into_iter().try_for_each(|one| one).map_err(errors::receipt),
+                Reply::Resolved(Err(error)) => Err(errors::acknowledge(&error)),
+                _ => Err(Refusal::new(ErrorCode::UnknownServerError, "")),
+            };
+            if result.is_ok() {
+                session.apply(key, &found, task.now().mono_us_after_ms(self.lock_ms));
+            }
+            self.results.insert(key, result);
+        }
+        self.results
+    }
+}
+
+fn resolution(acknowledged: &Acknowledged, rules: &Rules, given_up: &GivenUp) -> Resolution {
+    let release = |delay_ms| Resolution::Release { delay_ms, counts: true };
+    let is_exhausted = acknowledged.range.deliveries >= rules.deliveries_max();
+    match (acknowledged.verdict, given_up) {
+        (Verdict::Accept, _) => Resolution::Ack,
+        (Verdict::Renew, _) => Resolution::Extend { lease_ms: rules.lock_ms() },
+        (Verdict::Release, _) if planted(Bug::ShareReleaseAccepts) => Resolution::Ack,
+        (Verdict::Release, _) if !is_exhausted => release(rules.retry_delay_ms()),
+        // The pause keeps a consumer from spinning on a record that cannot leave.
+        (Verdict::Release | Verdict::Reject, GivenUp::Kept) => release(rules.lock_ms()),
+        // The next poll gives the record up.
+        (Verdict::Release, _) => release(0),
+        (Verdict::Reject, GivenUp::Sent(to)) => Resolution::Reject(Some(to.clone())),
+        (Verdict::Reject, GivenUp::Dropped) => Resolution::Reject(None),
+    }
+}
+
+/// Releases every record that the session holds. A record whose release fails returns when its lock runs out.
+pub async fn close(task: &Task, mut session: Box<ShareSession>) {
+    let mut asked = Vec::new();
+    for (shard, receipts) in session.take_all() {
+        let release =
+            Resolve::each(session.ledger.clone(), receipts, Resolution::Release { delay_ms: 0, counts: true });
+        asked.push(task.ask(shard, Command::Resolve(Box::new(release))));
+    }
+    for release in asked {
+        release.await;
+    }
+}
+
+/// The code and the message of a result on the wire.
+pub fn spelled(result: Result<(), Refusal>) -> (i16, Option<Text>) {
+    match result {
+        Ok(()) => (0, None),
+        Err(Refusal { code, message, .. }) => (code.number(), (!message.is_empty()).then(|| message.into())),
+    }
+}
+
+/// Groups partitions, which are sorted by their keys, by topic.
+pub fn by_topic<P>(partitions: impl IntoIterator<Item = (PartitionKey, P)>) -> Vec<(Uuid, Vec<P>)> {
+    let mut topics: Vec<(Uuid, Vec<P>)> = Vec::new();
+    for ((topic, _), partition) in partitions {
+        match topics.last_mut().filter(|(last, _)| *last == topic) {
+            Some((_, partitions)) => partitions.push(partition),
+            None => topics.push((topic, vec![partition])),
+        }
+    }
+    topics
+}
