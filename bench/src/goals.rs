@@ -80,6 +80,8 @@ pub enum Bound {
     RatePartOfBefore(f64),
     P99Max(f64),
     P99Part(f64),
+    /// The broker's CPU time for each record is at most this fraction of the peer's.
+    CpuPart(f64),
     MemoryPart(f64),
     /// Memory growth per record, in bytes.
     GrownMax(f64),
@@ -151,6 +153,16 @@ impl Bound {
             }
             Bound::GrownMax(max) => {
                 ("memory per record".to_owned(), mine.grown_bytes_per_record, Some(max), false, " bytes")
+            }
+            Bound::CpuPart(part) => {
+                let limit = times(part, peer.broker_cpu_s_per_million);
+                (
+                    format!("broker CPU s per million <= {part} x {name}"),
+                    mine.broker_cpu_s_per_million,
+                    limit,
+                    false,
+                    "",
+                )
             }
             Bound::MemoryPart(part) => {
                 (format!("memory <= {part} x {name}"), mine.rss_mb, times(part, peer.rss_mb), false, " MB")

@@ -37,8 +37,9 @@ def titles():
     sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
     import features
     import logins
+    import share_groups
 
-    return [(each.name, each.title) for each in features.ALL] + [(name, title) for name, title, _ in logins.FEATURES]
+    return [(each.name, each.title) for each in features.ALL] + [(name, title) for name, title, _ in logins.FEATURES] + share_groups.titles()
 
 
 def read(path):

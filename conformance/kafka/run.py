@@ -24,6 +24,9 @@ import in_cluster
 import java_api
 import kafka_python_tests
 import logins
+import share_groups
+import share_input
+import share_tools  # noqa: F401  Adds cases to `tools`.
 import tools
 from apache_kafka import ApacheKafka
 from broker import Broker, Served
@@ -33,6 +36,7 @@ from group_wire import GroupWire
 
 # Modules with their own cases, listed by `cases(shared)`.
 MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line, in_cluster]
+MORE += [share_groups, share_input]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 

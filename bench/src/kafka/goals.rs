@@ -18,6 +18,7 @@ pub const GOALS: &[Goal] = &[
         workload: "latency-5000-1k",
         bounds: &[Bound::P50Max(0.6), Bound::P99TimesBare(2.0), Bound::P99_9TimesBare(2.0)],
     },
+    Goal { workload: "share-16", bounds: &[Bound::RateTimes(2.0), Bound::CpuPart(0.5)] },
     Goal { workload: "crowd-1", bounds: &[Bound::RateTimesSynced(5.0), Bound::RateTimes(2.0)] },
     Goal { workload: "crowd-5", bounds: &[Bound::RateTimesSynced(5.0), Bound::RateTimes(2.0)] },
     Goal { workload: "partitions-10k", bounds: &[Bound::RateTimes(3.0), Bound::MemoryPart(0.25)] },

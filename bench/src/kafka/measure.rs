@@ -7,7 +7,7 @@
 use super::generator::{self, ProduceLoad};
 use super::native_client::NativeClient;
 use super::workload::{BATCH_BYTES, Client, Kind, LINGER_MS, SLICE, Workload};
-use super::{TIMEOUT, crowd};
+use super::{TIMEOUT, crowd, share};
 use crate::bare::{self, Pace};
 use crate::meter::Meter;
 use crate::outcome::{ClientOutcome, LatencySummary};
@@ -72,7 +72,7 @@ pub fn run(
         outcome.client_cpu_s = spent.own_cpu_s;
     }
     let stored = stored(peer.address, topic, partitions).map_err(|error| error.to_string())? - stored_before;
-    let wanted = if workload.kind == Kind::Replay { 0 } else { outcome.records };
+    let wanted = if matches!(workload.kind, Kind::Replay | Kind::Share) { 0 } else { outcome.records };
     if stored != wanted || outcome.records < records {
         return Err(format!("{stored} records stored, {} acknowledged or read, of {records}", outcome.records));
     }
@@ -135,6 +135,7 @@ fn with_library(
             client.run("replay", peer.address, &arguments)
         }
         Kind::BesideColdReader => Err("only the raw generator supports a concurrent reader".to_owned()),
+        Kind::Share => Err("only the raw generator supports a share group".to_owned()),
         Kind::Latency { rate, warm_seconds } => {
             let clock = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
             let begin = Instant::now() + PREPARES;
@@ -191,6 +192,7 @@ fn raw(
         Kind::Produce if is_crowd => crowd::produce(peer.address, &load),
         Kind::Produce => generator::produce(peer.address, &load),
         Kind::Replay => generator::replay(peer.address, topic, workload.partitions, load.connections),
+        Kind::Share => share::work_off(peer.address, topic, load.connections, records),
         Kind::BesideColdReader => {
             let ended = AtomicBool::new(false);
             thread::scope(|scope| {

@@ -13,6 +13,7 @@ pub mod generator;
 pub mod goals;
 pub mod measure;
 pub mod native_client;
+pub mod share;
 pub mod workload;
 
 use crate::comparison::{Comparison, POLYLOG, Row, Shows, StartRow};
@@ -162,7 +163,7 @@ pub fn comparison() -> Comparison {
         title: workload.title,
         shows: match workload.kind {
             Kind::Produce | Kind::BesideColdReader => Shows::Throughput,
-            Kind::Replay => Shows::Reading,
+            Kind::Replay | Kind::Share => Shows::Reading,
             Kind::Latency { .. } => Shows::Latency,
         },
         bounds: goals::GOALS.iter().find(|goal| goal.workload == workload.name).map_or(&[], |goal| goal.bounds),

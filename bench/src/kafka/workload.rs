@@ -21,6 +21,8 @@ pub enum Client {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Produce,
+    /// A share group with one member for each connection accepts the previous workload's records.
+    Share,
     /// Reads the previous workload's records.
     Replay,
     /// Produces to the previous workload's topic while a reader replays it with a cold page cache.
@@ -80,7 +82,7 @@ impl Workload {
 
     /// Whether the workload reuses the previous workload's topic.
     pub fn follows(&self) -> bool {
-        matches!(self.kind, Kind::Replay | Kind::BesideColdReader)
+        matches!(self.kind, Kind::Replay | Kind::Share | Kind::BesideColdReader)
     }
 }
 
@@ -107,6 +109,9 @@ const fn raw(batch_records: u32) -> Client {
 /// 1 KB records per 1 MiB batch. With 9 or 10 bytes of overhead each and a 61-byte header, the batch has 1,046,461
 /// bytes.
 const BATCH_1_MIB: u32 = 1_012;
+
+/// A multiple of 2 connections, 8 partitions and 15 records, so that the producers write exactly this many records.
+const SHARED: Size = Size::Records { quick: 720_000, full: 3_600_000 };
 
 /// All workloads, in run order. A replay reads the preceding produce's data.
 pub const WORKLOADS: &[Workload] = &[
@@ -145,6 +150,21 @@ pub const WORKLOADS: &[Workload] = &[
         title: "produce 100 B, 8 partitions, the same settings",
         record_bytes: 100,
         size: Size::Records { quick: 3_000_000, full: 20_000_000 },
+        ..PRODUCE
+    },
+    Workload {
+        name: "share-fill",
+        title: "1 KB in batches of 16 KiB, 8 partitions, for the next row",
+        client: raw(15),
+        size: SHARED,
+        ..PRODUCE
+    },
+    Workload {
+        name: "share-16",
+        title: "share group, 16 consumers, 1 KB; 500 records a fetch, each record accepted",
+        client: Client::RawWire { connections: 16, batch_records: 15, partitions_a_request: 1 },
+        kind: Kind::Share,
+        size: SHARED,
         ..PRODUCE
     },
     Workload {

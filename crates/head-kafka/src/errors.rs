@@ -11,8 +11,8 @@ use kernel::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, EpochMismatch, LocateError, ProducerError,
     PublishError, ReadError, TrimError, WriterError,
 };
-use kernel::transaction::TransactionError;
 use kernel::lease::{LeaseError, ReceiptError};
+use kernel::transaction::TransactionError;
 use model::batch::BatchError;
 
 fn epoch(mismatch: &EpochMismatch) -> ErrorCode {

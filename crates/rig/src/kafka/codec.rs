@@ -189,6 +189,12 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// Bytes in a flexible version; null counts as empty.
+    pub fn compact_bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let length = self.compact_count()?;
+        self.take(length)
+    }
+
     /// `None` for null.
     pub fn compact_string(&mut self) -> Result<Option<&'a str>, Malformed> {
         match self.unsigned_varint()? {

@@ -15,6 +15,7 @@ pub mod admin;
 pub mod codec;
 pub mod consumers;
 pub mod groups;
+pub mod share;
 
 use bytes::Bytes;
 use codec::{Decoder, Encoder, Malformed};
@@ -113,6 +114,13 @@ apis! {
     ConsumerGroupDescribe = 69, 1, Flexible;
     ListConfigResources = 74, 0, Flexible;
     DescribeTopicPartitions = 75, 0, Flexible;
+    ShareGroupHeartbeat = 76, 1, Flexible;
+    ShareGroupDescribe = 77, 1, Flexible;
+    ShareFetch = 78, 1, Flexible;
+    ShareAcknowledge = 79, 1, Flexible;
+    DescribeShareGroupOffsets = 90, 0, Flexible;
+    AlterShareGroupOffsets = 91, 0, Flexible;
+    DeleteShareGroupOffsets = 92, 0, Flexible;
 }
 
 impl Api {

@@ -55,6 +55,9 @@ answers! {
     Described(DescribeGroupsRequest, DescribeGroupsResponse),
     Listed(ListGroupsRequest, ListGroupsResponse),
     Removed(DeleteGroupsRequest, DeleteGroupsResponse),
+    ShareBeaten(ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse),
+    ShareFetched(ShareFetchRequest, ShareFetchResponse),
+    ShareAcknowledged(ShareAcknowledgeRequest, ShareAcknowledgeResponse),
 }
 
 /// A request in flight. `T` is the caller's context.

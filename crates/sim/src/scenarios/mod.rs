@@ -19,6 +19,7 @@ pub mod rocketmq;
 pub mod rot;
 mod run;
 pub mod shards;
+pub mod share;
 pub mod streams;
 pub mod tiered;
 pub mod trouble;
@@ -34,6 +35,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("leases", leases::run),
     ("kafka", kafka::run),
     ("groups", groups::run),
+    ("share", share::run),
     ("amqp", amqp::run),
     ("rocketmq", rocketmq::run),
     ("mqtt", mqtt::run),
@@ -93,6 +95,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::GrantForgotten
         | Bug::FedLater
         | Bug::SharedUnshifted => "queues",
+        Bug::LeaseOutlivesHolder | Bug::ResolvedInPart | Bug::ShareReleaseAccepts => "share",
         Bug::DeadLetterTwice | Bug::BindingsLeftOutOfCheckpoint => "amqp",
         Bug::InvisibleTimeHalved
         | Bug::ExtensionIgnored

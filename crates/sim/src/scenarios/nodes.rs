@@ -7,11 +7,11 @@ use super::run::{Outcome, Run, Setup};
 use super::{named, roaming};
 use crate::fleet::Layout;
 
-const ACROSS_OWNERS: [&str; 10] =
-    ["kernel", "compaction", "leases", "queues", "shards", "kafka", "groups", "amqp", "rocketmq", "mqtt"];
+const ACROSS_OWNERS: [&str; 11] =
+    ["kernel", "compaction", "leases", "queues", "shards", "kafka", "groups", "amqp", "rocketmq", "mqtt", "share"];
 /// A cheap workload gets more seeds.
-const ON_A_CLUSTER: [&str; 10] =
-    ["roaming", "kafka", "amqp", "shards", "roaming", "mqtt", "rocketmq", "groups", "roaming", "amqp"];
+const ON_A_CLUSTER: [&str; 11] =
+    ["roaming", "kafka", "amqp", "shards", "roaming", "mqtt", "rocketmq", "groups", "roaming", "amqp", "share"];
 
 /// Two to four processes fight for the shards.
 pub fn bucket(setup: &Setup) -> Outcome {

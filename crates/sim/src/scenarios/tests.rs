@@ -72,6 +72,11 @@ fn rocketmq_keeps_leases_order_timers_and_transactions_over_both_protocols() {
 }
 
 #[test]
+fn a_share_group_settles_every_record_once_or_makes_a_dead_letter() {
+    clean("share", 1..3, 2);
+}
+
+#[test]
 fn mqtt_keeps_qos_order_sessions_and_wills() {
     clean("mqtt", 1..3, 2);
 }

@@ -168,7 +168,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "rot" => [2000, 2000],
         "groups" | "compaction" | "queues" => [500, 300],
         "kafka" | "leases" => [300, 300],
-        "rocketmq" | "mqtt" => [40, 40],
+        "rocketmq" | "mqtt" | "share" => [40, 40],
         "tiered" => [60, 60],
         "bucket" => [1000, 200],
         "cluster" => [1000, 50],

@@ -14,6 +14,7 @@ pub mod keyed;
 pub mod letters;
 pub mod routes;
 pub mod settings;
+pub mod shares;
 pub mod stamped;
 pub mod timed;
 pub mod tokens;
@@ -38,7 +39,7 @@ const FINAL_ATTEMPTS_MAX: u32 = 20;
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Number of keepers.
-pub const KEEPERS: u32 = 5;
+pub const KEEPERS: u32 = 6;
 
 /// A keeper's connection, with a classification of its errors.
 pub trait Link: Sized {
@@ -107,6 +108,7 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, s
     scope.spawn(move || run(&mut keyed::Keyed::new(named), shared, rng(2)));
     scope.spawn(move || run(&mut groups::Groups::new(named), shared, rng(3)));
     scope.spawn(move || run(&mut settings::Settings::new(named), shared, rng(4)));
+    scope.spawn(move || run(&mut shares::Shares::new(named), shared, rng(19)));
 }
 
 /// Starts the AMQP keepers.

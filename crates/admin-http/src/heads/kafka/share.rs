@@ -69,6 +69,7 @@ pub async fn group(scope: &Scope, id: &str, protocol: &str) -> Result<GroupAnswe
         group_id: id.to_owned(),
         protocol: protocol.to_owned(),
         state: group.group_state.to_string(),
+        group_type: "share".to_owned(),
         protocol_type: "share".to_owned(),
         protocol_name: group.assignor_name.to_string(),
         generation_id: group.group_epoch,

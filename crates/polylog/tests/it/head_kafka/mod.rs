@@ -2,3 +2,4 @@
 //! Tests of Kafka against the real binary.
 
 pub mod groups;
+pub mod share;

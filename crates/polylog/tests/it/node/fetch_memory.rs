@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers and pushed deliveries under a small fetch budget, in every protocol.
 
+use crate::head_kafka::share;
 use crate::node::cells::must;
 use crate::node::cluster_members::{self, column, counts, member};
 use crate::support::amqp_client::{AmqpClient, Received};
@@ -45,6 +46,7 @@ fn every_way_to_fetch_gets_its_message(node: &Node) {
         for answer in [rocketmq.pull(&topic), rocketmq.pop(&format!("{topic} initMode=0")), rocketmq.ok(&query)] {
             assert!(answer.body.len() > bytes, "{}", answer.remark);
         }
+        assert!(share::take(&mut share::join(node, &name)).bytes > bytes);
     }
     until(|| node.figure(HELD) == 0);
 }

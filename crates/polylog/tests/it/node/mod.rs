@@ -12,7 +12,7 @@ mod logins;
 mod message_sizes;
 mod owners;
 mod quotas;
-mod rights;
+pub mod rights;
 mod samples;
 mod tiered;
 pub mod tls;

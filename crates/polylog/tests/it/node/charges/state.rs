@@ -4,12 +4,12 @@
 use super::{Outcome, SECRET, mqtt, populate, remoting, set_quota, signed};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{MqttClient, socket};
-use crate::support::process::{Node, TestDir, until};
+use crate::support::process::{LONG, Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, TopicName,
+    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use serde_json::json;
 
@@ -33,7 +33,7 @@ const MESSAGES: [Kind; 2] = [
     }),
 ];
 
-const DURABLE: [Kind; 4] = [
+const DURABLE: [Kind; 6] = [
     ("MQTT session", |tenant, name| tenant.connect(&format!("id={name}{} durable", "x".repeat(100)))),
     ("MQTT subscription", |tenant, name| {
         mqtt(&mut tenant.mqtt[0], &format!("subscribe 1 {name}/{}:01", "x".repeat(200)))
@@ -47,6 +47,16 @@ const DURABLE: [Kind; 4] = [
         let request = OffsetCommitRequest::default().with_group_id(GroupId(name.to_owned().into()));
         let request = request.with_topics(vec![topic.with_partitions(vec![partition])]);
         kafka(Client::connect(tenant.node.kafka).call(8, &request).topics[0].partitions[0].error_code)
+    }),
+    ("Kafka share member", |tenant, name| {
+        let topics = (0..10).map(|number| TopicName(format!("{number:0200}").into())).collect();
+        let request = ShareGroupHeartbeatRequest::default().with_group_id(GroupId(name.to_owned().into()));
+        let request = request.with_member_id("m".into()).with_subscribed_topic_names(Some(topics));
+        kafka(Client::connect(tenant.node.kafka).call(1, &request).error_code)
+    }),
+    ("Kafka share offset", |tenant, name| {
+        let mut connection = rig::kafka::Connection::open(tenant.node.kafka, LONG).unwrap();
+        connection.set_share_start(name, "t", 0).map_err(|error| error.to_string())
     }),
 ];
 

@@ -37,11 +37,13 @@ pub fn connect(node: &Node, user: &str) -> Client {
 
 fn attempt(case: &Case<'_>) -> Result<bool, String> {
     type Family = fn(&mut Client, &Case<'_>) -> Option<i16>;
-    let families: [(Family, i16); 7] = [
+    let families: &[(Family, i16)] = &[
         (use_records, TOPIC_DENIED),
         (describe_topic, TOPIC_DENIED),
         (change_topic, TOPIC_DENIED),
         (use_group, GROUP_DENIED),
+        (super::kafka_share::use_group, GROUP_DENIED),
+        (super::kafka_share::use_topic, TOPIC_DENIED),
         (use_cluster, CLUSTER_DENIED),
         (use_node, CLUSTER_DENIED),
         (use_transaction, TRANSACTION_DENIED),
@@ -75,7 +77,7 @@ fn by_name(name: &str) -> MetadataRequestTopic {
 }
 
 /// Learns the topic's id as `guest`.
-fn by_id(case: &Case<'_>) -> MetadataRequestTopic {
+pub fn by_id(case: &Case<'_>) -> MetadataRequestTopic {
     let topic = metadata(&mut Client::connect(case.node.kafka), by_name(case.name));
     MetadataRequestTopic::default().with_name(None).with_topic_id(topic.topic_id)
 }
@@ -258,7 +260,7 @@ fn use_transaction(client: &mut Client, case: &Case<'_>) -> Option<i16> {
 }
 
 /// A list with one default item, such as partition 0.
-fn one<T: Default>() -> Vec<T> {
+pub fn one<T: Default>() -> Vec<T> {
     vec![T::default()]
 }
 

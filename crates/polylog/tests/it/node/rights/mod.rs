@@ -11,6 +11,7 @@ mod grpc;
 mod http;
 mod identities;
 mod kafka;
+mod kafka_share;
 mod later;
 mod log;
 mod mqtt;
@@ -67,7 +68,7 @@ fn members(list: &'static str) -> BTreeSet<&'static str> {
 }
 
 /// Sends an HTTP request that must succeed, as `guest`.
-fn administer(node: &Node, request: &str) -> Value {
+pub fn administer(node: &Node, request: &str) -> Value {
     let (status, body) = http::send(node, "guest:guest", request);
     assert!(status < 300, "{request}: {status} {body}");
     if body.is_empty() { Value::Null } else { body.parse().unwrap() }
