@@ -127,7 +127,8 @@ fn state_of(group: &Group) -> &'static str {
 }
 
 fn member_count(group: &Group) -> usize {
-    group.consumer_notes.len() + group.live.as_ref().map_or(0, |live| live.member_count())
+    let classic_count = group.live.as_ref().map_or(0, |live| live.member_count());
+    classic_count + group.consumer_notes.len() + group.share_members.by_id.len()
 }
 
 fn asleep_state(group: &Group) -> State {

@@ -7,9 +7,9 @@
 //! The messages are never stored, so their layout may change freely. They identify topics by id; the verbs resolve
 //! names against the catalog.
 
+use super::share::{NamedGroup, Rules, ShareHeartbeat};
 use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
 use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use super::share::{NamedGroup, Rules, ShareHeartbeat};
 use crate::wire::messages::share_group_describe::DescribedShareGroup;
 use crate::wire::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};

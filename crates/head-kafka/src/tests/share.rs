@@ -526,3 +526,93 @@ fn a_session_pays_for_its_memory_and_is_refused_without_memory() {
     a.acknowledge_as(-1, &[]);
     assert_eq!(memory.bytes(), before);
 }
+
+/// KAFKA-20742.
+#[test]
+fn an_added_partition_starts_at_its_first_record_although_the_group_started_at_the_end() {
+    use oracle::create_partitions_request::CreatePartitionsTopic;
+    let [mut a, mut b] = group(4, 2, &[("share.auto.offset.reset", "latest")]);
+    (0..2).for_each(|index| a.client.produce("t", index, &["before"]));
+    a.partition_count = 1;
+    assert_eq!([a.fetch(&[]), b.fetch(&[])], ["", ""]);
+    let topics =
+        vec![CreatePartitionsTopic::default().with_name(text("t").into()).with_count(4).with_assignments(None)];
+    assert_eq!(
+        a.client.call(3, &oracle::CreatePartitionsRequest::default().with_topics(topics)).results[0].error_code,
+        0
+    );
+    (2..4).for_each(|index| a.client.produce("t", index, &["early"]));
+    assert_eq!(show(&a.send(&[], |request| request.topics[0].partitions[0].partition_index = 3)), "3:0-0x1");
+    b.partition_count = 4;
+    assert_eq!(b.fetch(&[]), "2:0-0x1");
+}
+
+/// KAFKA-19476 and KAFKA-17541.
+#[test]
+fn the_delivery_limit_holds_when_the_last_lock_runs_out_or_its_session_closes() {
+    let [mut a, mut b] = group(1, 1, &[("share.delivery.count.limit", "2")]);
+    a.produce(&["expires"]);
+    assert_eq!([a.fetch(&[]), a.fetch(&[(0, 0, &[RELEASE])])], ["0-0x1", "0-0x2"]);
+    pass_ms(&mut [&mut a, &mut b], LOCK_MS);
+    a.produce(&["closes"]);
+    assert_eq!([a.fetch(&[]), a.fetch(&[(1, 1, &[RELEASE])])], ["1-1x1", "1-1x2"]);
+    assert_eq!(a.acknowledge_as(-1, &[]), 0);
+    assert_eq!((b.fetch(&[]).as_str(), b.offsets()), ("", vec![(2, 0)]));
+}
+
+/// KAFKA-18494.
+#[test]
+fn gaps_between_settled_records_return_after_a_crash() {
+    let [mut a] = group(1, 1, &[]);
+    a.produce(&["0", "1", "2", "3", "4"]);
+    assert_eq!([a.fetch(&[]), a.fetch(&[(1, 1, &[ACCEPT]), (3, 3, &[REJECT])])], ["0-4x1", ""]);
+    a.restart();
+    a.client.advance_ms(LOCK_MS + 1_000);
+    assert_eq!((a.fetch(&[]).as_str(), a.offsets()), ("0-0x2 2-2x2 4-4x2", vec![(0, 3)]));
+}
+
+/// librdkafka 5414.
+#[test]
+fn records_that_are_deleted_while_a_member_holds_them_can_be_acknowledged() {
+    use oracle::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+    let [mut a] = group(1, 1, &[]);
+    a.produce(&["0", "1", "2", "3"]);
+    assert_eq!(a.fetch(&[]), "0-3x1");
+    let topic = DeleteRecordsTopic::default().with_name(text("t").into());
+    let topics = vec![topic.with_partitions(vec![DeleteRecordsPartition::default().with_offset(3)])];
+    a.client.call(2, &oracle::DeleteRecordsRequest::default().with_topics(topics));
+    assert_eq!(a.acknowledge(&[(0, 0, &[ACCEPT])]), 0);
+    assert_eq!(a.fetch(&[]), "");
+    assert_eq!(a.acknowledge(&[(1, 3, &[RELEASE, REJECT, ACCEPT])]), 0);
+    assert_eq!((a.fetch(&[]).as_str(), a.offsets()), ("", vec![(4, 0)]));
+}
+
+/// librdkafka 5393.
+#[test]
+fn a_refused_opening_keeps_the_session_and_a_forgotten_partition_takes_acknowledgements() {
+    let [mut a] = group(1, 1, &[]);
+    a.produce(&["0", "1"]);
+    assert_eq!(a.fetch(&[]), "0-1x1");
+    assert_eq!(a.send(&[(0, 0, &[ACCEPT])], |request| request.share_session_epoch = 0).error_code, 42);
+    a.epoch -= 1;
+    a.produce(&["2"]);
+    let forgotten = vec![ForgottenShareTopic { topic_id: a.topic, partitions: vec![0] }];
+    assert_eq!(show(&a.send(&[(0, 0, &[ACCEPT])], |request| request.forgotten_topics_data = forgotten)), "");
+    assert_eq!(show(&a.send(&[(1, 1, &[ACCEPT])], |request| request.share_session_epoch = -1)), "");
+    assert_eq!(a.offsets(), [(2, 1)]);
+}
+
+/// KAFKA-17218 and KAFKA-20034.
+#[test]
+fn descriptions_follow_resets_and_leave_a_deleted_topic_out() {
+    let [mut a] = group(1, 1, &[]);
+    a.produce(&["0", "1", "2"]);
+    assert_eq!([a.fetch(&[]), a.fetch(&[(1, 2, &[ACCEPT])])], ["0-2x1", ""]);
+    a.beat(-1, None);
+    assert_eq!((a.reset(0), a.offsets()), (0, vec![(0, 3)]));
+    a.beat(0, Some(&["t"]));
+    a.delete_topic("t");
+    let described = a.describe();
+    assert_eq!((described.error_code, described.members[0].assignment.topic_partitions.len()), (0, 0));
+    assert_eq!(a.offsets(), []);
+}

@@ -23,6 +23,7 @@ pub struct Running {
     response: OffsetCommitResponse,
     /// The topic and partition index in the response for each partition sent to the coordinator.
     asked: Vec<(u32, u32)>,
+    has_generation: bool,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Started<Running> {
@@ -62,6 +63,7 @@ fn commit(
     let mut running = Running {
         response: OffsetCommitResponse { throttle_time_ms: 0, topics: Vec::with_capacity(request.topics.len()) },
         asked: Vec::new(),
+        has_generation: request.generation_id_or_member_epoch >= 0,
     };
     let mut topics = Vec::new();
     let permitted = match &writer {
@@ -140,7 +142,9 @@ impl Running {
                 if codes.clone().count() != self.asked.len() {
                     return unexpected_reply();
                 }
-                self.set(codes.map(|code| code_in(cx.format.version, code)));
+                // Without a generation, GROUP_ID_NOT_FOUND means a group of another kind, in every version.
+                let has_generation = self.has_generation;
+                self.set(codes.map(|code| if has_generation { code_in(cx.format.version, code) } else { code }));
             }
             Ok(_) => return unexpected_reply(),
             Err(error) => self.set(std::iter::repeat(errors::commit(&error).number())),

@@ -8,6 +8,9 @@ use crate::command::{Command, Compaction, Isolation, Origin, Publish, Read, Topi
 use crate::config::{DeclaredBudget, ShardConfig};
 use crate::error::{PublishError, WriterError};
 use crate::format::v1::entry::Entry;
+use crate::lease::{
+    Acquire, Acquired, DeadLetters, Leased, LedgerAction, Manage, Receipt, ReceiptError, Resolution, Resolve, Source,
+};
 use crate::log::read::Walk;
 use crate::queue::QueueSettings;
 use crate::reply::{ReadReply, Reply};
@@ -15,7 +18,7 @@ use crate::transaction::{
     Answer, Identity, InTransaction, Marker, Request, Selection, Status, Target, TransactionError,
 };
 use crate::writers::{Key, WRITERS, Writer, WriterName, Writers};
-use model::batch::{NewRecord, Numbering, Records, build, inflate, transactional};
+use model::batch::{NewRecord, Numbering, Record, Records, build, inflate, transactional};
 use model::{NamespaceId, Offset, ProducerEpoch, ShardId, TopicId};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -582,4 +585,49 @@ fn an_idle_writer_expires_and_a_waiting_reader_wakes_at_the_commit() {
     assert!(system.out.iter().any(|out| matches!(out, Out::Wake(_, 5))));
     system.advance(200_000);
     assert_eq!(request(&mut system, 1, client.ending(Marker::Abort)), refused(WriterError::Unknown));
+}
+
+/// Leases up to the end for the group `g`, and returns the keys with their receipts.
+fn lease(system: &mut System, acquire: &Acquire) -> (String, Vec<Receipt>) {
+    let reply = ask(system, ShardId::META, Command::Acquire(Box::new(acquire.clone())));
+    let Reply::Acquired(Ok(Acquired { records, .. })) = reply else { panic!("{reply:?}") };
+    let key = |leased: &Leased| Record::of(&leased.record, 0).unwrap().key.unwrap()[0] as char;
+    (records.iter().map(key).collect(), records.iter().map(|leased| leased.receipt).collect())
+}
+
+#[test]
+fn an_open_or_aborted_record_that_a_group_has_read_uncommitted_never_becomes_a_dead_letter() {
+    for is_spilled in [false, true] {
+        let mut system = system_with(1, ShardConfig::default(), None);
+        let dead = declare(&mut system, "dead", 1, TopicSettings::default())[0];
+        let poll = |place: Placement| Acquire::plain("g".into(), vec![Source::Partition(place.partition)], 1_000);
+        let uncommitted = Acquire { reads_uncommitted: true, ..poll(system.placement("t", 0)) };
+        let mut client = Client::begin(&mut system, "w", true);
+        client.run(&mut system, "c", Marker::Commit);
+        client.run(&mut system, "a", Marker::Abort);
+        client.write(&mut system, 0, "o");
+        if is_spilled {
+            spill(&mut system);
+        }
+        let (keys, receipts) = lease(&mut system, &uncommitted);
+        assert_eq!(keys, "cao");
+        let to = Some(DeadLetters { shard: dead.shard, partition: dead.partition, headers: Vec::new() });
+        let reject = Resolve::each("g".into(), receipts, Resolution::Reject(to.clone()));
+        let Reply::Resolved(results) = ask(&mut system, ShardId::META, Command::Resolve(Box::new(reject))) else {
+            panic!()
+        };
+        assert_eq!(results.unwrap(), [Ok(()), Ok(()), Err(ReceiptError::Unavailable)]);
+        let exhausting = Acquire { deliveries_max: Some(1), dead_letters: to, ..uncommitted };
+        system.advance(1_000);
+        assert_eq!(lease(&mut system, &exhausting).0, "");
+        client.end(&mut system, Marker::Abort);
+        system.advance(60_000);
+        assert_eq!([lease(&mut system, &exhausting).0, lease(&mut system, &poll(dead)).0], ["", "c"]);
+        let action = LedgerAction::Describe { leases_max: 0 };
+        let describe = Manage { group: Some("g".into()), partitions: vec![system.placement("t", 0).partition], action };
+        let Reply::Ledgers(Ok(figures)) = ask(&mut system, ShardId::META, Command::Ledgers(Box::new(describe))) else {
+            panic!()
+        };
+        assert_eq!((figures[0].floor, figures[0].backlog + figures[0].leased), (Offset(6), 0));
+    }
 }

@@ -6,11 +6,12 @@
 //!
 //! Clients repeat a failed fetch at once, so a fetch that fails first waits for up to [`BACKOFF_MS`].
 
+use super::opening::Opener;
 use super::session::{self, Acknowledging, FINAL_EPOCH, GivenUp, INITIAL_EPOCH, NO_LEADER, spelled};
 use crate::coordinator::share::{OffsetReset, Rules};
 use crate::errors;
 use crate::fetch_session::next_epoch;
-use crate::map::{self, IsolationLevel, PartitionRef, Refusal};
+use crate::map::{self, PartitionRef, Refusal};
 use crate::share_session::{PartitionKey, ShareSession};
 use crate::verbs::context::Cx;
 use crate::verbs::outcome::{Outcome, Started, first_error};
@@ -21,9 +22,7 @@ use crate::wire::messages::share_fetch::{
 use crate::wire::{ErrorCode, Records};
 use contract::tasks::Task;
 use kernel::auth::Action;
-use kernel::command::LocateBy;
-use kernel::lease::{self, Acquire, Form, LeaseError, LeasedBatches, LeasedRange, LedgerAction, Manage, Order, Start};
-use kernel::{Command, Reply};
+use kernel::lease::{self, Acquire, Form, LeaseError, LeasedBatches, LeasedRange, Order, Start};
 use std::collections::BTreeMap;
 
 const BACKOFF_MS: u64 = 200;
@@ -178,9 +177,7 @@ impl Fetch {
         let given_up = GivenUp::of(&task.catalog(), &task.ctx, &self.session.group, &rules);
         let sent = Acknowledging::send(&task, (&self.session, &rules, &given_up), request.topics, request.is_renew_ack);
         self.acquire = ruled(self.acquire, &rules, given_up);
-        if let OffsetReset::Ago { duration_ms } = rules.offset_reset() {
-            self.open_by_time(&task, duration_ms).await;
-        }
+        self.open(&task, rules.offset_reset()).await;
         let leased = self.poll(&task).await;
         for (key, result) in sent.finish(&task, &mut self.session).await {
             let partition = self.partition(key);
@@ -202,39 +199,26 @@ impl Fetch {
         })
     }
 
-    /// Opens the ledgers of the session's new partitions at a time. A partition that fails sits this poll out.
-    async fn open_by_time(&mut self, task: &Task, duration_ms: u64) {
-        let by = LocateBy::Timestamp(task.now().wall_ms.saturating_sub(duration_ms) as i64);
+    /// Prepares the ledgers of the session's new partitions. A topic that fails sits this poll out.
+    async fn open(&mut self, task: &Task, reset: OffsetReset) {
         let is_new = |(key, _): &(PartitionKey, PartitionRef)| self.session.partitions.get(key) == Some(&false);
-        for (key, place) in self.sources.iter().copied().filter(is_new).collect::<Vec<_>>() {
-            match self.open_at(task, &place, by).await {
-                Ok(()) => drop(self.session.partitions.insert(key, true)),
+        let new: BTreeMap<_, _> = self.sources.iter().copied().filter(is_new).collect();
+        for (id, new) in session::by_topic(new.into_iter().map(|(key, place)| (key, (key, place)))) {
+            let (keys, places): (Vec<PartitionKey>, Vec<PartitionRef>) = new.into_iter().unzip();
+            let (opener, catalog) = (Opener { task, ledger: &self.session.ledger }, task.catalog());
+            let opened = match (reset, map::topic_with_id(&catalog, &task.ctx, id, Action::Read)) {
+                (_, Err(code)) => Err(Refusal::new(code, "")),
+                (OffsetReset::Earliest, _) => Ok(()),
+                (OffsetReset::Latest, Ok(topic)) => opener.prepare_latest(topic, &places).await,
+                (OffsetReset::Ago { duration_ms }, _) => opener.open_by_time(&places, duration_ms).await,
+            };
+            match opened {
+                Ok(()) => self.session.partitions.extend(keys.into_iter().map(|key| (key, true))),
                 Err(refusal) => {
-                    self.sources.retain(|(source, _)| *source != key);
-                    self.fail(key, refusal);
+                    self.sources.retain(|(key, _)| keys.binary_search(key).is_err());
+                    keys.into_iter().for_each(|key| self.fail(key, refusal.clone()));
                 }
             }
-        }
-    }
-
-    async fn open_at(&self, task: &Task, place: &PartitionRef, by: LocateBy) -> Result<(), Refusal> {
-        let manage = |action| {
-            let manage = Manage { group: Some(self.session.ledger.clone()), partitions: vec![place.partition], action };
-            task.ask(place.shard, Command::Ledgers(Box::new(manage)))
-        };
-        let locate = |by| task.ask(place.shard, map::locate(place, by, IsolationLevel { committed_only: true }, -1));
-        // The end comes first: a record that arrives after an empty search must not be passed over.
-        let mut start = Start::End;
-        for by in [LocateBy::End, by] {
-            match locate(by).await {
-                Reply::Located(Ok(located)) => start = located.offset.map_or(start, Start::At),
-                Reply::Located(Err(error)) => return Err(Refusal::new(errors::by_id(errors::locate(&error)), "")),
-                _ => return Err(errors::share_fetch(&LeaseError::Invalid)),
-            }
-        }
-        match manage(LedgerAction::Open(start)).await {
-            Reply::Ledgers(opened) => opened.map(drop).map_err(|error| errors::share_fetch(&error)),
-            _ => Err(errors::share_fetch(&LeaseError::Invalid)),
         }
     }
 

@@ -8,4 +8,5 @@ pub mod describe;
 pub mod fetch;
 pub mod heartbeat;
 pub mod offsets;
+mod opening;
 mod session;

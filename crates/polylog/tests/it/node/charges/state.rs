@@ -9,7 +9,8 @@ use crate::support::rocketmq_client::RocketMqClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest, TopicName,
+    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest,
+    TopicName,
 };
 use serde_json::json;
 

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Opens a share group's ledgers where `share.auto.offset.reset` says, if a poll alone cannot find that place.
+//!
+//! Owns: the start of a new ledger. Must not know: sessions or responses.
+//!
+//! Under `latest`, a partition that is added to a topic which the group reads starts at its first record. Otherwise
+//! the group would lose the records that arrive before its first fetch (KAFKA-20742).
+//!
+//! Invariant: every partition above the group's highest ledger was added after the group had started. So a group
+//! opens a topic's last partition first, and added partitions in ascending order.
+
+use crate::errors;
+use crate::map::{self, IsolationLevel, PartitionRef, Refusal};
+use contract::tasks::{Asked, Task};
+use kernel::catalog::Topic;
+use kernel::command::LocateBy;
+use kernel::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::{Command, Reply};
+use model::{PartitionId, ShardId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The ledgers of one group.
+pub struct Opener<'a> {
+    pub task: &'a Task,
+    pub ledger: &'a Arc<str>,
+}
+
+async fn answered(asked: Asked) -> Result<Vec<LedgerFigures>, Refusal> {
+    let figures = if let Reply::Ledgers(figures) = asked.await { figures } else { Err(LeaseError::Invalid) };
+    figures.map_err(|error| errors::share_fetch(&error))
+}
+
+impl Opener<'_> {
+    fn ask(&self, shard: ShardId, partitions: Vec<PartitionId>, action: LedgerAction) -> Asked {
+        let manage = Manage { group: Some(self.ledger.clone()), partitions, action };
+        self.task.ask(shard, Command::Ledgers(Box::new(manage)))
+    }
+
+    async fn open(&self, shard: ShardId, partition: PartitionId, start: Start) -> Result<(), Refusal> {
+        answered(self.ask(shard, vec![partition], LedgerAction::Open(start))).await.map(drop)
+    }
+
+    /// The existing ledgers among these partitions.
+    async fn find(&self, places: impl Iterator<Item = (ShardId, PartitionId)>) -> Result<Vec<LedgerFigures>, Refusal> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<PartitionId>>::new();
+        places.for_each(|(shard, partition)| by_shard.entry(shard).or_default().push(partition));
+        let mut found = Vec::new();
+        for (shard, partitions) in by_shard {
+            for some in partitions.chunks(lease::ITEMS_MAX) {
+                found.extend(answered(self.ask(shard, some.to_vec(), LedgerAction::Describe { leases_max: 0 })).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Afterwards, a poll may open those of the topic's `places` that still have no ledger at their ends.
+    pub async fn prepare_latest(&self, topic: &Topic, places: &[PartitionRef]) -> Result<(), Refusal> {
+        // A group that has all these ledgers must not depend on the nodes of other partitions.
+        if self.find(places.iter().map(|place| (place.shard, place.partition))).await?.len() == places.len() {
+            return Ok(());
+        }
+        let found = self.find(topic.partitions.iter().map(|place| (place.shard, place.partition))).await?;
+        let (start, first) = match found.iter().map(|ledger| ledger.index as usize).max() {
+            Some(highest) => (Start::First, highest + 1),
+            None => (Start::End, topic.partitions.len().saturating_sub(1)),
+        };
+        for place in topic.partitions.iter().skip(first) {
+            self.open(place.shard, place.partition, start).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens each ledger at the first record that is at most `duration_ms` old.
+    pub async fn open_by_time(&self, places: &[PartitionRef], duration_ms: u64) -> Result<(), Refusal> {
+        let by_time = LocateBy::Timestamp(self.task.now().wall_ms.saturating_sub(duration_ms) as i64);
+        for place in places {
+            // The end comes first: a record that arrives after an empty search must not be passed over.
+            let mut start = Start::End;
+            for by in [LocateBy::End, by_time] {
+                let locate = map::locate(place, by, IsolationLevel { committed_only: true }, -1);
+                match self.task.ask(place.shard, locate).await {
+                    Reply::Located(Ok(located)) => start = located.offset.map_or(start, Start::At),
+                    Reply::Located(Err(error)) => return Err(Refusal::new(errors::by_id(errors::locate(&error)), "")),
+                    _ => return Err(errors::share_fetch(&LeaseError::Invalid)),
+                }
+            }
+            self.open(place.shard, place.partition, start).await?;
+        }
+        Ok(())
+    }
+}
