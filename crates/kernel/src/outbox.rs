@@ -79,6 +79,25 @@ impl Key {
     }
 }
 
+/// The transfers of a stage that a receiver has yet to take. Offline tools hold each shard's outbox as plain notes.
+pub fn untaken(
+    stage: Stage,
+    (sender, sent): (ShardId, &dyn Coordinator),
+    (receiver, received): (ShardId, Option<&dyn Coordinator>),
+) -> Vec<Transfer> {
+    let taken = received.and_then(|notes| notes.note(&Key::Taken(Link { sibling: sender, stage }).note(None).key));
+    let (taken, mut transfers) = (taken.map_or(0, |number| Fields::of(&number).u64()), Vec::new());
+    sent.snapshot(&mut |note| {
+        if let Some(Key::Transfer(link, number)) = Key::decode(&note.key)
+            && link == (Link { sibling: receiver, stage })
+            && number > taken
+        {
+            transfers.extend(note.value.and_then(|bytes| Transfer::decode(stage, &bytes)));
+        }
+    });
+    transfers
+}
+
 /// The unconfirmed transfers of one link. Only `transfers` is durable.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {

@@ -20,6 +20,7 @@ use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
+use ops::admin::transactions::Transaction;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::api::document;
@@ -91,6 +92,13 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Sends a group's dead letters back to that group.
     resend: POST "/v1/groups/{id}/resend", Manage, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
         call.admin()?.resend(call.namespace(), call.group(), resend).await;
+
+    /// Lists open transactions with their ages and partitions.
+    transactions: GET "/v1/transactions", Manage, [ANY_NAMESPACE, LIST] -> Page<Transaction> =
+        call.admin()?.transactions(call.any_namespace(), &call.query()?).await;
+    /// Aborts the open transaction of a transactional id, and fences its producer.
+    abort_transaction: POST "/v1/transactions/{id}/abort", Manage, [NAMESPACE] =
+        call.admin()?.abort_transaction(call.namespace(), call.name()).await;
 
     /// Lists queues and streams.
     queues: GET "/v1/queues", Manage, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =

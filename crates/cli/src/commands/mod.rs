@@ -22,6 +22,7 @@ mod rocketmq_acl;
 mod rule;
 mod status;
 mod topic;
+mod transaction;
 mod user;
 mod vhost;
 
@@ -42,6 +43,9 @@ pub enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// List and abort open transactions
+    #[command(subcommand)]
+    Transaction(transaction::TransactionCommand),
     /// Create, list, describe, purge and delete queues
     #[command(subcommand)]
     Queue(queue::QueueCommand),
@@ -91,7 +95,7 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["topic", "group"], "Manage topics and consumer groups"),
+    Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
@@ -111,6 +115,7 @@ impl Command {
             Command::Consume(command) => command.run(),
             Command::Topic(command) => command.run(),
             Command::Group(command) => command.run(),
+            Command::Transaction(command) => command.run(),
             Command::Queue(command) => command.run(),
             Command::Exchange(command) => command.run(),
             Command::Binding(command) => command.run(),

@@ -221,7 +221,7 @@ type Written = (String, Option<usize>);
 fn settle(logs: &mut [Vec<Written>; 2], client: usize, commits: bool) {
     for log in logs {
         log.retain(|(_, open)| commits || *open != Some(client));
-        log.iter_mut().for_each(|(_, open)| drop(open.take_if(|of| *of == client)));
+        log.iter_mut().for_each(|(_, open)| *open = open.filter(|of| *of != client));
     }
 }
 

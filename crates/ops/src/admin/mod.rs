@@ -36,6 +36,7 @@ mod rights;
 pub mod rules;
 mod scope;
 pub mod topics;
+pub mod transactions;
 pub mod users;
 
 pub use error::{AdminError, ErrorKind, Result};

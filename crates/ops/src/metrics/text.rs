@@ -12,7 +12,7 @@ use kernel::drops::DropReason;
 use kernel::shard::ShardFigures;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
     let scrape = Scrape { metrics, levels };
@@ -312,6 +312,12 @@ impl Scrape {
                 f.queue_unsettled
             }),
             ("producers", Measure::Count, "Idempotent producers remembered, counted per partition", |f| f.producers),
+            ("transactional_ids", Measure::Count, "Transactional ids remembered", |f| f.transactions.writers),
+            ("transactions_open", Measure::Count, "Open transactions", |f| f.transactions.open),
+            ("transaction_oldest_age", Measure::Seconds, "Age of the oldest open transaction, or 0", |f| {
+                let since = f.transactions.oldest_since_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
+                since.and_then(|since| since.elapsed().ok()).map_or(0, |age| age.as_secs())
+            }),
             ("tail", Measure::Bytes, "Log not yet spilled, held in memory", |f| f.tail_bytes),
             ("tail_batches", Measure::Count, "Batches in the memory tail", |f| f.tail_batches),
             ("outbox", Measure::Bytes, "Records that other shards have not confirmed", |f| f.outbox_bytes),
@@ -341,7 +347,14 @@ impl Scrape {
         for (name, of, help, figure) in levels {
             page.levels(name, of, help, per_shard(figure))?;
         }
-        let counts: [(&str, Measure, &str, ShardFigure); 25] = [
+        let counts: [(&str, Measure, &str, ShardFigure); _] = [
+            ("transactions_committed", Measure::Count, "Transactions committed", |f| f.transactions.committed),
+            ("transactions_aborted", Measure::Count, "Transactions aborted, for any reason", |f| {
+                f.transactions.aborted
+            }),
+            ("transactions_timed_out", Measure::Count, "Transactions aborted at their timeout", |f| {
+                f.transactions.timed_out
+            }),
             ("appended_batches", Measure::Count, "Batches appended", |f| f.appended_batches),
             ("appended_records", Measure::Count, "Records appended", |f| f.appended_records),
             ("appended", Measure::Bytes, "Size of batches appended", |f| f.appended_bytes),

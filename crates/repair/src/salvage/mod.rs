@@ -21,11 +21,13 @@
 //! 4. Records whose topic name is lost go to a topic named `salvaged-...` with unlimited retention.
 //! 5. The loss is a partition's offset range minus the saved offsets. If the range is unknown, the report names the
 //!    damaged file.
+//! 6. A transaction whose outcome is lost is aborted (`transactions.rs`).
 
 pub(crate) mod backup;
 mod bucket_log;
 pub mod cluster;
 mod directory;
+mod transactions;
 
 pub use directory::run;
 
@@ -151,6 +153,7 @@ struct Saved {
 fn mend(shards: &mut [ShardSalvage], source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
     mend_catalog(shards, source.disk(), report)?;
     mend_namespaces(shards, report);
+    transactions::mend_cells(shards, report);
     report.topics = shards.iter().map(|shard| shard.state.topics.all().count() as u64).sum();
     report.partitions = shards.iter().map(|shard| shard.state.partitions.len() as u64).sum();
     Ok(())
@@ -190,6 +193,7 @@ struct ShardSalvage {
     compacted: BTreeMap<PartitionId, Compacted>,
     /// Batches from the WAL, by partition and offset.
     from_log: BTreeMap<(PartitionId, Offset), IntactBatch>,
+    outcomes: transactions::Outcomes,
 }
 
 impl ShardSalvage {
@@ -215,6 +219,7 @@ impl ShardSalvage {
             checkpoint_highest: 0,
             compacted: BTreeMap::new(),
             from_log: BTreeMap::new(),
+            outcomes: Default::default(),
         };
         one.read_checkpoints(source, report)?;
         one.read_log(source, report)?;
@@ -544,6 +549,7 @@ impl ShardSalvage {
         for (name, length) in files {
             highest = highest.max(name.number);
             let (batches, intact) = self.read_segment(disk, name, length, &mut covered, report)?;
+            self.note_transactions(&batches);
             if let (Some(index), Output::Beside(_)) = (intact, output) {
                 self.live_runs(&index).for_each(|run| covered.seal(run));
                 report.bytes += index.data_bytes;
@@ -555,7 +561,8 @@ impl ShardSalvage {
                 segments.push(name.number);
             }
         }
-        let batches = self.read_rest(&mut covered);
+        let mut batches = self.read_rest(&mut covered, report);
+        batches.extend(self.abort_orphans(&mut covered, report));
         let name = name_of(BlobKind::Segment, highest + 1, segments.len());
         if self.write_segment(put, name, batches, &covered, report)? {
             segments.push(name.number);
@@ -702,7 +709,7 @@ impl ShardSalvage {
 
     /// Returns the WAL batches that the segments lack, plus an empty batch for each lost partition end. Finalizes
     /// `next`.
-    fn read_rest(&mut self, covered: &mut OffsetCoverage) -> Vec<(PartitionId, IntactBatch)> {
+    fn read_rest(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
         let mut batches = Vec::new();
         for ((id, _), kept) in std::mem::take(&mut self.from_log) {
             let wanted = self.state.partitions.get(id).is_some_and(|partition| kept.end > partition.start);
@@ -710,6 +717,8 @@ impl ShardSalvage {
                 batches.push((id, kept));
             }
         }
+        self.note_transactions(&batches);
+        batches.extend(self.restore_markers(covered, report));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(PartitionId(0)).collect();
         for id in ids {
             let Some(partition) = self.state.partitions.get_mut(id) else { continue };

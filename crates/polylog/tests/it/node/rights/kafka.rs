@@ -7,6 +7,8 @@ use crate::support::process::Node;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use model::ProducerEpoch;
+use model::batch::{self, NewRecord, Numbering};
 
 pub const TOPIC_DENIED: i16 = 29;
 const GROUP_DENIED: i16 = 30;
@@ -56,7 +58,10 @@ fn attempt(case: &Case<'_>) -> Result<bool, String> {
         "SyncGroup" | "Heartbeat" | "LeaveGroup" => 25,
         "JoinGroup" => 26,
         "ConsumerGroupDescribe" => 69,
-        "InitProducerId with an id" => 35,
+        "AddPartitionsToTxn" | "AddOffsetsToTxn" | "TxnOffsetCommit" | "EndTxn" | "Produce with an id" => 49,
+        "a topic in a transaction" | "a group in a transaction" | "WriteTxnMarkers" => 49,
+        "staged offsets of a topic" | "staged offsets of a group" => 49,
+        "DescribeTransactions" => 105,
         "AlterReplicaLogDirs" => 57,
         "AlterUserScramCredentials" => 91,
         _ => 0,
@@ -97,6 +102,8 @@ fn use_records(client: &mut Client, case: &Case<'_>) -> Option<i16> {
             request.topics[0].topic_id = by_id(case).topic_id;
             client.call(13, &request).responses[0].partitions[0].error_code
         }
+        "a topic in a transaction" => add_partitions(client, case.own, name),
+        "staged offsets of a topic" => stage(client, case.own, case.own, name),
         "OffsetCommit for a topic" => commit(client, case.own, name),
         "OffsetFetch for a topic" => committed(client, case.own, name).topics[0].partitions[0].error_code,
         _ => return None,
@@ -182,6 +189,8 @@ fn use_group(client: &mut Client, case: &Case<'_>) -> Option<i16> {
         "LeaveGroup" => client.call(2, &LeaveGroupRequest::default().with_group_id(id)).error_code,
         "ConsumerGroupHeartbeat" => client.call(1, &consumer_join(name, OWN_TOPIC)).error_code,
         "ConsumerGroupDescribe" => describe_consumers(client, name),
+        "a group in a transaction" => add_offsets(client, case.own, name),
+        "staged offsets of a group" => stage(client, case.own, name, OWN_TOPIC),
         "OffsetCommit" => commit(client, name, OWN_TOPIC),
         "OffsetFetch" => committed(client, name, OWN_TOPIC).error_code,
         "OffsetDelete" => client.call(0, &OffsetDeleteRequest::default().with_group_id(id)).error_code,
@@ -219,6 +228,12 @@ fn use_cluster(client: &mut Client, case: &Case<'_>) -> Option<i16> {
             request.dirs[0].topics.push(topic.with_partitions(one()));
             client.call(2, &request).results[0].partitions[0].error_code
         }
+        "WriteTxnMarkers" => {
+            let topic = write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(text(OWN_TOPIC));
+            let mut request = WriteTxnMarkersRequest::default().with_markers(one());
+            request.markers[0].topics.push(topic.with_partition_indexes(one()));
+            client.call(1, &request).markers[0].topics[0].partitions[0].error_code
+        }
         "DescribeQuorum" => client.call(0, &DescribeQuorumRequest::default()).error_code,
         "DescribeCluster" => {
             let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
@@ -255,8 +270,58 @@ fn use_node(client: &mut Client, case: &Case<'_>) -> Option<i16> {
 }
 
 fn use_transaction(client: &mut Client, case: &Case<'_>) -> Option<i16> {
-    let request = InitProducerIdRequest::default().with_transactional_id(Some(text(case.name)));
-    (case.operation == "InitProducerId with an id").then(|| client.call(4, &request).error_code)
+    let id = text(case.name);
+    let begin = |client: &mut Client| {
+        let request = InitProducerIdRequest::default().with_transactional_id(Some(text(case.name)));
+        client.call(4, &request.with_transaction_timeout_ms(60_000)).error_code
+    };
+    Some(match case.operation {
+        "InitProducerId with an id" => begin(client),
+        "Produce with an id" => {
+            let numbering =
+                Numbering { producer_id: model::ProducerId(1), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
+            let batch = batch::transactional(&batch::build(&[NewRecord::default()], numbering));
+            let mut request = produce_request(OWN_TOPIC, &[b""]).with_transactional_id(Some(id));
+            request.topic_data[0].partition_data[0].records = Some(batch.bytes().clone());
+            client.call(12, &request).responses[0].partition_responses[0].error_code
+        }
+        "AddPartitionsToTxn" => add_partitions(client, case.name, OWN_TOPIC),
+        "AddOffsetsToTxn" => add_offsets(client, case.name, case.own),
+        "TxnOffsetCommit" => stage(client, case.name, case.own, OWN_TOPIC),
+        "EndTxn" => client.call(3, &EndTxnRequest::default().with_transactional_id(id)).error_code,
+        "FindCoordinator for an id" => {
+            client.call(3, &FindCoordinatorRequest::default().with_key(text(case.name)).with_key_type(1)).error_code
+        }
+        "DescribeTransactions" => {
+            let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id]);
+            client.call(0, &request).transaction_states[0].error_code
+        }
+        "ListTransactions" => {
+            assert_eq!(begin(&mut Client::connect(case.node.kafka)), 0);
+            let listed = client.call(0, &ListTransactionsRequest::default()).transaction_states;
+            unless(listed.iter().any(|one| one.transactional_id == id), TRANSACTION_DENIED)
+        }
+        _ => return None,
+    })
+}
+
+fn add_partitions(client: &mut Client, id: &str, topic: &str) -> i16 {
+    let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_name(text(topic));
+    let request = AddPartitionsToTxnRequest::default().with_v3_and_below_transactional_id(text(id));
+    let response = client.call(3, &request.with_v3_and_below_topics(vec![topic.with_partitions(one())]));
+    response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+}
+
+fn add_offsets(client: &mut Client, id: &str, group: &str) -> i16 {
+    client
+        .call(3, &AddOffsetsToTxnRequest::default().with_transactional_id(text(id)).with_group_id(text(group)))
+        .error_code
+}
+
+fn stage(client: &mut Client, id: &str, group: &str, topic: &str) -> i16 {
+    let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_name(text(topic));
+    let request = TxnOffsetCommitRequest::default().with_transactional_id(text(id)).with_group_id(text(group));
+    client.call(3, &request.with_topics(vec![topic.with_partitions(one())])).topics[0].partitions[0].error_code
 }
 
 /// A list with one default item, such as partition 0.

@@ -27,6 +27,17 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Holdings 0",
     "logged note MqttSessions 8",
     "checkpointed note MqttSessions 8",
+    "entry 26",
+    "entry 27",
+    "entry 28",
+    "entry 29",
+    "object 11",
+    "logged note Writers 0",
+    "checkpointed note Writers 0",
+    "logged note Writers 1",
+    "checkpointed note Writers 1",
+    "logged note KafkaGroups 16",
+    "checkpointed note KafkaGroups 16",
 ];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 3] = [
@@ -37,16 +48,19 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 8] = {
-    use CoordinatorNumber::{Access, Holdings, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq};
-    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Holdings]
+pub const COORDINATORS: [CoordinatorNumber; 9] = {
+    use CoordinatorNumber::{
+        Access, Holdings, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Writers,
+    };
+    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Writers, Holdings]
 };
 
 /// The first bytes of a coordinator's keys, or `None` if all its notes have one kind.
 /// `newer.rs` forges the next kind, so that test fails until a new kind joins this list.
 pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
     match coordinator {
-        CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3]),
+        CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 16]),
+        CoordinatorNumber::Writers => Some(&[0, 1]),
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Open transactions: their list, and the abort of one.
+//!
+//! An open transaction holds back every reader of its partitions, so an operator needs its age and a way to end it.
+//! Must not know: the protocol of a transaction's producer.
+
+use super::error::not_now;
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Scope};
+use kernel::error::WriterError;
+use kernel::transaction::{Answer, Request, Selection, Target, TransactionError, WriterRow};
+use kernel::{Command, Reply};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// An open transaction.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Transaction {
+    pub namespace: String,
+    pub transactional_id: String,
+    /// In decimal digits, because the id exceeds the integers of JavaScript.
+    pub producer_id: String,
+    pub producer_epoch: i16,
+    /// Milliseconds since 1970.
+    pub started_at_ms: u64,
+    pub age_ms: u64,
+    /// The broker aborts the transaction at this age.
+    pub timeout_ms: u32,
+    pub partition_count: u32,
+    /// The partitions by topic, for the topics that the user may see.
+    pub topics: BTreeMap<String, Vec<u32>>,
+}
+
+impl Row for Transaction {
+    const PLURAL: &'static str = "transactions";
+}
+
+impl Admin {
+    /// Lists the open transactions that the caller may describe, in one namespace or in all of the caller's.
+    pub async fn transactions(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Transaction>> {
+        let (scopes, mut selector) = (self.enter_each(namespace)?, Selector::new(query)?);
+        for (at, scope) in scopes.iter().enumerate() {
+            for row in list(scope, Selection::Open).await? {
+                selector.offer(Key::within(&scope.name, &row.name), (at, row.clone()));
+            }
+        }
+        let mut page = selector.finish();
+        for (at, scope) in scopes.iter().enumerate() {
+            let own = page.rows.iter_mut().filter(|(of, _)| *of == at).map(|(_, row)| (row.name.clone(), row));
+            let mut own: BTreeMap<_, _> = own.collect();
+            if own.is_empty() {
+                continue;
+            }
+            for described in list(scope, Selection::Named(own.keys().cloned().collect())).await? {
+                // The transaction may have ended between the two questions.
+                if let Some(row) = own.get_mut(&described.name).filter(|row| row.since_ms == described.since_ms) {
+                    row.partitions = described.partitions;
+                }
+            }
+        }
+        let now_ms = self.host.now().wall_ms;
+        Ok(page.map(|(at, row)| transaction(&scopes[at], row, now_ms)))
+    }
+
+    /// Aborts an open transaction, and fences its producer. Returns once every partition has the abort.
+    pub async fn abort_transaction(&self, namespace: &str, id: &str) -> Result<()> {
+        let scope = self.enter_audited(namespace)?;
+        let Err(error) = ask(&scope, Request::Abort(Target::Name(id.into()))).await? else { return Ok(()) };
+        Err(match error {
+            TransactionError::Writer(WriterError::Denied) => {
+                AdminError::forbidden(format!("the user has no permission to write transactional id {id:?}"))
+            }
+            TransactionError::Writer(WriterError::Unknown) => AdminError::not_found("transactional id", id),
+            TransactionError::Writer(_) => AdminError::conflict(format!("{id:?} has no open transaction")),
+            TransactionError::Unconfirmed => {
+                AdminError::unavailable("the transaction is aborted, but a shard with its partitions does not answer")
+            }
+            error => not_now(&error),
+        })
+    }
+}
+
+async fn ask(scope: &Scope, request: Request) -> Result<std::result::Result<Answer, TransactionError>> {
+    match scope.ask(Command::Transaction(Box::new(request))).await? {
+        Reply::Transaction(answer) => Ok(answer),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn list(scope: &Scope, selection: Selection) -> Result<Vec<WriterRow>> {
+    match ask(scope, Request::List(selection)).await? {
+        Ok(Answer::Listed(rows)) => Ok(rows),
+        Ok(Answer::Done(_)) => Err(AdminError::wrong_reply()),
+        Err(TransactionError::TooLarge) => Err(AdminError::invalid("the list of transactions exceeds 32 MiB")),
+        Err(error) => Err(not_now(&error)),
+    }
+}
+
+fn transaction(scope: &Scope, row: WriterRow, now_ms: u64) -> Transaction {
+    let (catalog, mut topics) = (scope.catalog(), BTreeMap::<String, Vec<u32>>::new());
+    for (topic, index) in row.partitions {
+        if let Some(topic) = catalog.by_id(&scope.ctx, topic) {
+            topics.entry(topic.name.to_string()).or_default().push(index);
+        }
+    }
+    Transaction {
+        namespace: scope.name.to_string(),
+        transactional_id: row.name.to_string(),
+        producer_id: row.producer.id.to_string(),
+        producer_epoch: row.producer.epoch.0,
+        started_at_ms: row.since_ms,
+        age_ms: now_ms.saturating_sub(row.since_ms),
+        timeout_ms: row.timeout_ms,
+        partition_count: row.partition_count,
+        topics,
+    }
+}

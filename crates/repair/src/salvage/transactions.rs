@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Gives every transaction of damaged shards an outcome, so that no aborted record shows and no partition stays blocked.
+//!
+//! Owns: the markers that salvage adds. Must not know: where the batches come from.
+//!
+//! 1. A lost abort marker is written again, because Kafka's clients skip the producer's batches until that marker.
+//! 2. A shard with lost state rebuilds its lists from the saved batches and markers.
+//! 3. A transaction whose marker may lie in a gap is aborted at that gap.
+//! 4. After any loss of state, every open transaction is aborted. A decided transaction keeps its outcome.
+
+use super::{Batches, OffsetCoverage, SalvageReport, ShardSalvage};
+use crate::Finding;
+use crate::batches::IntactBatch;
+use crate::fsck::partition_name;
+use kernel::coordinator::Coordinator;
+use kernel::log::partition::Partition;
+use kernel::log::transactions::{Open, Transactions};
+use kernel::outbox::{OUTBOX, Stage, Step, Transfer, untaken};
+use kernel::transaction::{Identity, Marker};
+use kernel::writers::{Key, WRITERS, Writer, Writers};
+use model::batch::{self, Header};
+use model::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The knowledge of one shard's salvage about transactions.
+#[derive(Default)]
+pub(super) struct Outcomes {
+    /// After a loss of state on any shard: the open entries that a cell will still end.
+    cells_end: Option<BTreeSet<(PartitionId, ProducerId)>>,
+    /// After a loss of this shard's state: the saved transactional batches and markers.
+    saved: BTreeMap<(PartitionId, Offset), (Header, Option<Marker>)>,
+}
+
+fn notes(one: &ShardSalvage, which: u8) -> Option<&dyn Coordinator> {
+    one.state.coordinators.get(&which).map(|hosted| &*hosted.machine)
+}
+
+/// Lets the open transactions of all cells time out at the next start, if any shard has lost state.
+pub(super) fn mend_cells(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
+    if !shards.iter().any(|one| one.state_is_damaged) {
+        return;
+    }
+    let mut cells_end = BTreeSet::new();
+    for one in shards.iter_mut() {
+        let mut writers = Writers::default();
+        notes(one, WRITERS).into_iter().for_each(|stored| stored.snapshot(&mut |note| writers.apply(&note)));
+        for (name, writer) in writers.open().iter().filter_map(|(_, producer)| writers.with_id(*producer)) {
+            cells_end.extend(writers.joined(writer.producer.id).map(|(partition, _)| (partition, writer.producer.id)));
+            let what = format!("transaction {:?} is open, and may have lost records", name.name);
+            report.findings.push(Finding::note(
+                format!("ckpt/{:02}", one.shard.0),
+                None,
+                what,
+                "the next start aborts it",
+            ));
+            one.keep_note(WRITERS, &Key::Writer(name).note(Some(Writer { since_ms: 0, ..writer }.encode())));
+        }
+    }
+    for (cell, sent) in shards.iter().filter_map(|cell| Some((cell.shard, notes(cell, OUTBOX)?))) {
+        for owner in shards.iter() {
+            for transfer in untaken(Stage::Transaction, (cell, sent), (owner.shard, notes(owner, OUTBOX))) {
+                if let Transfer::Transaction { producer, partitions, step: Step::End(_) } = transfer {
+                    cells_end.extend(partitions.into_iter().map(|partition| (partition, producer.id)));
+                }
+            }
+        }
+    }
+    shards.iter_mut().for_each(|one| one.outcomes.cells_end = Some(cells_end.clone()));
+}
+
+/// An abort marker for this offset.
+fn abort_at(partition: &Partition, producer: Identity, offset: Offset) -> (Header, IntactBatch) {
+    let marker = Marker::Abort.batch(producer.id, producer.epoch, -1);
+    let (mut bytes, leader_epoch) =
+        (marker.bytes().to_vec(), partition.epochs.last().map_or(LeaderEpoch(0), |of| of.0));
+    batch::patch(&mut bytes, offset, leader_epoch);
+    let batch = IntactBatch { pos: 0, bytes: bytes.into(), base: offset, end: offset.plus(1), max_timestamp_ms: -1 };
+    (Header { base_offset: offset, leader_epoch, ..*marker.header() }, batch)
+}
+
+impl ShardSalvage {
+    pub(super) fn note_transactions(&mut self, batches: &Batches) {
+        for (id, kept) in batches.iter().filter(|_| self.state_is_damaged) {
+            if let Some(header) = Header::read(&kept.bytes).filter(Header::transactional) {
+                let (marker, header) = (Marker::of(&kept.bytes, &header), Header { base_offset: kept.base, ..header });
+                self.outcomes.saved.insert((*id, kept.base), (header, marker));
+            }
+        }
+    }
+
+    /// Applies rules 1 to 3. Returns the markers, which fill lost offsets.
+    pub(super) fn restore_markers(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
+        let mut markers = Vec::new();
+        for partition in self.state.partitions.iter() {
+            for aborted in partition.transactions.iter().flat_map(|lists| &lists.aborted) {
+                let (id, at) = (partition.id, aborted.marker);
+                let is_lost = at >= partition.start && !covered.missing(id, at, at.plus(1)).is_empty();
+                if is_lost && covered.take(id, at, at.plus(1)) {
+                    let producer = Identity { id: aborted.producer, epoch: ProducerEpoch(0) };
+                    markers.push((id, abort_at(partition, producer, at).1));
+                }
+            }
+        }
+        self.note_transactions(&markers);
+        let saved = std::mem::take(&mut self.outcomes.saved);
+        let with_lists = self.state.partitions.iter().filter(|it| self.state_is_damaged && it.transactions.is_some());
+        let ids: BTreeSet<PartitionId> = saved.keys().map(|(id, _)| *id).chain(with_lists.map(|it| it.id)).collect();
+        for id in ids {
+            let name = partition_name(Some(&self.state), id);
+            let Some(partition) = self.state.partitions.get_mut(id) else { continue };
+            let before = partition.transactions.take().unwrap_or_default();
+            let mut batches: BTreeMap<_, _> =
+                saved.range((id, Offset(0))..=(id, Offset(u64::MAX))).map(|((_, at), of)| (*at, *of)).collect();
+            let (first, end) = covered.bounds(id).unwrap_or_default();
+            let (gaps, mut last) = (covered.missing(id, first, end), BTreeMap::new());
+            for (header, marker) in batches.values().copied().collect::<Vec<_>>() {
+                let previous = match marker {
+                    Some(_) => last.remove(&header.producer_id),
+                    None => last.insert(header.producer_id, header),
+                };
+                let Some(previous) = previous.filter(|_| marker != Some(Marker::Abort)) else { continue };
+                let between = &gaps[gaps.partition_point(|(from, _)| *from < previous.next_offset())..];
+                let mut lost = between
+                    .iter()
+                    .take_while(|(from, _)| *from < header.base_offset)
+                    .flat_map(|(from, to)| from.0..to.0);
+                // A lost marker took one of these offsets, so each such producer finds a free one.
+                if let Some(at) = lost.find(|at| covered.take(id, Offset(*at), Offset(at + 1))).map(Offset) {
+                    let (abort, batch) = abort_at(partition, Identity::of(&previous), at);
+                    report.findings.push(aborted(&name, previous.producer_id, at));
+                    batches.insert(at, (abort, Some(Marker::Abort)));
+                    markers.push((id, batch));
+                }
+            }
+            partition.transactions = Some(Box::new(rebuilt(&before, batches.into_values())));
+        }
+        markers
+    }
+
+    /// Applies rule 4 to the partitions. Returns the markers, which follow each partition's last offset.
+    pub(super) fn abort_orphans(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
+        let (Some(cells_end), mut markers) = (&self.outcomes.cells_end, Vec::new()) else { return Vec::new() };
+        let open = self.state.partitions.iter().flat_map(|partition| {
+            let open = partition.transactions.iter().flat_map(|lists| lists.open());
+            open.map(|(id, open)| (partition.id, Identity { id: *id, epoch: open.epoch }))
+        });
+        for (id, producer) in open.filter(|(id, of)| !cells_end.contains(&(*id, of.id))).collect::<Vec<_>>() {
+            let name = partition_name(Some(&self.state), id);
+            let Some(partition) = self.state.partitions.get_mut(id) else { continue };
+            let (header, batch) = abort_at(partition, producer, partition.next);
+            report.findings.push(aborted(&name, producer.id, batch.base));
+            covered.take(id, batch.base, batch.end);
+            partition.next = batch.end;
+            partition.transactions.iter_mut().for_each(|lists| lists.append(&header, Some(Marker::Abort)));
+            markers.push((id, batch));
+        }
+        markers
+    }
+}
+
+/// The lists that follow from these batches and markers. The earlier lists give the names and the owed records.
+fn rebuilt(before: &Transactions, batches: impl Iterator<Item = (Header, Option<Marker>)>) -> Transactions {
+    let mut lists = Transactions::default();
+    for (header, marker) in batches {
+        let name = before.open().get(&header.producer_id).map_or("".into(), |open| open.name.clone());
+        lists.put_open(header.producer_id, Open { epoch: header.producer_epoch, name, first: None });
+        lists.append(&header, marker);
+    }
+    lists.owed = before.owed.clone();
+    lists
+}
+
+fn aborted(partition: &str, producer: ProducerId, marker: Offset) -> Finding {
+    let what = format!("the outcome of the transaction of producer {producer} before offset {marker} is lost");
+    Finding::damage(partition, None, what, "the transaction is aborted on this partition")
+}
