@@ -143,6 +143,31 @@ mod agree {
         );
     }
 
+    #[test]
+    fn transactions() {
+        use messages::transactions::*;
+        fn old<M: Field + Sample + PartialEq + std::fmt::Debug, O: Encodable + Decodable + protocol::Message>() {
+            let full = M::sample(&mut Sampler::new(false));
+            (0..=3).for_each(|version| agrees_in::<M, O>(ApiKey::AddPartitionsToTxn, version, &full));
+        }
+        old::<AddPartitionsToTxnRequest, oracle::AddPartitionsToTxnRequest>();
+        old::<PartitionCodesResponse, oracle::AddPartitionsToTxnResponse>();
+        agrees_in_all::<AddOffsetsToTxnRequest, oracle::AddOffsetsToTxnRequest>(ApiKey::AddOffsetsToTxn);
+        agrees_in_all::<AddOffsetsToTxnResponse, oracle::AddOffsetsToTxnResponse>(ApiKey::AddOffsetsToTxn);
+        agrees_in_all::<EndTxnRequest, oracle::EndTxnRequest>(ApiKey::EndTxn);
+        agrees_in_all::<EndTxnResponse, oracle::EndTxnResponse>(ApiKey::EndTxn);
+        agrees_in_all::<WriteTxnMarkersRequest, oracle::WriteTxnMarkersRequest>(ApiKey::WriteTxnMarkers);
+        agrees_in_all::<WriteTxnMarkersResponse, oracle::WriteTxnMarkersResponse>(ApiKey::WriteTxnMarkers);
+        agrees_in_all::<TxnOffsetCommitRequest, oracle::TxnOffsetCommitRequest>(ApiKey::TxnOffsetCommit);
+        agrees_in_all::<PartitionCodesResponse, oracle::TxnOffsetCommitResponse>(ApiKey::TxnOffsetCommit);
+        agrees_in_all::<DescribeTransactionsRequest, oracle::DescribeTransactionsRequest>(ApiKey::DescribeTransactions);
+        agrees_in_all::<DescribeTransactionsResponse, oracle::DescribeTransactionsResponse>(
+            ApiKey::DescribeTransactions,
+        );
+        agrees_in_all::<ListTransactionsRequest, oracle::ListTransactionsRequest>(ApiKey::ListTransactions);
+        agrees_in_all::<ListTransactionsResponse, oracle::ListTransactionsResponse>(ApiKey::ListTransactions);
+    }
+
     all_agree! {
         offset_commit: OffsetCommit, OffsetCommitRequest, OffsetCommitResponse;
         offset_fetch: OffsetFetch, OffsetFetchRequest, OffsetFetchResponse;
@@ -331,6 +356,13 @@ fn header_versions_agree() {
     check::<oracle::AlterClientQuotasRequest>(ApiKey::AlterClientQuotas);
     check::<oracle::DescribeQuorumRequest>(ApiKey::DescribeQuorum);
     check::<oracle::DescribeClusterRequest>(ApiKey::DescribeCluster);
+    check::<oracle::AddPartitionsToTxnRequest>(ApiKey::AddPartitionsToTxn);
+    check::<oracle::AddOffsetsToTxnRequest>(ApiKey::AddOffsetsToTxn);
+    check::<oracle::EndTxnRequest>(ApiKey::EndTxn);
+    check::<oracle::WriteTxnMarkersRequest>(ApiKey::WriteTxnMarkers);
+    check::<oracle::TxnOffsetCommitRequest>(ApiKey::TxnOffsetCommit);
+    check::<oracle::DescribeTransactionsRequest>(ApiKey::DescribeTransactions);
+    check::<oracle::ListTransactionsRequest>(ApiKey::ListTransactions);
     check::<oracle::DescribeProducersRequest>(ApiKey::DescribeProducers);
     check::<oracle::ConsumerGroupHeartbeatRequest>(ApiKey::ConsumerGroupHeartbeat);
     check::<oracle::ConsumerGroupDescribeRequest>(ApiKey::ConsumerGroupDescribe);

@@ -127,8 +127,9 @@ fn each_producer_gets_an_id_of_its_own() {
 #[test]
 fn a_producer_that_asks_for_more_is_refused() {
     let mut client = Client::new();
-    let answer = client.call(4, &producer().with_transactional_id(Some(text("tx").into())));
-    assert_eq!((answer.error_code, answer.producer_id.0, answer.producer_epoch), (35, -1, -1));
+    let answer = client
+        .call(4, &producer().with_transactional_id(Some(text("tx").into())).with_transaction_timeout_ms(i32::MAX));
+    assert_eq!((answer.error_code, answer.producer_id.0, answer.producer_epoch), (50, -1, -1));
     let answer = client.call(4, &producer().with_transactional_id(Some(text("").into())));
     assert_eq!(answer.error_code, 42);
     assert_eq!(client.call(4, &producer().with_producer_id(7.into())).error_code, 42);

@@ -484,7 +484,7 @@ fn an_offloaded_key_check_preserves_batch_order() {
 }
 
 #[test]
-fn batches_of_transactions_are_refused_while_there_are_none() {
+fn a_transactional_batch_needs_a_transactional_id() {
     for mut client in clients() {
         client.make_topic("t", 1);
         let producer = client.call(4, &InitProducerIdRequest::default().with_transactional_id(None));
@@ -499,7 +499,7 @@ fn batches_of_transactions_are_refused_while_there_are_none() {
         let crc = model::crc::crc32c(&bytes[batch::CRC_START..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         let answer = client.call(9, &produce_request("t", 0, -1, Some(bytes.into())));
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 48);
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 53);
     }
 }
 

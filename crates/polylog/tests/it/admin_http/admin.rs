@@ -145,6 +145,10 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
             assert_eq!(lamp.ask("subscribe 1 v1.0/+:1 $share/g/jobs:1"), "suback 1 01 01");
             assert_eq!(lamp.ask("publish s/a on retain; publish s/b %FF retain qos=1 id=1"), "puback 1 10");
         }
+        if line.contains("GET /v1/transactions |") {
+            producer.make_topic("ledger");
+            producer.open_transaction("pay", "ledger", &[b"open"]);
+        }
         let line = line.replace("CONNECTION", &connection).replace("BINDING", &binding);
         let [user, request, status, expected] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}")

@@ -11,6 +11,7 @@ mod records;
 mod status;
 mod tls;
 mod topics;
+mod transactions;
 mod users;
 
 use crate::support::process::{Node, TestDir, polylog};

@@ -7,10 +7,12 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    ApiVersionsRequest, FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest, RequestHeader, ResponseHeader,
+    ApiVersionsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, MetadataRequest, MetadataResponse,
+    ProduceRequest, RequestHeader, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use model::batch::{self, Header, NewRecord, Numbering, Records};
+use model::{ProducerEpoch, ProducerId};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -117,6 +119,19 @@ impl Client {
         if partition.error_code == 0 { Ok(partition.base_offset) } else { Err(partition.error_code) }
     }
 
+    /// Opens a transaction with these records on partition 0, and returns the request that commits the transaction.
+    pub fn open_transaction(&mut self, id: &str, topic: &str, values: &[&[u8]]) -> EndTxnRequest {
+        let begin = InitProducerIdRequest::default().with_transactional_id(Some(name(id).into()));
+        let begun = self.call(4, &begin.with_transaction_timeout_ms(600_000));
+        let (producer_id, producer_epoch) = (ProducerId(begun.producer_id.0), ProducerEpoch(begun.producer_epoch));
+        let batch = batch::build(&records(values), Numbering { producer_id, producer_epoch, base_sequence: 0 });
+        let mut request = produce_request(topic, values).with_transactional_id(Some(name(id).into()));
+        request.topic_data[0].partition_data[0].records = Some(batch::transactional(&batch).bytes().clone());
+        assert_eq!(self.call(12, &request).responses[0].partition_responses[0].error_code, 0);
+        let commit = EndTxnRequest::default().with_transactional_id(name(id).into()).with_committed(true);
+        commit.with_producer_id(begun.producer_id).with_producer_epoch(begun.producer_epoch)
+    }
+
     /// Appends to a given partition.
     pub fn produce_to(&mut self, topic: &str, partition: i32, values: &[&[u8]]) {
         let answer = self.call(PRODUCE_VERSION, &produce_request_to(topic, partition, values));
@@ -170,9 +185,9 @@ pub fn produce_request(topic: &str, values: &[&[u8]]) -> ProduceRequest {
     produce_request_to(topic, 0, values)
 }
 
-pub fn produce_request_to(topic: &str, partition: i32, values: &[&[u8]]) -> ProduceRequest {
+fn records(values: &[&[u8]]) -> Vec<NewRecord> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
-    let records: Vec<NewRecord> = values
+    values
         .iter()
         .map(|value| NewRecord {
             timestamp_ms: now_ms,
@@ -180,8 +195,11 @@ pub fn produce_request_to(topic: &str, partition: i32, values: &[&[u8]]) -> Prod
             value: Some(Bytes::copy_from_slice(value)),
             headers: Vec::new(),
         })
-        .collect();
-    let batch = batch::build(&records, Numbering::NONE);
+        .collect()
+}
+
+pub fn produce_request_to(topic: &str, partition: i32, values: &[&[u8]]) -> ProduceRequest {
+    let batch = batch::build(&records(values), Numbering::NONE);
     let partition = PartitionProduceData::default().with_index(partition).with_records(Some(batch.bytes().clone()));
     let data = TopicProduceData::default().with_name(name(topic).into()).with_partition_data(vec![partition]);
     ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![data])

@@ -2,6 +2,8 @@
 //! Tests the offline tools on real directories: the kernel writes them, then the tests damage, check, salvage and
 //! reopen them.
 
+mod transactions;
+
 use super::directory::blobs_of;
 use super::{fsck, inspect, salvage};
 use bytes::Bytes;
