@@ -49,7 +49,7 @@ impl TransactionCommand {
                     &format!("transaction {id:?}"),
                     "POST",
                     &place.path("transaction", id, "/abort"),
-                    None,
+                    Some(&json!({})),
                 )?;
                 place.api.say("aborted", std::slice::from_ref(id))
             }

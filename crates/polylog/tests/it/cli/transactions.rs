@@ -32,6 +32,8 @@ fn an_operator_finds_the_transaction_that_holds_readers_back_and_aborts_it() {
     assert_eq!(cli.run("consume t").ok(), "committed\nbehind\n");
     assert_eq!(cli.run("transaction list --json").json(), json!({ "transactions": [] }));
     assert_eq!(producer.call(5, &commit).error_code, 90, "the producer is fenced");
+    let commit = producer.open_transaction("pay", "t", &[b"last"]);
+    assert_eq!(producer.call(5, &commit).error_code, 0);
     cli.run("transaction abort pay").fails(1, "has no open transaction");
     cli.run("transaction abort nobody").fails(1, "nobody");
 }

@@ -165,7 +165,15 @@ fn check(node: &Node, protocol: &str, attempt: Attempt) {
 
 /// A list leaves out what the user may not see, and so refuses no request.
 fn is_list(operation: &str) -> bool {
-    let lists = ["?contains=", "Metadata of all topics", "ListGroups", "DescribeCluster", "list topics"];
+    let lists = [
+        "?contains=",
+        "Metadata of all topics",
+        "ListGroups",
+        "DescribeCluster",
+        "list topics",
+        "ListTransactions",
+        "for a pattern",
+    ];
     lists.iter().any(|list| operation.contains(list))
 }
 
