@@ -28,6 +28,7 @@ PROGRAMS = {
     "polylog": "Polylog's own command line",
     "connect": "Kafka Connect and MirrorMaker, unmodified",
     "compacted": "Compacted topics",
+    "kip-848": "Consumer groups of KIP-848",
 }
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 

@@ -16,6 +16,7 @@ import command_line
 import committed_offsets
 import compacted
 import connect
+import consumer_groups
 import cross
 import disk_full
 import features
@@ -37,6 +38,7 @@ from group_wire import GroupWire
 # Modules with their own cases, listed by `cases(shared)`.
 MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line, in_cluster]
 MORE += [share_groups, share_input]
+MORE += [consumer_groups]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 

@@ -697,9 +697,14 @@ def quorum(place):
     expect(any(row[0] == words["LeaderId"] and row[-1] == "Leader" for row in rows), lambda: f"the leader is not in {rows}")
 
 
-@tool("kafka-features describe")
+@tool("kafka-features describe, upgrade to the present level and beyond", needs_administrator=True)
 def features(place):
-    place.tools.well(FEATURES, "describe")
+    rows = [line.split() for line in place.tools.well(FEATURES, "describe").lines()]
+    levels = {row[1]: row[row.index("FinalizedVersionLevel:") + 1] for row in rows}
+    wanted = {"group.version": "1", "metadata.version": "4.3-IV0", "share.version": "1", "transaction.version": "2"}
+    equal({name: levels.get(name) for name in wanted}, wanted, "the levels")
+    says(place.tools.well(FEATURES, "upgrade", "--feature", "group.version=1"), "group.version was upgraded to 1")
+    place.tools.fails("Invalid update version 9", FEATURES, "upgrade", "--feature", "group.version=9")
 
 
 @tool("kafka-transactions describe-producers")

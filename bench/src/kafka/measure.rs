@@ -5,6 +5,7 @@
 //! Must not know: how brokers start.
 
 use super::generator::{self, ProduceLoad};
+use super::joining;
 use super::native_client::NativeClient;
 use super::workload::{BATCH_BYTES, Client, Kind, LINGER_MS, SLICE, Workload};
 use super::{TIMEOUT, crowd, share};
@@ -72,7 +73,7 @@ pub fn run(
         outcome.client_cpu_s = spent.own_cpu_s;
     }
     let stored = stored(peer.address, topic, partitions).map_err(|error| error.to_string())? - stored_before;
-    let wanted = if matches!(workload.kind, Kind::Replay | Kind::Share) { 0 } else { outcome.records };
+    let wanted = if matches!(workload.kind, Kind::Replay | Kind::Share | Kind::Join) { 0 } else { outcome.records };
     if stored != wanted || outcome.records < records {
         return Err(format!("{stored} records stored, {} acknowledged or read, of {records}", outcome.records));
     }
@@ -130,6 +131,7 @@ fn with_library(
             ]);
             client.run("produce", peer.address, &arguments)
         }
+        Kind::Join => Err("only the raw generator supports joins".to_owned()),
         Kind::Replay => {
             arguments.push(format!("records={records}"));
             client.run("replay", peer.address, &arguments)
@@ -203,6 +205,11 @@ fn raw(
                 beside.cold_bytes = Some(read);
                 outcome
             })
+        }
+        Kind::Join => {
+            let (partition_count, member_count) = (workload.partitions as usize, load.connections as usize);
+            let outcome = joining::run(peer.address, topic, partition_count, member_count, records);
+            return outcome.map_err(|error| error.to_string());
         }
         Kind::Latency { .. } => return Err("the raw generator does not support a fixed rate".to_owned()),
     };

@@ -11,6 +11,7 @@ pub mod apache;
 pub mod crowd;
 pub mod generator;
 pub mod goals;
+pub mod joining;
 pub mod measure;
 pub mod native_client;
 pub mod share;
@@ -162,6 +163,7 @@ pub fn comparison() -> Comparison {
         name: workload.name,
         title: workload.title,
         shows: match workload.kind {
+            Kind::Join => Shows::Latency,
             Kind::Produce | Kind::BesideColdReader => Shows::Throughput,
             Kind::Replay | Kind::Share => Shows::Reading,
             Kind::Latency { .. } => Shows::Latency,

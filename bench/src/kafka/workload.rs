@@ -32,6 +32,8 @@ pub enum Kind {
         rate: u64,
         warm_seconds: u64,
     },
+    /// A member joins a KIP-848 group that has one member for each connection. A join counts as a record.
+    Join,
 }
 
 /// The state of the brokers when a workload starts.
@@ -183,6 +185,15 @@ pub const WORKLOADS: &[Workload] = &[
         record_bytes: 100,
         size: Size::Records { quick: 100_000, full: 600_000 },
         synced_peer_records: Some(20_000),
+        ..PRODUCE
+    },
+    Workload {
+        name: "join-50",
+        title: "a member joins a KIP-848 group of 50 with 1,000 partitions: the time until it has its share",
+        client: Client::Crowd { connections: 50, in_flight_max: 1 },
+        kind: Kind::Join,
+        partitions: 1_000,
+        size: Size::Records { quick: 1, full: 4 },
         ..PRODUCE
     },
     Workload {

@@ -181,7 +181,11 @@ class ConfluentMember:
     """Runs in its own process (member_program.py)."""
 
     def __init__(self, address, group, topics, assignor, instance, session_ms):
-        named = {} if assignor is None else {"partition.assignment.strategy": assignor}
+        named = {"session.timeout.ms": session_ms, "heartbeat.interval.ms": HEARTBEAT_MS}
+        if assignor is not None and assignor.startswith("broker:"):
+            named = {"group.protocol": "consumer", "group.remote.assignor": assignor.removeprefix("broker:")}
+        elif assignor is not None:
+            named["partition.assignment.strategy"] = assignor
         if instance is not None:
             named["group.instance.id"] = instance
         self.changes = 0
@@ -192,8 +196,6 @@ class ConfluentMember:
                 "group.id": group,
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
-                "session.timeout.ms": session_ms,
-                "heartbeat.interval.ms": HEARTBEAT_MS,
                 "topic.metadata.refresh.interval.ms": 1000,
                 **named,
             }

@@ -185,6 +185,7 @@ class LineMember(Member):
 
     join {group, topics, assignor, instance, session_ms} -> {}: returns at once and joins in the background.
         `assignor` is a protocol name, or null for the client's default. `instance` names a static member, or is null.
+        `broker:uniform` and `broker:range` select KIP-848. There, a first topic that starts with `^` is a pattern.
         The member defaults to the earliest offset, never auto-commits, and heartbeats every 500 ms.
     member_take {count, deadline_ms} -> {records}: up to `count` buffered records, with "topic" and "partition".
         Waits until the deadline for the first record.

@@ -26,12 +26,14 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.RangeAssignor;
 import org.apache.kafka.clients.consumer.RoundRobinAssignor;
 import org.apache.kafka.clients.consumer.StickyAssignor;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 final class Member {
     private static final Duration POLL = Duration.ofMillis(50);
+    private static final String ON_THE_BROKER = "broker:";
     private static final Map<String, String> ASSIGNORS = Map.of(
         "range", RangeAssignor.class.getName(),
         "roundrobin", RoundRobinAssignor.class.getName(),
@@ -56,18 +58,24 @@ final class Member {
         settings.put("group.id", request.get("group").asText());
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
-        settings.put("session.timeout.ms", request.get("session_ms").asText());
-        settings.put("heartbeat.interval.ms", "500");
+        String assignor = request.get("assignor").asText("");
+        if (assignor.startsWith(ON_THE_BROKER)) {
+            settings.put("group.protocol", "consumer");
+            settings.put("group.remote.assignor", assignor.substring(ON_THE_BROKER.length()));
+        } else {
+            settings.put("session.timeout.ms", request.get("session_ms").asText());
+            settings.put("heartbeat.interval.ms", "500");
+        }
         if (!request.get("instance").isNull()) {
             settings.put("group.instance.id", request.get("instance").asText());
         }
-        if (!request.get("assignor").isNull()) {
-            settings.put("partition.assignment.strategy", ASSIGNORS.get(request.get("assignor").asText()));
+        if (ASSIGNORS.containsKey(assignor)) {
+            settings.put("partition.assignment.strategy", ASSIGNORS.get(assignor));
         }
         consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         List<String> topics = new ArrayList<>();
         request.get("topics").forEach(each -> topics.add(each.asText()));
-        consumer.subscribe(topics, new ConsumerRebalanceListener() {
+        ConsumerRebalanceListener listener = new ConsumerRebalanceListener() {
             @Override
             public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
 
@@ -75,7 +83,12 @@ final class Member {
             public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
                 changes++;
             }
-        });
+        };
+        if (topics.get(0).startsWith("^")) {
+            consumer.subscribe(new SubscriptionPattern(topics.get(0)), listener);
+        } else {
+            consumer.subscribe(topics, listener);
+        }
         Thread thread = new Thread(this::poll, "member");
         thread.setDaemon(true);
         thread.start();

@@ -65,6 +65,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("bytes late after a cut", &["kafka", "groups", "amqp"]),
     ("stranger disconnected", KAFKA),
     ("group stable", GROUPS),
+    ("consumer group reconciled", GROUPS),
     ("death during a rebalance", GROUPS),
     ("generation kept over a restart", GROUPS),
     ("group held steady over a restart", GROUPS),

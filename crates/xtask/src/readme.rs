@@ -54,8 +54,8 @@ const NAMESPACE_PROGRAMS: [SystemProgram; 3] = [
 ];
 /// A block with this script gets a `python3` that has RocketMQ's client.
 const ROCKETMQ_DEMO: &str = "rocketmq_demo.py";
-/// A block with this script gets a `python3` that has Kafka's clients.
-const SHARE_DEMO: &str = "share_demo.py";
+/// A block with one of these scripts gets a `python3` that has Kafka's clients.
+const KAFKA_DEMOS: [&str; 2] = ["share_demo.py", "consumer_demo.py"];
 /// A block with this script gets `minio` in `PATH`.
 const CLUSTER_DEMO: &str = "cluster_demo.sh";
 /// Texts that name the release broker, and their replacements for the checked broker. Longer texts come first.
@@ -251,9 +251,10 @@ fn prepare<'a>(workspace: &Workspace, path: &'a str, text: &str, report: &mut Re
         need(word, &|| program.find(workspace));
     }
     let python = need(ROCKETMQ_DEMO, &|| conformance::python_environment(workspace, "rocketmq", "grpc-python"));
-    let sharing = need(SHARE_DEMO, &|| conformance::python_environment(workspace, "kafka", "requirements"));
+    let kafka_python = || conformance::python_environment(workspace, "kafka", "requirements");
+    let kafka = KAFKA_DEMOS.into_iter().find_map(|demo| need(demo, &kafka_python));
     let minio = need(CLUSTER_DEMO, &|| MINIO.program(workspace));
-    let programs = python.into_iter().chain(sharing).chain(minio).collect();
+    let programs = python.into_iter().chain(kafka).chain(minio).collect();
     let found = NAMESPACE_PROGRAMS.map(|program| report.needs(path, program.find(workspace)));
     if found.contains(&None) {
         return None;

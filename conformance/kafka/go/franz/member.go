@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -31,6 +32,7 @@ func (p *program) join(asked *lines.Request) (*member, error) {
 	balancers := map[string]kgo.GroupBalancer{
 		"range": kgo.RangeBalancer(), "roundrobin": kgo.RoundRobinBalancer(), "sticky": kgo.StickyBalancer(),
 		"cooperative-sticky": kgo.CooperativeStickyBalancer(),
+		"broker:uniform":     kgo.CooperativeStickyBalancer(), "broker:range": kgo.RangeBalancer(),
 	}
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(asked.Group), kgo.ConsumeTopics(asked.Topics...), kgo.DisableAutoCommit(),
@@ -40,6 +42,12 @@ func (p *program) join(asked *lines.Request) (*member, error) {
 	}
 	if asked.Assignor != "" {
 		options = append(options, kgo.Balancers(balancers[asked.Assignor]))
+	}
+	if strings.HasPrefix(asked.Assignor, "broker:") {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	if strings.HasPrefix(asked.Topics[0], "^") {
+		options = append(options, kgo.ConsumeRegex(), kgo.MetadataMinAge(time.Second), kgo.MetadataMaxAge(time.Second))
 	}
 	if asked.Instance != "" {
 		options = append(options, kgo.InstanceID(asked.Instance))

@@ -60,7 +60,9 @@ fn a_member_follows_its_topic_through_growth_a_restart_and_re_creation() {
 
         client.call(5, &DeleteTopicsRequest::default().with_topic_names(vec![text("t").into()]));
         client.make_topic("t", 3);
-        assert_eq!(assigned(&client.call(1, &beat("a", epoch))), []);
+        let revoked = client.call(1, &beat("a", epoch));
+        assert_eq!(assigned(&revoked), []);
+        let epoch = revoked.member_epoch;
         let renewed = assigned(&client.call(1, &beat("a", epoch).with_topic_partitions(Some(Vec::new()))));
         assert!(matches!(&renewed[..], [(id, partitions)] if *id != old_id && *partitions == [0, 1, 2]), "{renewed:?}");
     }

@@ -48,6 +48,7 @@ answers! {
     Joined(JoinGroupRequest, JoinGroupResponse),
     Synced(SyncGroupRequest, SyncGroupResponse),
     Beaten(HeartbeatRequest, HeartbeatResponse),
+    Reconciled(ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse),
     Left(LeaveGroupRequest, LeaveGroupResponse),
     Committed(OffsetCommitRequest, OffsetCommitResponse),
     Recalled(OffsetFetchRequest, OffsetFetchResponse),

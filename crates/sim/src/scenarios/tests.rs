@@ -53,6 +53,7 @@ fn kafka_clients_lose_nothing_on_two_shards() {
 #[test]
 fn group_guarantees_hold_on_one_shard() {
     clean("groups", 1..4, 1);
+    clean("groups", 6..7, 1);
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! - A group with members cannot be deleted.
 
 use super::super::shared::{PARTITIONS, Shared, TOPIC};
+use super::consumers::Consumers;
 use super::{ChangeOutcome, Keeper, told};
 use checker::rng::Rng;
 use rig::kafka::groups::Membership;
@@ -45,6 +46,7 @@ struct Group {
 pub struct Groups {
     groups: Vec<Group>,
     next_offset: i64,
+    consumers: Consumers,
 }
 
 impl Groups {
@@ -54,7 +56,7 @@ impl Groups {
             let who = Membership::none(&name);
             Group { name, state: State::default(), or: None, who, contact: None, lost_way: false }
         };
-        Groups { groups: (0..GROUPS).map(group).collect(), next_offset: 0 }
+        Groups { groups: (0..GROUPS).map(group).collect(), next_offset: 0, consumers: Consumers::new(named) }
     }
 }
 
@@ -62,6 +64,7 @@ impl Keeper for Groups {
     type Link = Connection;
 
     fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+        self.consumers.verify(connection, shared)?;
         for group in &mut self.groups {
             group.verify(connection, shared)?;
         }
@@ -69,6 +72,9 @@ impl Keeper for Groups {
     }
 
     fn change(&mut self, connection: &mut Connection, shared: &Shared, rng: &mut Rng) -> Result<(), WireError> {
+        if rng.once_in(3) {
+            return self.consumers.change(connection, shared, rng);
+        }
         self.next_offset += 1;
         let at = rng.below(u64::from(GROUPS)) as usize;
         self.groups[at].change(connection, shared, rng, self.next_offset)

@@ -9,6 +9,7 @@
 //! keeper verifies after each restart, occasionally in between, and at the end.
 
 pub mod channel;
+mod consumers;
 pub mod groups;
 pub mod keyed;
 pub mod letters;

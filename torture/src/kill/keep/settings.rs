@@ -88,6 +88,7 @@ impl Keeper for Settings {
         if moving > 0 {
             shared.broken(format!("{moving} topics are being moved"));
         }
+        connection.update_feature("group.version", 1)?;
         connection.list_config_resources().map(drop)
     }
 

@@ -14,7 +14,7 @@
 //! Invariants:
 //! 1. At most one member holds a partition. A member holds a partition from the note that assigns the partition to the
 //!    note that confirms its revocation or removes the member. Replies wait for those notes.
-//! 2. A member's epoch rises whenever the member gains a partition or completes a revocation.
+//! 2. A member's epoch rises whenever the member gains a partition or completes a revocation (`reconcile.rs`).
 //! 3. A member's epoch is at most the group's epoch, which never falls.
 //! 4. A refused request changes nothing, and a heartbeat without news writes nothing.
 

@@ -3,6 +3,8 @@
 
 use super::{Cli, interrupt};
 use crate::support::process::LONG;
+use rig::kafka::Connection;
+use rig::kafka::consumers::Consumer;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -205,4 +207,28 @@ fn members_share_the_partitions_and_one_that_leaves_is_replaced() {
     let lags: Vec<i64> =
         group["offsets"].as_array().unwrap().iter().map(|offset| offset["lag"].as_i64().unwrap()).collect();
     assert_eq!((group["state"].as_str(), lags), (Some("Empty"), vec![0; 4]));
+}
+
+#[test]
+fn a_group_of_kip_848_shows_its_type_its_members_and_its_lag() {
+    let cli = Cli::new();
+    cli.run("topic create t").ok();
+    cli.run_with("produce t", "a\nb\nc\n").ok();
+    assert_eq!(cli.run("consume t --group g --count 1").ok(), "a\n");
+    let mut connection = Connection::open(cli.node.kafka, LONG).unwrap();
+    connection.consumer_heartbeat(&mut Consumer::new("g", "m", "t")).unwrap();
+    let described = cli.run("group describe g").ok();
+    assert!(described.contains("Stable\ntype         consumer\nprotocol     consumer, uniform\n"), "{described}");
+    let group = &cli.run("group describe g --json").json()["groups"][0];
+    assert_eq!((&group["offsets"][0]["lag"], &group["offsets"][0]["member"]), (&json!(2), &json!("m")));
+    assert_eq!(cli.run("group list --json").json()["groups"][0]["type"], "consumer");
+    cli.run("group delete g --yes").fails(1, "in use");
+    let (_, metrics) = cli.node.get("/metrics");
+    for line in [
+        r#"polylog_kafka_groups{state="Stable",type="consumer"} 1"#,
+        r#"polylog_kafka_group_members{group="g",type="consumer"} 1"#,
+        r#"polylog_kafka_group_lag{group="g",topic="t"} 2"#,
+    ] {
+        assert!(metrics.lines().any(|found| found == line), "{line}");
+    }
 }

@@ -2,7 +2,7 @@
 //! Consumer groups against the real binary: state survives a kill, and pending joins do not block a close.
 
 use crate::support::kafka_client::Client;
-use crate::support::process::{Node, TestDir};
+use crate::support::process::{LONG, Node, TestDir};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
@@ -12,6 +12,8 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use rig::kafka::Connection;
+use rig::kafka::consumers::Consumer;
 use std::net::Shutdown;
 
 fn text(text: &'static str) -> StrBytes {
@@ -111,4 +113,25 @@ fn a_pending_join_blocks_neither_disconnect_nor_shutdown() {
     let mut third = wait(&mut first);
     assert_eq!(node.terminate(), 0, "a response that depends on other members must not be awaited");
     assert!(third.closed_silently());
+}
+
+#[test]
+fn a_revocation_of_kip_848_outlives_a_kill_and_a_clean_stop() {
+    let (dir, shards) = (TestDir::new(), [("POLYLOG_SHARDS", "4")]);
+    let mut node = Node::start_with(&dir.data(), &shards);
+    let connect = |node: &Node| Connection::open(node.kafka, LONG).unwrap();
+    connect(&node).create_topics(&[("t", 4)]).unwrap();
+    let [mut a, mut b] = ["a", "b"].map(|id| Consumer::new("g", id, "t"));
+    let beat = |node: &Node, member: &mut Consumer| {
+        connect(node).consumer_heartbeat(member).unwrap();
+        member.partitions().count()
+    };
+    assert_eq!([beat(&node, &mut a), beat(&node, &mut a), beat(&node, &mut b), beat(&node, &mut a)], [4, 4, 0, 2]);
+    // The first start replays the log, and the second start loads a checkpoint.
+    node.kill();
+    node = Node::start_with(&dir.data(), &shards);
+    assert_eq!(beat(&node, &mut b), 0);
+    node.terminate();
+    node = Node::start_with(&dir.data(), &shards);
+    assert_eq!([beat(&node, &mut b), beat(&node, &mut a), beat(&node, &mut b)], [0, 2, 2]);
 }

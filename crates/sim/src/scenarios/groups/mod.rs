@@ -6,12 +6,13 @@
 //! Must not know: request encoding (`actors/kafka.rs`), transport (`service.rs`), the coordinator's internals.
 //!
 //! `member.rs` has the members, `others.rs` the other clients and `plan.rs` the workload. `judge.rs` checks groups;
-//! `checker` checks offsets.
+//! `checker` checks offsets. Every seventh seed runs the members of KIP-848 in `consumers.rs` instead.
 //!
 //! After faults heal, every group must stabilize with one generation and one owner per partition. After one more crash,
 //! members that return in time must keep their generation. The run then reads all offsets, deletes the groups and
 //! checks that nothing remains.
 
+mod consumers;
 mod judge;
 mod member;
 mod others;
@@ -41,6 +42,10 @@ type Uuid = [u8; 16];
 /// Runs a seed.
 pub fn run(setup: &Setup) -> Outcome {
     let (options, plan) = plan::draw(setup.seed, setup.shard_count);
+    // Seven is prime to the number of workloads of a bucket, so those scenarios get both kinds of members.
+    if setup.seed % 7 == 6 {
+        return consumers::run(setup, options, plan);
+    }
     play(setup, &options, plan, Run::new(setup, &options), Run::play)
 }
 
