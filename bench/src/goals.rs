@@ -70,6 +70,7 @@ pub enum Bound {
     DiskPart(f64),
     CpuMax(f64),
     P50Max(f64),
+    P50Part(f64),
     /// The percentile is at most this multiple of the bare disk's.
     P99TimesBare(f64),
     P99_9TimesBare(f64),
@@ -126,6 +127,9 @@ impl Bound {
                 ("broker CPU s per million".to_owned(), mine.broker_cpu_s_per_million, Some(max), false, "")
             }
             Bound::P50Max(max) => ("p50".to_owned(), mine.p50_ms, Some(max), false, " ms"),
+            Bound::P50Part(part) => {
+                (format!("p50 <= {part} x {name}"), mine.p50_ms, times(part, peer.p50_ms), false, " ms")
+            }
             Bound::P99TimesBare(factor) => {
                 let limit = times(factor, mine.bare_p99_ms);
                 (format!("p99 <= {factor} x the bare sync's"), mine.p99_ms, limit, false, " ms")

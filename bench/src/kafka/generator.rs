@@ -66,6 +66,14 @@ impl Template {
         Template { bytes: batch.bytes().to_vec() }
     }
 
+    /// Like `new`, for a transaction. The checksum is wrong until `stamp`.
+    pub fn transactional(records: u32, record_bytes: usize) -> Template {
+        let mut template = Template::new(records, record_bytes);
+        // Bit 4 of the attributes.
+        template.bytes[22] |= 1 << 4;
+        template
+    }
+
     /// The batch as it is, without a producer.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes

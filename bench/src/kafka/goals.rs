@@ -22,6 +22,8 @@ pub const GOALS: &[Goal] = &[
     Goal { workload: "crowd-1", bounds: &[Bound::RateTimesSynced(5.0), Bound::RateTimes(2.0)] },
     Goal { workload: "join-50", bounds: &[Bound::P99Part(0.2)] },
     Goal { workload: "crowd-5", bounds: &[Bound::RateTimesSynced(5.0), Bound::RateTimes(2.0)] },
+    Goal { workload: "transactions-commit", bounds: &[Bound::RateTimes(2.0), Bound::P50Part(0.5)] },
+    Goal { workload: "transactions-open", bounds: &[Bound::GrownMax(2_000.0)] },
     Goal { workload: "partitions-10k", bounds: &[Bound::RateTimes(3.0), Bound::MemoryPart(0.25)] },
     Goal { workload: "bulk", bounds: &[Bound::DiskPart(0.85), Bound::WrittenMax(1.15)] },
     Goal { workload: "bulk-cold-reader", bounds: &[Bound::P99TimesBefore(2.0)] },

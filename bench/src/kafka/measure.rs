@@ -8,7 +8,7 @@ use super::generator::{self, ProduceLoad};
 use super::joining;
 use super::native_client::NativeClient;
 use super::workload::{BATCH_BYTES, Client, Kind, LINGER_MS, SLICE, Workload};
-use super::{TIMEOUT, crowd, share};
+use super::{TIMEOUT, crowd, share, transactions};
 use crate::bare::{self, Pace};
 use crate::meter::Meter;
 use crate::outcome::{ClientOutcome, LatencySummary};
@@ -55,6 +55,7 @@ pub fn run(
     if workload.kind == Kind::BesideColdReader {
         process::evict_pages(&peer.data_dir).map_err(failed)?;
     }
+    let resident_before = process::resident_bytes(peer.pid).map_err(failed)? as f64;
     let meter = Meter::begin(peer.pid, folder).map_err(failed)?;
     let mut beside = ConcurrentResults::default();
     let (name, mut outcome) = match workload.client {
@@ -73,17 +74,25 @@ pub fn run(
         outcome.client_cpu_s = spent.own_cpu_s;
     }
     let stored = stored(peer.address, topic, partitions).map_err(|error| error.to_string())? - stored_before;
-    let wanted = if matches!(workload.kind, Kind::Replay | Kind::Share | Kind::Join) { 0 } else { outcome.records };
+    let wanted = match workload.kind {
+        Kind::Replay | Kind::Share | Kind::Join => 0,
+        // Each commit adds a marker to each partition.
+        Kind::Commit => outcome.records + outcome.records / transactions::COMMIT_RECORDS * partitions as u64,
+        _ => outcome.records,
+    };
     if stored != wanted || outcome.records < records {
         return Err(format!("{stored} records stored, {} acknowledged or read, of {records}", outcome.records));
     }
+    let resident = process::resident_bytes(peer.pid).map_err(failed)? as f64;
     Ok(RunFigures {
         workload: workload.name.to_owned(),
         client: name,
         broker: peer.name.to_owned(),
         durable_at_ack: peer.durable_at_ack.to_owned(),
         pair,
-        rss_mb: process::resident_bytes(peer.pid).map_err(failed)? as f64 / 1e6,
+        rss_mb: resident / 1e6,
+        grown_bytes_per_record: (workload.kind == Kind::OpenTransactions)
+            .then(|| (resident - resident_before) / records as f64),
         cold_mb_per_s: beside.cold_bytes.map(|count| count as f64 / 1e6 / outcome.seconds),
         stalls: beside.bare.as_ref().map_or(Vec::new(), |bare| bare::stalls(&outcome, bare, SLICE)),
         bare_sync: beside.bare.map(|bare| bare.times),
@@ -136,8 +145,9 @@ fn with_library(
             arguments.push(format!("records={records}"));
             client.run("replay", peer.address, &arguments)
         }
-        Kind::BesideColdReader => Err("only the raw generator supports a concurrent reader".to_owned()),
-        Kind::Share => Err("only the raw generator supports a share group".to_owned()),
+        Kind::BesideColdReader | Kind::Share | Kind::Commit | Kind::OpenTransactions => {
+            Err("only the raw generator supports this load".to_owned())
+        }
         Kind::Latency { rate, warm_seconds } => {
             let clock = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
             let begin = Instant::now() + PREPARES;
@@ -193,6 +203,8 @@ fn raw(
     let outcome = match workload.kind {
         Kind::Produce if is_crowd => crowd::produce(peer.address, &load),
         Kind::Produce => generator::produce(peer.address, &load),
+        Kind::Commit => transactions::commit(peer.address, topic, load.partitions, load.record_bytes, records),
+        Kind::OpenTransactions => transactions::open(peer.address, topic, load.partitions, load.record_bytes, records),
         Kind::Replay => generator::replay(peer.address, topic, workload.partitions, load.connections),
         Kind::Share => share::work_off(peer.address, topic, load.connections, records),
         Kind::BesideColdReader => {

@@ -15,6 +15,7 @@ pub mod joining;
 pub mod measure;
 pub mod native_client;
 pub mod share;
+pub mod transactions;
 pub mod workload;
 
 use crate::comparison::{Comparison, POLYLOG, Row, Shows, StartRow};
@@ -50,6 +51,8 @@ const STARTS: u32 = 3;
 const IDLE: Duration = Duration::from_secs(2);
 /// Unrecorded warm-up volume for a fresh JVM.
 const WARM_BYTES: u64 = 400_000_000;
+/// Enough to load the code for transactions, which then does not count as their memory.
+const WARM_TRANSACTIONS: u64 = 100;
 /// Free deleted data before the next run. The default delay is a minute.
 const APACHE_TOPIC: &[(&str, &str)] = &[("file.delete.delay.ms", "1000")];
 const APACHE_SYNCED_TOPIC: &[(&str, &str)] = &[("file.delete.delay.ms", "1000"), ("flush.messages", "1")];
@@ -164,7 +167,7 @@ pub fn comparison() -> Comparison {
         title: workload.title,
         shows: match workload.kind {
             Kind::Join => Shows::Latency,
-            Kind::Produce | Kind::BesideColdReader => Shows::Throughput,
+            Kind::Produce | Kind::BesideColdReader | Kind::Commit | Kind::OpenTransactions => Shows::Throughput,
             Kind::Replay | Kind::Share => Shows::Reading,
             Kind::Latency { .. } => Shows::Latency,
         },
@@ -361,7 +364,11 @@ impl Bench {
     fn warm_alone(&mut self, workload: &Workload) -> Result<(), String> {
         for peer in self.peers() {
             let topic = self.make_topic(workload, &peer)?;
-            self.measure(workload, WARM_BYTES / workload.record_bytes, &peer, &topic, 0)?;
+            let records = match workload.kind {
+                Kind::OpenTransactions => WARM_TRANSACTIONS,
+                _ => WARM_BYTES / workload.record_bytes,
+            };
+            self.measure(workload, records, &peer, &topic, 0)?;
             self.remove(&peer, &topic)?;
         }
         Ok(())

@@ -27,6 +27,10 @@ pub enum Kind {
     Replay,
     /// Produces to the previous workload's topic while a reader replays it with a cold page cache.
     BesideColdReader,
+    /// One writer commits transactions in a row.
+    Commit,
+    /// Each record opens a transaction that stays open. The broker's growth is measured.
+    OpenTransactions,
     /// At a fixed rate, linger 0, one producer and one consumer; a bare write-and-sync loop in the pauses.
     Latency {
         rate: u64,
@@ -223,6 +227,25 @@ pub const WORKLOADS: &[Workload] = &[
         title: "the same, batches of 1 MiB",
         client: raw(BATCH_1_MIB),
         size: Size::Records { quick: 700_000, full: 3_000_000 },
+        ..PRODUCE
+    },
+    Workload {
+        name: "transactions-commit",
+        title: "commit after every 100 records of 1 KB, 8 partitions, 1 writer; a request is Produce and EndTxn",
+        client: Client::RawWire { connections: 1, batch_records: 13, partitions_a_request: 8 },
+        kind: Kind::Commit,
+        size: Size::Records { quick: 100_000, full: 500_000 },
+        synced_peer_records: Some(50_000),
+        ..PRODUCE
+    },
+    Workload {
+        name: "transactions-open",
+        title: "10,000 open transactions, each with its own transactional id and one record of 10 B",
+        client: Client::RawWire { connections: 1, batch_records: 1, partitions_a_request: 1 },
+        kind: Kind::OpenTransactions,
+        stage: Stage::Alone,
+        record_bytes: 10,
+        size: Size::Records { quick: 10_000, full: 10_000 },
         ..PRODUCE
     },
     Workload {

@@ -6,7 +6,7 @@
 //! Must not know: which broker responds, or what the records mean. The client is validated against Apache Kafka.
 //!
 //! `codec` encodes the requests of this file, so that loads copy no records and floods can lie. The library
-//! `kafka-protocol` encodes the requests of `admin` and `groups`.
+//! `kafka-protocol` encodes the requests of `admin`, `groups` and `writers`.
 //!
 //! To pipeline, call `send_*` several times and receive the responses in order. The caller must limit its in-flight
 //! requests, or both sides block in write.
@@ -16,6 +16,7 @@ pub mod codec;
 pub mod consumers;
 pub mod groups;
 pub mod share;
+pub mod writers;
 
 use bytes::Bytes;
 use codec::{Decoder, Encoder, Malformed};
@@ -77,6 +78,7 @@ enum Layout {
 
 apis! {
     Produce = 0, 7, Plain;
+    JoiningProduce = 0, 12, Flexible;
     Fetch = 1, 11, Plain;
     ListOffsets = 2, 7, Flexible;
     Metadata = 3, 12, Flexible;
@@ -95,6 +97,7 @@ apis! {
     DeleteRecords = 21, 1, Plain;
     InitProducerId = 22, 1, Plain;
     OffsetForLeaderEpoch = 23, 3, Plain;
+    EndTxn = 26, 5, Flexible;
     DescribeConfigs = 32, 1, Plain;
     AlterConfigs = 33, 1, Plain;
     AlterReplicaLogDirs = 34, 1, Plain;
