@@ -85,7 +85,7 @@ class Case:
     """Cases in one `lane` run in sequence; lanes run in parallel. With `peer`, the case also runs against Apache Kafka.
     """
 
-    def __init__(self, name, client, version, feature, run, lane="", peer=True):
+    def __init__(self, name, client, version, feature, run, lane="", peer=True, retries=True):
         self.name = name
         self.client = client
         self.version = version
@@ -93,6 +93,7 @@ class Case:
         self.run = run
         self.lane = lane or client
         self.peer = peer
+        self.retries = retries
 
     def outcome(self):
         """Runs the case and returns its line for the results file.
@@ -101,7 +102,7 @@ class Case:
         busy machine, such as kafka-python's assignments. Raw-wire cases get no retry.
         """
         result = self.once()
-        if result["outcome"] == "failed" and self.client:
+        if result["outcome"] == "failed" and self.client and self.retries:
             again = self.once()
             if again["outcome"] == "passed":
                 return {**again, "reason": f"at the second try; the first: {result['reason']}"}

@@ -5,7 +5,7 @@ Owns: Kafka's settings, ports and readiness.
 Must not know: the clients' traffic. Cases see only the `broker.Served` interface.
 
 The settings are Kafka's defaults, adjusted for one node and for client test suites: four partitions, node 0, short
-sessions, no initial rebalance delay, ACL requests enabled.
+sessions, no initial rebalance delay, prompt timeouts of transactions, ACL requests enabled.
 """
 
 import base64
@@ -31,6 +31,7 @@ SETTINGS = {
     "transaction.state.log.replication.factor": "1",
     "transaction.state.log.min.isr": "1",
     "transaction.state.log.num.partitions": "4",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
     "share.coordinator.state.topic.replication.factor": "1",
     "share.coordinator.state.topic.min.isr": "1",
     "share.coordinator.state.topic.num.partitions": "4",

@@ -91,12 +91,11 @@ def write_properties(path, properties):
         file.writelines(f"{name}={value}\n" for name, value in properties.items())
 
 
-class Worker:
-    """A Connect worker process."""
+class Process:
+    """A program that runs until the case ends that program."""
 
-    def __init__(self, folder, main, files):
-        self.log_path = os.path.join(folder, "worker.log")
-        self.command = KafkaTools.java(main) + files
+    def __init__(self, command, log_path):
+        self.command, self.log_path = command, log_path
         self.start()
 
     def start(self):
@@ -106,17 +105,26 @@ class Worker:
     def alive(self):
         return self.process.poll() is None
 
+    def revive(self):
+        """Starts the program again if the program has ended, as a supervisor would."""
+        if not self.alive():
+            self.start()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait(STOP_S_MAX)
+
     def log(self):
         with open(self.log_path, encoding="utf-8", errors="replace") as log:
             return log.read()[-4000:]
 
-    def until(self, probe, what):
+    def until(self, probe, what, deadline_s=MOVED_S_MAX):
         def look():
-            expect(self.alive(), lambda: f"the worker ended:\n{self.log()}")
+            expect(self.alive(), lambda: f"the program ended:\n{self.log()}")
             return probe()
 
         try:
-            until(look, MOVED_S_MAX, what)
+            until(look, deadline_s, what)
         except AssertionError as late:
             raise AssertionError(f"{late}\n{self.log()}") from None
 
@@ -129,9 +137,14 @@ class Worker:
         return self
 
     def __exit__(self, *_):
-        if self.alive():
-            self.process.kill()
-            self.process.wait(STOP_S_MAX)
+        self.kill()
+
+
+class Worker(Process):
+    """A Connect worker."""
+
+    def __init__(self, folder, main, files):
+        super().__init__(KafkaTools.java(main) + files, os.path.join(folder, "worker.log"))
 
 
 def standalone(folder, address, pipes):

@@ -29,6 +29,8 @@ PROGRAMS = {
     "connect": "Kafka Connect and MirrorMaker, unmodified",
     "compacted": "Compacted topics",
     "kip-848": "Consumer groups of KIP-848",
+    "loops": "Transactions as the other protocols see them, and consume-transform-produce loops",
+    "exactly-once": "Unmodified programs with transactions. Each writing program is killed in a transaction, and so is Polylog",
 }
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 

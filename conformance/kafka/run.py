@@ -2,6 +2,7 @@
 """Runs every case against the real broker and writes the results file. `cargo xtask conformance` sets the clients up and calls this."""
 
 import argparse
+import contextlib
 import itertools
 import os
 import shutil
@@ -19,16 +20,23 @@ import connect
 import consumer_groups
 import cross
 import disk_full
+import exactly_once
 import features
 import group_input
 import in_cluster
 import java_api
 import kafka_python_tests
 import logins
+import loops
 import share_groups
 import share_input
 import share_tools  # noqa: F401  Adds cases to `tools`.
 import tools
+import transaction_cases
+import transaction_rights
+import transaction_rules  # noqa: F401  Registers its cases.
+import transaction_tools  # noqa: F401  Registers its cases.
+import transaction_traps  # noqa: F401  Registers its cases.
 from apache_kafka import ApacheKafka
 from broker import Broker, Served
 from case import ALONE, Case, Skip, expect, run_all, selected
@@ -39,6 +47,7 @@ from group_wire import GroupWire
 MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line, in_cluster]
 MORE += [share_groups, share_input]
 MORE += [consumer_groups]
+MORE += [transaction_cases, transaction_rights, loops, exactly_once]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
@@ -58,6 +67,7 @@ class Shared:
         self.quick = quick
         self.current = None
         self.open = {}
+        self.brokers, self.stops = {}, contextlib.ExitStack()
         self.lock = threading.Lock()
 
     def fresh(self, settings=None):
@@ -69,6 +79,12 @@ class Shared:
             if self.current is None or not self.current.alive():
                 self.current = self.kind().demoted()
             return self.current
+
+    def kept(self, key, start):
+        """A broker with other settings, which the cases of one lane share. `start` returns a context manager."""
+        if key not in self.brokers:
+            self.brokers[key] = self.stops.enter_context(start())
+        return self.brokers[key]
 
     def client(self, kind):
         """The client that the cases of its lane share."""
@@ -91,6 +107,7 @@ class Shared:
         for client, _ in self.open.values():
             client.close()
         self.open = {}
+        self.stops.close()
         if self.current is not None and self.current.alive():
             self.current.stop()
         self.current = None

@@ -13,6 +13,8 @@ SESSION_MS = 30_000
 HEARTBEAT_MS = 500
 # Some clients commit the records of a poll only after the next poll.
 DEFAULT_POLLS = 2
+# The features that need a `Writer`.
+TRANSACTIONS = ("transaction_ends", "transaction_fencing", "transaction_timeout", "transaction_offsets", "transaction_restart")
 
 
 class Client(ABC):
@@ -29,6 +31,8 @@ class Client(ABC):
     alters_all = False
     # Members support only auto-commit, which runs periodically and on leaving.
     commits_itself = False
+    # A `Writer` sends an offset when the offset is staged, and not only with the commit.
+    stages_at_once = True
 
     def __init__(self, address):
         self.address = address
@@ -41,6 +45,10 @@ class Client(ABC):
     @abstractmethod
     def producer(self, *, compression="none", idempotent=False, acks=-1, linger_ms=5, record_bytes_max=1_000_000):
         """A `Producer`."""
+
+    def writer(self, name, timeout_ms=None):
+        """An initialised `Writer` with the transactional id `name`, and otherwise the library's default settings."""
+        raise NotImplementedError
 
     def with_defaults(self, addresses, topic, group):
         """Produces and consumes in a group with the library's default settings, and then closes both.
@@ -153,6 +161,29 @@ class Producer(ABC):
     @abstractmethod
     def finish(self, deadline_s):
         """Waits for and removes all pending outcomes, in sending order: an offset, None (unknown) or `Refused`."""
+
+    def close(self):
+        """Releases the producer's resources."""
+
+
+class Writer(ABC):
+    """A transactional producer. Each call waits for the broker, and raises `Refused`."""
+
+    @abstractmethod
+    def begin(self):
+        """Opens a transaction."""
+
+    @abstractmethod
+    def write(self, topic, partition, value):
+        """Writes one record."""
+
+    @abstractmethod
+    def stage(self, group, topic, partition, offset):
+        """Adds an offset of a group without members to the transaction."""
+
+    @abstractmethod
+    def end(self, commits):
+        """Commits or aborts."""
 
     def close(self):
         """Releases the producer's resources."""

@@ -17,7 +17,7 @@ from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitio
 from aiokafka.errors import KafkaError, for_code
 
 from case import Refused
-from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader
+from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader, Writer
 from clients.line_program import LineMember, member_command
 from records import Record
 
@@ -85,6 +85,9 @@ class Aiokafka(Client):
 
     def producer(self, **settings):
         return AiokafkaProducer(self.loop, self.address, **settings)
+
+    def writer(self, name, timeout_ms=None):
+        return AiokafkaWriter(self.loop, self.address, name, timeout_ms)
 
     def reader(self, topic, partition, start, *, wait_ms=500, isolation="read_uncommitted"):
         return AiokafkaReader(self.loop, self.loop.run(self.open(topic, partition, start, wait_ms, isolation)))
@@ -345,6 +348,33 @@ class AiokafkaProducer(Producer):
 
     def close(self):
         self.loop.run(self.inner.stop())
+
+
+class AiokafkaWriter(Writer):
+    def __init__(self, loop, address, name, timeout_ms):
+        async def start():
+            timeout = {"transaction_timeout_ms": timeout_ms} if timeout_ms else {}
+            inner = AIOKafkaProducer(bootstrap_servers=address, transactional_id=name, **timeout)
+            await inner.start()
+            return inner
+
+        self.run = loop.run
+        self.inner = self.run(start())
+
+    def begin(self):
+        self.run(self.inner.begin_transaction())
+
+    def write(self, topic, partition, value):
+        self.run(self.inner.send_and_wait(topic, value, partition=partition))
+
+    def stage(self, group, topic, partition, offset):
+        self.run(self.inner.send_offsets_to_transaction({TopicPartition(topic, partition): offset}, group))
+
+    def end(self, commits):
+        self.run(self.inner.commit_transaction() if commits else self.inner.abort_transaction())
+
+    def close(self):
+        self.run(self.inner.stop())
 
 
 class AiokafkaReader(Reader):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """confluent-kafka for Python, with the latest librdkafka."""
 
+import contextlib
 import time
 
 import confluent_kafka
@@ -10,7 +11,7 @@ from confluent_kafka.admin import (
 )
 
 from case import Refused, expect, until
-from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader
+from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader, Writer
 from clients.line_program import LineMember, member_command
 from records import Record
 
@@ -69,6 +70,9 @@ class Confluent(Client):
 
     def producer(self, **settings):
         return ConfluentProducer(self.address, **settings)
+
+    def writer(self, name, timeout_ms=None):
+        return ConfluentWriter(self.address, name, timeout_ms)
 
     def reader(self, topic, partition, start, *, wait_ms=500, isolation="read_uncommitted"):
         offset = self.resolve(topic, partition, start)
@@ -303,6 +307,34 @@ class ConfluentProducer(Producer):
         expect(left == 0, f"{left} records are not settled after {deadline_s} s")
         outcomes, self.outcomes = self.outcomes, []
         return outcomes
+
+
+class ConfluentWriter(Writer):
+    def __init__(self, address, name, timeout_ms):
+        self.settings = {"bootstrap.servers": address, "log_level": 0}
+        timeout = {"transaction.timeout.ms": timeout_ms} if timeout_ms else {}
+        self.inner = confluent_kafka.Producer({**self.settings, "transactional.id": name, **timeout})
+        refusing(self.inner.init_transactions, CALL_S_MAX)
+
+    def begin(self):
+        refusing(self.inner.begin_transaction)
+
+    def write(self, topic, partition, value):
+        outcomes = []
+        refusing(self.inner.produce, topic, value, partition=partition, on_delivery=lambda error, _: outcomes.append(error))
+        refusing(self.inner.flush, CALL_S_MAX)
+        expect(outcomes, "the record is not settled")
+        if outcomes[0]:
+            raise Refused(outcomes[0].code(), outcomes[0].str())
+
+    def stage(self, group, topic, partition, offset):
+        # Only a consumer can describe a group to the library.
+        with contextlib.closing(Consumer({**self.settings, "group.id": group})) as outsider:
+            described = outsider.consumer_group_metadata()
+        refusing(self.inner.send_offsets_to_transaction, [TopicPartition(topic, partition, offset)], described, CALL_S_MAX)
+
+    def end(self, commits):
+        refusing(self.inner.commit_transaction if commits else self.inner.abort_transaction, CALL_S_MAX)
 
 
 class ConfluentReader(Reader):

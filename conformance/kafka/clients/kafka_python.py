@@ -18,7 +18,7 @@ from kafka.errors import InvalidConfigurationError, KafkaError, KafkaTimeoutErro
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
 from case import Refused, until
-from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader
+from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, Client, Producer, Reader, Writer
 from clients.line_program import LineMember, member_command
 from records import Record
 
@@ -89,6 +89,9 @@ class KafkaPython(Client):
 
     def producer(self, **settings):
         return KafkaPythonProducer(self.address, **settings)
+
+    def writer(self, name, timeout_ms=None):
+        return KafkaPythonWriter(self.address, name, timeout_ms)
 
     def reader(self, topic, partition, start, *, wait_ms=500, isolation="read_uncommitted"):
         inner = consumer(self.address, wait_ms, isolation)
@@ -322,6 +325,29 @@ class KafkaPythonProducer(Producer):
                 outcomes.append(refusal(error))
         self.futures = []
         return outcomes
+
+    def close(self):
+        self.inner.close(timeout=CALL_S_MAX)
+
+
+class KafkaPythonWriter(Writer):
+    def __init__(self, address, name, timeout_ms):
+        timeout = {"transaction_timeout_ms": timeout_ms} if timeout_ms else {}
+        self.inner = KafkaProducer(bootstrap_servers=address, transactional_id=name, **timeout)
+        refusing(self.inner.init_transactions)
+
+    def begin(self):
+        refusing(self.inner.begin_transaction)
+
+    def write(self, topic, partition, value):
+        refusing(lambda: self.inner.send(topic, value, partition=partition).get(CALL_S_MAX))
+
+    def stage(self, group, topic, partition, offset):
+        offsets = {TopicPartition(topic, partition): OffsetAndMetadata(offset, "", -1)}
+        refusing(self.inner.send_offsets_to_transaction, offsets, group)
+
+    def end(self, commits):
+        refusing(self.inner.commit_transaction if commits else self.inner.abort_transaction)
 
     def close(self):
         self.inner.close(timeout=CALL_S_MAX)

@@ -13,7 +13,7 @@ import tempfile
 import time
 
 from case import Refused, expect, until
-from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, SESSION_MS, Client, Member, Producer, Reader
+from clients.adapter import DEFAULT_POLLS, HEARTBEAT_MS, SESSION_MS, TRANSACTIONS, Client, Member, Producer, Reader
 from records import Record
 
 CALL_S_MAX = 60
@@ -49,6 +49,7 @@ class Kcat(Client):
         "group_seek": "its members seek nowhere",
         "group_pause": "its members pause nothing",
         **{name: "it has no admin commands" for name in ADMINISTRATION},
+        **{name: "its only transaction is the whole input" for name in TRANSACTIONS},
     }
     commits_itself = True
 

@@ -5,11 +5,12 @@ Bytes are base64. An answer with "error" raises `Refused`; its "code" is the pro
 """
 
 import base64
+import functools
 import os
 import sys
 
 from case import Refused
-from clients.adapter import DEFAULT_POLLS, SESSION_MS, Client, Member, Producer, Reader
+from clients.adapter import DEFAULT_POLLS, SESSION_MS, TRANSACTIONS, Client, Member, Producer, Reader, Writer
 from program import CALL_S_MAX, Program
 from records import Record
 
@@ -48,6 +49,9 @@ class LineProgram(Client):
 
     def producer(self, **settings):
         return LineProducer(self, **settings)
+
+    def writer(self, name, timeout_ms=None):
+        return LineWriter(self, name, timeout_ms)
 
     def reader(self, topic, partition, start, *, wait_ms=500, isolation="read_uncommitted"):
         handle = self.handle("reader")
@@ -165,6 +169,29 @@ class LineProducer(Producer):
         self.program.ask("close_producer", producer=self.handle)
 
 
+class LineWriter(Writer):
+    """The requests begin with `writer_`. A `timeout_ms` of 0 keeps the library's default."""
+
+    def __init__(self, program, name, timeout_ms):
+        self.ask = functools.partial(program.ask, producer=program.handle("writer"))
+        self.ask("writer_open", name=name, timeout_ms=timeout_ms or 0)
+
+    def begin(self):
+        self.ask("writer_begin")
+
+    def write(self, topic, partition, value):
+        self.ask("writer_write", topic=topic, partition=partition, value=encoded(value))
+
+    def stage(self, group, topic, partition, offset):
+        self.ask("writer_stage", group=group, topic=topic, partition=partition, offset=offset)
+
+    def end(self, commits):
+        self.ask("writer_commit" if commits else "writer_abort")
+
+    def close(self):
+        self.ask("writer_close")
+
+
 class LineReader(Reader):
     def __init__(self, program, handle):
         self.program = program
@@ -259,10 +286,12 @@ class Java(LineProgram):
 
 class FranzGo(LineProgram):
     name = "franz-go"
+    cannot = {"transaction_offsets": "only a member sends offsets, as in its loop"}
 
 
 class Sarama(LineProgram):
     name = "sarama"
+    stages_at_once = False
     cannot = {
         "max_timestamp": "it asks in a version that cannot say so",
         "group_seek": "a member goes back only by a new session",
@@ -275,6 +304,8 @@ class KafkaGo(LineProgram):
     says_empty_apart_from_null = False
     cannot = {
         "idempotent_restarts": "it has no idempotent producer",
+        "isolation_levels": "it returns aborted records",
+        **{name: "it has no transactional producer" for name in TRANSACTIONS},
         "assignor_sticky": "it has no such assignor",
         "assignor_cooperative_sticky": "it has no such assignor",
         "group_static": "it has no static members",

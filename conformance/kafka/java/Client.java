@@ -86,6 +86,7 @@ public final class Client {
     private final String address;
     private final Map<String, Sender> senders = new HashMap<>();
     private final Map<String, Taker> takers = new HashMap<>();
+    private final Writers writers = new Writers();
     private Admin admin;
     // At most one in a process.
     private Member member;
@@ -159,6 +160,8 @@ public final class Client {
             case "send" -> send(senders.get(request.get("producer").asText()), request.get("records"));
             case "flush" -> flush(senders.get(request.get("producer").asText()), request.get("deadline_ms").asLong(), answer);
             case "close_producer" -> senders.remove(request.get("producer").asText()).inner.close(Duration.ofSeconds(10));
+            case "writer_open", "writer_begin", "writer_write", "writer_stage", "writer_commit", "writer_abort", "writer_close" ->
+                writers.answer(address, request);
             case "open_reader" -> takers.put(request.get("reader").asText(), openReader(request));
             case "take" -> take(takers.get(request.get("reader").asText()), request, answer);
             case "close_reader" -> takers.remove(request.get("reader").asText()).inner.close(NO_WAIT);
@@ -371,7 +374,7 @@ public final class Client {
         one.put("offset", record.offset());
     }
 
-    private static byte[] bytes(JsonNode text) {
+    static byte[] bytes(JsonNode text) {
         return text.isNull() ? null : Base64.getDecoder().decode(text.asText());
     }
 

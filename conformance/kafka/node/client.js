@@ -146,6 +146,7 @@ function message(record) {
 
 class Program {
   constructor(address) {
+    this.address = address
     this.kafka = new Kafka({
       clientId: 'conformance',
       brokers: [address],
@@ -276,6 +277,44 @@ class Program {
   async close_producer(asked) {
     await this.producers.get(asked.producer).inner.disconnect()
     this.producers.delete(asked.producer)
+  }
+
+  async writer_open({ producer, name, timeout_ms }) {
+    const kafka = new Kafka({ brokers: [this.address], logLevel: logLevel.NOTHING })
+    const inner = kafka.producer({ transactionalId: name, idempotent: true, transactionTimeout: timeout_ms || undefined })
+    await inner.connect()
+    // kafkajs asks for its producer id when the first transaction begins.
+    this.producers.set(producer, { inner, open: await inner.transaction() })
+  }
+
+  async writer_begin({ producer }) {
+    const writer = this.producers.get(producer)
+    writer.open ??= await writer.inner.transaction()
+  }
+
+  async writer_write({ producer, topic, partition, value }) {
+    await this.producers.get(producer).open.send({ topic, messages: [{ partition, value: decoded(value) }] })
+  }
+
+  async writer_stage({ producer, group, topic, partition, offset }) {
+    const topics = [{ topic, partitions: [{ partition, offset: String(offset) }] }]
+    await this.producers.get(producer).open.sendOffsets({ consumerGroupId: group, topics })
+  }
+
+  async writer_commit({ producer }) {
+    const writer = this.producers.get(producer)
+    await writer.open.commit()
+    writer.open = null
+  }
+
+  async writer_abort({ producer }) {
+    const writer = this.producers.get(producer)
+    await writer.open.abort()
+    writer.open = null
+  }
+
+  async writer_close(asked) {
+    await this.close_producer(asked)
   }
 
   // kafkajs consumes only in groups. Each reader is a private group that reads one partition and never commits.

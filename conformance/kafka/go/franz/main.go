@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"time"
 
@@ -33,11 +34,15 @@ type program struct {
 	admin   *kadm.Client
 	senders map[string]*sender
 	takers  map[string]*taker
+	writers writers
 	member  *member
 }
 
 func main() {
-	lines.Serve(&program{address: os.Args[1], senders: map[string]*sender{}, takers: map[string]*taker{}})
+	if os.Args[1] == "loop" {
+		log.Fatal(loop(os.Args[2:]))
+	}
+	lines.Serve(&program{address: os.Args[1], senders: map[string]*sender{}, takers: map[string]*taker{}, writers: writers{}})
 }
 
 func (p *program) Code(err error) int {
@@ -101,6 +106,8 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 			names = append(names, *topic.Topic)
 		}
 		told["topics"] = names
+	case "writer_open", "writer_begin", "writer_write", "writer_stage", "writer_commit", "writer_abort", "writer_close":
+		return p.writers.answer(ctx, p.address, asked)
 	case "open_producer":
 		return p.openProducer(asked)
 	case "send":

@@ -97,6 +97,8 @@ type Request struct {
 	Assignor       string             `json:"assignor"`
 	Instance       string             `json:"instance"`
 	SessionMs      int                `json:"session_ms"`
+	TimeoutMs      int                `json:"timeout_ms"`
+	Value          []byte             `json:"value"`
 	Offsets        []PartitionOffset  `json:"offsets"`
 }
 

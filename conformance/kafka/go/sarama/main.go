@@ -33,11 +33,12 @@ type program struct {
 	kept    sarama.Client
 	senders map[string]*sender
 	takers  map[string]*taker
+	writers writers
 	member  *member
 }
 
 func main() {
-	lines.Serve(&program{address: os.Args[1], senders: map[string]*sender{}, takers: map[string]*taker{}})
+	lines.Serve(&program{address: os.Args[1], senders: map[string]*sender{}, takers: map[string]*taker{}, writers: writers{}})
 }
 
 func (p *program) Code(err error) int {
@@ -73,6 +74,8 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 		told["version"] = lines.Version("github.com/IBM/sarama")
 	case "with_defaults":
 		return withDefaults(ctx, asked)
+	case "writer_open", "writer_begin", "writer_write", "writer_stage", "writer_commit", "writer_abort", "writer_close":
+		return p.writers.answer(p.address, asked)
 	case "open_producer":
 		return p.openProducer(asked)
 	case "send":
