@@ -67,6 +67,7 @@ pub struct Session {
     /// Pays for the requests in `queue`.
     charge: Charge,
     throttled_until_us: u64,
+    connected_us: u64,
     commands: VecDeque<(ShardId, Ticket, Command, verbs::Sender)>,
     output: VecDeque<Bytes>,
     output_bytes: usize,
@@ -306,6 +307,7 @@ impl Session {
             output_bytes: 0,
             served: VecDeque::new(),
             arriving: None,
+            connected_us: now.mono_us,
             active_us: now.mono_us,
             closing: None,
             linger_until_us: None,
@@ -564,6 +566,7 @@ impl Session {
     fn cx<'a>(&'a mut self, now: Now, catalog: &'a Catalog, at: usize) -> Cx<'a> {
         let queued = &self.queue[at];
         Cx {
+            connected_us: self.connected_us,
             now,
             catalog,
             settings: &self.settings,

@@ -108,6 +108,8 @@ pub struct WriterRow {
     pub status: Status,
     /// Wall-clock time at which the writer got its status.
     pub since_ms: u64,
+    /// The age of the open transaction by the monotonic clock, or else 0.
+    pub open_us: u64,
     pub partition_count: u32,
     /// By topic and index.
     pub partitions: Vec<(TopicId, u32)>,

@@ -29,6 +29,8 @@ pub struct Cx<'a> {
     pub who: &'a Ctx,
     /// The client's address.
     pub client_host: &'a str,
+    /// The monotonic time at which the connection was accepted.
+    pub connected_us: u64,
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,

@@ -233,7 +233,7 @@ impl Running {
             (Running::Fetch(running), Reply::Read(result)) => running.reply(cx, part, result),
             (Running::InitProducerId, Reply::Producer(result)) => Some(init_producer_id::reply(cx, result)),
             (Running::InitProducerId, Reply::Transaction(result)) => Some(init_producer_id::begun(cx, result)),
-            (Running::Transaction(running), Reply::Transaction(result)) => Some(running.reply(cx, result)),
+            (Running::Transaction(running), Reply::Transaction(result)) => running.reply(cx, result),
             (Running::TransactionTool(running), Reply::Transaction(result)) => running.reply(cx, part, result),
             (Running::ListOffsets(running), Reply::Located(result)) => running.reply(cx, part, result),
             (Running::Metadata(running), Reply::Declared(result)) => running.reply(cx, part, result),

@@ -3,6 +3,10 @@
 //!
 //! Both protocols run at once. The old protocol (KIP-98) joins with the first two requests, and keeps its epoch. In
 //! KIP-890's version 2, Produce and TxnOffsetCommit join by themselves, and EndTxn raises the epoch.
+//!
+//! The cell challenges an old EndTxn from an unexpected connection, because that request may be a delayed copy from an
+//! earlier transaction. KafkaJS never repeats EndTxn, so the head repeats the request where no such copy is possible:
+//! on a connection that is younger than the open transaction.
 
 use super::context::Cx;
 use super::outcome::{Outcome, Started, first_error, unexpected_reply};
@@ -13,16 +17,21 @@ use crate::wire::messages::transactions::{
 };
 use crate::{errors, map};
 use kernel::auth::Action;
-use kernel::transaction::{Answer, Marker, Request, TransactionError};
+use kernel::error::WriterError;
+use kernel::transaction::{Answer, Marker, Request, Selection, TransactionError};
 
 /// The first version of these three requests that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
+const CHALLENGED: TransactionError = TransactionError::Writer(WriterError::Challenged);
 
 /// A request that awaits the cell's answer.
 pub enum Running {
     AddPartitions(Vec<TopicCodes>),
     AddOffsets,
-    End,
+    End(Request),
+    /// The cell has challenged this end, and is asked for the transaction's age.
+    Challenged(Request),
+    EndRepeated,
 }
 
 /// Joins all partitions or none. The partitions without a fault of their own then get OPERATION_NOT_ATTEMPTED.
@@ -69,12 +78,32 @@ pub fn end(cx: &mut Cx<'_>, request: &EndTxnRequest) -> Started<Running> {
         marker: if request.committed { Marker::Commit } else { Marker::Abort },
         bumps: cx.format.version >= 5,
     };
-    cx.transact(0, end);
-    Started::Running(Running::End)
+    cx.transact(0, end.clone());
+    Started::Running(Running::End(end))
 }
 
 impl Running {
-    pub fn reply(&mut self, cx: &Cx<'_>, result: Result<Answer, TransactionError>) -> Outcome {
+    pub fn reply(&mut self, cx: &mut Cx<'_>, result: Result<Answer, TransactionError>) -> Option<Outcome> {
+        let connection_age_us = cx.now.mono_us.saturating_sub(cx.connected_us);
+        match (&*self, result) {
+            (Running::End(end @ Request::End { name, .. }), Err(CHALLENGED)) => {
+                cx.transact(0, Request::List(Selection::Named(vec![name.clone()])));
+                *self = Running::Challenged(end.clone());
+                None
+            }
+            (Running::Challenged(end), Ok(Answer::Listed(rows)))
+                if rows.iter().any(|row| row.open_us > connection_age_us) =>
+            {
+                cx.transact(0, end.clone());
+                *self = Running::EndRepeated;
+                None
+            }
+            (Running::Challenged(_), _) => Some(self.answer(cx, Err(CHALLENGED))),
+            (_, result) => Some(self.answer(cx, result)),
+        }
+    }
+
+    fn answer(&mut self, cx: &Cx<'_>, result: Result<Answer, TransactionError>) -> Outcome {
         let (code, (producer_id, producer_epoch)) = match result {
             Ok(Answer::Done(producer)) => (ErrorCode::None, (producer.id.0, producer.epoch.0)),
             Ok(Answer::Listed(_)) => return unexpected_reply(),
@@ -83,7 +112,7 @@ impl Running {
         match self {
             Running::AddPartitions(topics) => answer_partitions(cx, std::mem::take(topics), code),
             Running::AddOffsets => answer_offsets(cx, code),
-            Running::End => {
+            Running::End(_) | Running::Challenged(_) | Running::EndRepeated => {
                 let error_code = code.number();
                 cx.answer(&EndTxnResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }, error_code)
             }

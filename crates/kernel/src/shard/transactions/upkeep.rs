@@ -14,7 +14,7 @@ use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::payer::Payer;
 use crate::refusal::Requester;
-use crate::transaction::{Answer, Marker, Selection, TransactionError, WriterRow};
+use crate::transaction::{Answer, Marker, Selection, Status, TransactionError, WriterRow};
 use crate::writers::{Key, WRITERS, Writer, WriterName};
 use model::{Now, ProducerId};
 
@@ -157,7 +157,10 @@ impl TransactionOps<'_> {
             let partitions: Vec<_> = joined.map(|(_, joined)| (joined.topic, joined.index)).collect();
             bytes += size_of::<WriterRow>() + name.name.len() + size_of_val(&partitions[..]);
             let (name, partition_count) = (name.name.clone(), writers.joined_count(producer.id) as u32);
-            rows.push(WriterRow { name, producer, timeout_ms, status, since_ms, partition_count, partitions });
+            let live = self.transactions.live.get(&producer.id).filter(|_| status == Status::Open);
+            let left_us = live.map_or(u64::MAX, |live| live.deadline_us.saturating_sub(self.now.mono_us));
+            let open_us = (u64::from(timeout_ms) * 1_000).saturating_sub(left_us);
+            rows.push(WriterRow { name, producer, timeout_ms, status, since_ms, open_us, partition_count, partitions });
             if bytes > LIST_BYTES_MAX { Err(TransactionError::TooLarge) } else { Ok(()) }
         };
         match selection {
