@@ -35,7 +35,6 @@ TITLES = {
     "admin_groups": "Admin: listGroups, describeConsumerGroups, describeClassicGroups, deleteConsumerGroups",
     "admin_group_offsets": "Admin: listConsumerGroupOffsets, alterConsumerGroupOffsets, deleteConsumerGroupOffsets",
     "admin_group_members": "Admin: removeMembersFromConsumerGroup",
-    "not_there": "Unsupported features fail at once: group.protocol=consumer, transactions, share groups",
 }
 
 
@@ -111,8 +110,7 @@ def cases(shared):
             expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
         version = "" if missing else Java.version
-        # The last case expects errors for features that Apache Kafka supports.
-        yield Case(f"kafka/{NAME}/{name}", NAME, version, title, run, peer=name != "not_there")
+        yield Case(f"kafka/{NAME}/{name}", NAME, version, title, run)
 
     def restarting():
         if missing:

@@ -24,10 +24,7 @@ RUN_S_MAX = 900
 TRIES_MAX = 6
 TEST_S_MAX = 120
 # Expected failures: test -> reason.
-MISSING = {
-    "test_producer_integration.py::test_transactional_producer_messages": "transactions",
-    "test_producer_integration.py::test_transactional_producer_offsets": "transactions",
-}
+MISSING = {}
 if cluster.IS_ON:
     MISSING["test_admin_integration.py::test_alter_partition_reassignments"] = "a replica on every broker"
 

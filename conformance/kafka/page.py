@@ -18,8 +18,17 @@ The login cases run with five of the clients.
 The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
 
-`conformance/kafka/features/` defines each row. Transactions, share groups, KIP-848 groups and Kerberos are neither
-supported nor announced.
+`conformance/kafka/features/` defines each row. Raw-wire cases of transactions run on one shard and on four.
+
+Polylog lacks Kerberos, streams groups (KIP-1071; Kafka Streams defaults to classic groups), delegation tokens, client
+telemetry, two-phase commit (KIP-939), and the internal requests that change raft voters, unregister brokers or store
+share groups. Polylog does not announce those features.
+
+Transactions differ from Apache Kafka in three ways:
+
+- A delayed EndTxn of the old protocol gets CONCURRENT_TRANSACTIONS, and never ends the next transaction (KAFKA-17754).
+- `kafka-transactions abort` ends the whole transaction instead of one partition's part.
+- A batch with a wrong producer id or epoch may get the error 45 or 48 instead of 47 or 49.
 """
 # Programs with their own cases instead of the shared features.
 PROGRAMS = {

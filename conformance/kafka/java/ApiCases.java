@@ -62,7 +62,6 @@ import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.RangeAssignor;
 import org.apache.kafka.clients.consumer.RoundRobinAssignor;
@@ -97,7 +96,6 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownMemberIdException;
 import org.apache.kafka.common.errors.UnknownTopicIdException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
-import org.apache.kafka.common.errors.UnsupportedVersionException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.AppInfoParser;
@@ -131,7 +129,6 @@ public final class ApiCases {
         CASES.put("admin_groups", ApiCases::adminGroups);
         CASES.put("admin_group_offsets", ApiCases::adminGroupOffsets);
         CASES.put("admin_group_members", ApiCases::adminGroupMembers);
-        CASES.put("not_there", ApiCases::notThere);
     }
 
     private interface Case {
@@ -974,39 +971,4 @@ public final class ApiCases {
         check(error != null, "a member that was removed could commit");
         pollUntil("both are back", () -> shared(4, first), first);
     }
-
-    /** Unsupported features must fail at once with a clear error, not hang. */
-    private void notThere() throws Exception {
-        topic(1);
-        KafkaConsumer<String, String> newer = consumer("group.protocol", "consumer");
-        newer.subscribe(List.of(name));
-        refused(UnsupportedVersionException.class, () -> take(newer, 1));
-        Properties settings = new Properties();
-        settings.put("bootstrap.servers", address);
-        settings.put("transactional.id", name);
-        settings.put("max.block.ms", "10000");
-        KafkaProducer<String, String> producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
-        opened.add(producer);
-        Throwable told = refused(Throwable.class, () -> {
-            producer.initTransactions();
-            return null;
-        });
-        check(!(told instanceof org.apache.kafka.common.errors.TimeoutException), "a transaction hangs: " + told);
-        Properties shared = new Properties();
-        shared.put("bootstrap.servers", address);
-        shared.put("group.id", name + ".share");
-        try (KafkaShareConsumer<String, String> consumer =
-            new KafkaShareConsumer<>(shared, new StringDeserializer(), new StringDeserializer())) {
-            consumer.subscribe(List.of(name));
-            refused(UnsupportedVersionException.class, () -> {
-                until("it fails", () -> {
-                    consumer.poll(POLL);
-                    return false;
-                });
-                return null;
-            });
-        }
-        refused(UnsupportedVersionException.class, () -> admin.listTransactions().all().get());
-    }
-
 }
