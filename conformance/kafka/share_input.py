@@ -82,7 +82,7 @@ def sessions(_, wire, name):
     equal(member.take(9), [(0, 3, 1)], "acquired records")
     equal([wire.share_fetch(*ids, epoch, topic) for epoch in (999, -2)], [123, 123], "wrong epochs")
     equal(wire.share_acknowledge(*ids, -1, topic, [(0, 3, [ACCEPT])]), 0, "the last acknowledgement")
-    until(lambda: wire.share_offsets(name) == [(4, 0)], 30, "the lag is 0")
+    until(lambda: [lag for _, lag in wire.share_offsets(name)] == [0], 30, "the lag is 0")
     equal(wire.share_fetch(*ids, 0, bytes(range(16))), (100, 0, []), "an unknown topic id")
 
 

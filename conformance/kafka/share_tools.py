@@ -27,12 +27,9 @@ def row(place, *arguments):
     return dict(zip(lines[0].split(), lines[-1].split())) if len(lines) == 2 else {}
 
 
-def await_offsets(place, start, lag):
-    def has_them():
-        told = row(place)
-        return (told.get("START-OFFSET"), told.get("LAG")) == (str(start), str(lag))
-
-    until(has_them, RUN_S_MAX, lambda: f"the start offset is {start} and the lag {lag}: {row(place)}")
+def await_lag(place, lag):
+    """Apache Kafka's START-OFFSET stays behind until the partition's next write of state."""
+    until(lambda: row(place).get("LAG") == str(lag), RUN_S_MAX, lambda: f"the lag is {lag}: {row(place)}")
 
 
 @tool("kafka-console-share-consumer; kafka-share-groups --list, --describe, --reset-offsets, --delete-offsets, --delete")
@@ -41,7 +38,7 @@ def share_groups(place):
     group, topic = ("--group", place.name), ("--topic", place.name)
     running = place.tools.start(CONSOLE, *group, *topic, "--formatter-property", "print.delivery=true")
     says(place.tools.until_said(running, "value 2"), "Delivery:1\tvalue 0")
-    await_offsets(place, 3, 0)
+    await_lag(place, 0)
     equal(row(place, "--members")["ASSIGNMENT"], f"{place.name}:0", "the member's assignment")
     says(place.tools.well(SHARE_GROUPS, "--describe", *group, "--state"), "Stable")
     says(place.tools.well(SHARE_GROUPS, "--list", "--state"), place.name)
@@ -53,10 +50,10 @@ def share_groups(place):
     place.tools.end(running)
     until(lambda: "Empty" in place.tools.well(SHARE_GROUPS, "--describe", *group, "--state").out, RUN_S_MAX, "the group is empty")
     place.tools.well(*reset)
-    await_offsets(place, 0, 3)
+    await_lag(place, 3)
     rejected = place.tools.well(CONSOLE, *group, *topic, "--reject", "--max-messages", 3)
     equal(rejected.lines(), ["value 0", "value 1", "value 2"], "records after the reset")
-    await_offsets(place, 3, 0)
+    await_lag(place, 0)
     says(place.tools.well(SHARE_GROUPS, "--delete-offsets", *group, *topic), "Successful")
     says(place.tools.well(SHARE_GROUPS, "--describe", *group), "has no offset information")
     says(place.tools.well(SHARE_GROUPS, "--delete", *group), "was successful")
@@ -68,4 +65,4 @@ def share_performance(place):
     prepare(place, 1000)
     told = place.tools.well(PERFORMANCE, "--group", place.name, "--topic", place.name, "--num-records", 1000, "--timeout", 30_000)
     says(told, ", 1000, ")
-    await_offsets(place, 1000, 0)
+    await_lag(place, 0)

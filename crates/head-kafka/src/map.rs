@@ -8,7 +8,7 @@
 
 use crate::config::TopicConfig;
 use crate::coordinator::configs;
-use crate::coordinator::{self, messages::Ask};
+use crate::coordinator::messages::Ask;
 use crate::errors;
 use crate::wire::messages::describe_producers::ProducerState;
 use crate::wire::messages::fetch::{AbortedTransaction, PartitionData};
@@ -17,6 +17,7 @@ use crate::wire::messages::offset_for_leader_epoch::EpochEndOffset;
 use crate::wire::messages::produce::{BatchIndexAndErrorMessage, PartitionProduceResponse};
 use crate::wire::{ErrorCode, Records, Text, Uuid};
 use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Action, Resource};
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{
@@ -665,7 +666,7 @@ pub fn ask_in(
     producer: Identity,
     ask: &Ask,
 ) -> (ShardId, Command) {
-    let (transaction, which, input) = (Box::new(writer), coordinator::GROUPS, ask.encode());
+    let (transaction, which, input) = (Box::new(writer), CoordinatorNumber::KafkaGroups as u8, ask.encode());
     (catalog.cell(who.namespace), Command::CoordinatorIn { transaction, producer, which, input })
 }
 
@@ -673,5 +674,8 @@ pub fn ask_in(
 
 /// The shard and command for a request to the group coordinator.
 pub fn ask(catalog: &Catalog, who: &Ctx, ask: &Ask) -> (ShardId, Command) {
-    (catalog.cell(who.namespace), Command::Coordinator { which: coordinator::GROUPS, input: ask.encode() })
+    (
+        catalog.cell(who.namespace),
+        Command::Coordinator { which: CoordinatorNumber::KafkaGroups as u8, input: ask.encode() },
+    )
 }

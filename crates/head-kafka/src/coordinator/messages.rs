@@ -7,11 +7,11 @@
 //! The messages are never stored, so their layout may change freely. They identify topics by id; the verbs resolve
 //! names against the catalog.
 
-use super::share::{NamedGroup, Rules, ShareHeartbeat};
+use super::share::rules::Rules;
 use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
 use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::wire::messages::share_group_describe::DescribedShareGroup;
-use crate::wire::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
+use crate::wire::messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
 use kernel::Ctx;
@@ -21,6 +21,18 @@ use kernel::auth::Action;
 const FORMAT: Format = Format { version: i16::MAX, flexible: true };
 
 crate::wire::field::messages! {
+    /// A request that names nothing but a group.
+    NamedGroup {
+        group: Text,
+    }
+
+    ShareHeartbeat {
+        /// Comes first, because every request begins with its group's id.
+        request: ShareGroupHeartbeatRequest,
+        client_id: Text,
+        client_host: Text,
+    }
+
     Join {
         group: Text,
         /// Empty for a new member.

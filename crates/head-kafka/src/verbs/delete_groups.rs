@@ -6,8 +6,7 @@
 use super::outcome::first_error;
 use super::share::offsets::on_all_shards;
 use super::task::{self, Finish};
-use crate::coordinator::messages::{Answer, Ask, Delete};
-use crate::coordinator::share::NamedGroup;
+use crate::coordinator::messages::{Answer, Ask, Delete, NamedGroup};
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use crate::wire::{ErrorCode, Text};
 use contract::tasks::Task;

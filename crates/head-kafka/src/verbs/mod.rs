@@ -69,8 +69,7 @@ pub use context::{Cx, Sender};
 pub use outcome::{Outcome, Started};
 pub use request::Request;
 
-use crate::coordinator::messages::Answer;
-use crate::coordinator::share::ShareHeartbeat;
+use crate::coordinator::messages::{Answer, ShareHeartbeat};
 use crate::wire::Text;
 use asks::GroupReply;
 use bytes::Bytes;

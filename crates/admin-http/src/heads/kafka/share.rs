@@ -5,8 +5,7 @@
 
 use super::dialect::{ask, check};
 use head_kafka::admin::ledger_name;
-use head_kafka::coordinator::messages::{Answer, Ask};
-use head_kafka::coordinator::share::NamedGroup;
+use head_kafka::coordinator::messages::{Answer, Ask, NamedGroup};
 use kernel::catalog::Topic;
 use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::{Command, Reply};

@@ -8,14 +8,14 @@
 //! catalog and is not stored. An unchanged heartbeat writes nothing.
 
 mod members;
-mod rules;
+pub(super) mod rules;
 
 pub(super) use members::Members;
 pub use rules::{OffsetReset, Rules};
 
 use super::group::Requester;
 use super::kind::{Head, Kind};
-use super::messages::{Answer, Done};
+use super::messages::{Answer, Done, ShareHeartbeat};
 use super::notes::{self, GroupName, Key};
 use super::rebalance::answer;
 use super::timers::Timer;
@@ -45,20 +45,6 @@ pub const LEAVE_EPOCH: i32 = -1;
 const UNASSIGNED_INTERVAL_MS: i32 = 500;
 /// Size limit of a group's description, which lists every partition for every member.
 const DESCRIBED_BYTES_MAX: usize = 32 * 1024 * 1024;
-
-crate::wire::field::messages! {
-    /// A request that names nothing but a group.
-    NamedGroup {
-        group: Text,
-    }
-
-    ShareHeartbeat {
-        /// Comes first, because every request begins with its group's id.
-        request: ShareGroupHeartbeatRequest,
-        client_id: Text,
-        client_host: Text,
-    }
-}
 
 impl ShareGroupHeartbeatResponse {
     pub(crate) fn refused(Refusal { code, message, .. }: Refusal) -> ShareGroupHeartbeatResponse {

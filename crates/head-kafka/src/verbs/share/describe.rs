@@ -4,8 +4,7 @@
 //! Bound: once the descriptions exceed [`ANSWER_BYTES_MAX`], the remaining groups get POLICY_VIOLATION.
 
 use crate::acl;
-use crate::coordinator::messages::{Answer, Ask};
-use crate::coordinator::share::NamedGroup;
+use crate::coordinator::messages::{Answer, Ask, NamedGroup};
 use crate::verbs::outcome::first_error;
 use crate::verbs::task::{self, Finish};
 use crate::wire::messages::share_group_describe::{

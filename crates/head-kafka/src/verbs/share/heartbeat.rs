@@ -2,8 +2,8 @@
 //! ShareGroupHeartbeat: joins, stays in or leaves a share group.
 
 use super::session::is_member_id;
-use crate::coordinator::messages::{Answer, Ask};
-use crate::coordinator::share::{JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat};
+use crate::coordinator::messages::{Answer, Ask, ShareHeartbeat};
+use crate::coordinator::share::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::map::Refusal;
 use crate::verbs::task::{self, Finish};
 use crate::wire::messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};

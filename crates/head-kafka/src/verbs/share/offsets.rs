@@ -7,8 +7,7 @@
 //! Bound: a description ends after [`PARTITIONS_MAX`] partitions, and further groups get POLICY_VIOLATION.
 
 use super::session::spelled;
-use crate::coordinator::messages::{Answer, Ask};
-use crate::coordinator::share::NamedGroup;
+use crate::coordinator::messages::{Answer, Ask, NamedGroup};
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::share_session::ledger_name;

@@ -5,8 +5,8 @@
 //!
 //! Invariant: each partition's acknowledgements travel in one whole `Resolve`, so all of them count or none.
 
-use crate::coordinator::messages::{Answer, Ask};
-use crate::coordinator::share::{NamedGroup, Rules};
+use crate::coordinator::messages::{Answer, Ask, NamedGroup};
+use crate::coordinator::share::Rules;
 use crate::errors;
 use crate::fetch_session::next_epoch;
 use crate::map::{self, PartitionRef, Refusal};

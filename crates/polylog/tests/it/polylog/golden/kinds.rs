@@ -40,6 +40,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note KafkaGroups 8",
     "logged note KafkaGroups 9",
     "checkpointed note KafkaGroups 9",
+    "logged note KafkaGroups 10",
+    "checkpointed note KafkaGroups 10",
     "logged note KafkaGroups 16",
     "checkpointed note KafkaGroups 16",
 ];
@@ -63,7 +65,7 @@ pub const COORDINATORS: [CoordinatorNumber; 9] = {
 /// `newer.rs` forges the next kind, so that test fails until a new kind joins this list.
 pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
     match coordinator {
-        CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 8, 9, 16]),
+        CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 8, 9, 10, 16]),
         CoordinatorNumber::Writers => Some(&[0, 1]),
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
