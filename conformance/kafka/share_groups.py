@@ -233,7 +233,8 @@ def poison(place):
         accepted |= set() if "0003" in records else set(records)
 
 
-@share_case("a topic is deleted and created again under a member")
+# A running franz-go member does not follow the new topic, with Apache Kafka either.
+@share_case("a topic is deleted and created again under a member", cannot=("franz-go",))
 def recreated(place):
     place.make()
     place.write(["old"])

@@ -3,7 +3,7 @@
 
 import itertools
 
-from case import Case, equal, until
+from case import Case, equal, expect, until
 from records import Record
 from share_wire import ShareWire
 from wire import batch
@@ -83,7 +83,9 @@ def sessions(_, wire, name):
     equal([wire.share_fetch(*ids, epoch, topic) for epoch in (999, -2)], [123, 123], "wrong epochs")
     equal(wire.share_acknowledge(*ids, -1, topic, [(0, 3, [ACCEPT])]), 0, "the last acknowledgement")
     until(lambda: [lag for _, lag in wire.share_offsets(name)] == [0], 30, "the lag is 0")
-    equal(wire.share_fetch(*ids, 0, bytes(range(16))), (100, 0, []), "an unknown topic id")
+    # Apache Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
+    unknown = wire.share_fetch(*ids, 0, bytes(range(16)))
+    expect(unknown in [(100, 0, []), -1], f"an unknown topic id gets {unknown}")
 
 
 def heartbeats(_, wire, name):

@@ -119,8 +119,6 @@ pub enum Bug {
     LeaseDeadLetterTwice,
     /// A disconnect leaves the leases running that should end with their holder.
     LeaseOutlivesHolder,
-    /// The valid receipts of a refused resolution take effect.
-    ResolvedInPart,
     /// A share consumer's release settles the record.
     ShareReleaseAccepts,
     /// A record is settled one frame after its dead letter is logged.
@@ -223,7 +221,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 105] = [
+    pub const ALL: [Bug; 104] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -279,7 +277,6 @@ impl Bug {
         Bug::PollNotWoken,
         Bug::LeaseDeadLetterTwice,
         Bug::LeaseOutlivesHolder,
-        Bug::ResolvedInPart,
         Bug::ShareReleaseAccepts,
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
@@ -400,7 +397,6 @@ impl Bug {
             | Bug::PollNotWoken
             | Bug::LeaseDeadLetterTwice
             | Bug::LeaseOutlivesHolder
-            | Bug::ResolvedInPart
             | Bug::ShareReleaseAccepts
             | Bug::FedLater
             | Bug::TransferSentEarly

@@ -95,7 +95,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::GrantForgotten
         | Bug::FedLater
         | Bug::SharedUnshifted => "queues",
-        Bug::LeaseOutlivesHolder | Bug::ResolvedInPart | Bug::ShareReleaseAccepts => "share",
+        Bug::LeaseOutlivesHolder | Bug::ShareReleaseAccepts => "share",
         Bug::DeadLetterTwice | Bug::BindingsLeftOutOfCheckpoint => "amqp",
         Bug::InvisibleTimeHalved
         | Bug::ExtensionIgnored

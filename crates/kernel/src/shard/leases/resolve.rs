@@ -13,7 +13,6 @@ use crate::command::Ctx;
 use crate::drops::DropReason;
 use crate::lease::{DeadLetters, LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
 use crate::reply::Reply;
-use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, Ticket};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +43,7 @@ impl LeaseOps<'_> {
         if extends && !self.journal.has_room_for_consumers() {
             return Err(Wait::Stalled(Stall::Yield));
         }
-        if resolve.is_whole && results.is_empty() && !self.are_running(resolve) && !planted(Bug::ResolvedInPart) {
+        if resolve.is_whole && results.is_empty() && !self.are_running(resolve) {
             return Ok(Reply::Resolved(Ok(vec![Err(ReceiptError::Stale); resolve.count()])));
         }
         let runs = resolve.runs.iter().flat_map(|(how, receipts)| by_partition(receipts).map(move |run| (how, run)));
