@@ -59,7 +59,8 @@ contract::declare_settings! {
         "Maximum session timeout of a consumer group member (group.max.session.timeout.ms).";
     group_members_max: u64 = "kafka.group_members_max", Kind::Count { min: 1, max: 1_000_000 }, "10000", None,
         "Maximum members per consumer group. Further joins are rejected (group.max.size).";
-    consumer_heartbeat_ms: u64 = "kafka.consumer_heartbeat_ms", Kind::Time { min_ms: 10, max_ms: 60_000 }, "1s", None,
+    consumer_heartbeat_ms: u64 = "kafka.consumer_heartbeat_ms", Kind::Time { min_ms: 10, max_ms: 60_000 },
+        "750ms", None,
         "Heartbeat interval of a member with group.protocol=consumer (group.consumer.heartbeat.interval.ms).";
     consumer_session_ms: u64 = "kafka.consumer_session_ms", Kind::Time { min_ms: 100, max_ms: DAY }, "45s", None,
         "Session timeout of a member with group.protocol=consumer (group.consumer.session.timeout.ms).";

@@ -50,7 +50,7 @@ impl Default for GroupSettings {
             session_timeout_ms_min: 1_000,
             session_timeout_ms_max: 1_800_000,
             members_max: 10_000,
-            consumer_heartbeat_ms: 1_000,
+            consumer_heartbeat_ms: 750,
             consumer_session_ms: 45_000,
             // A member reports its partitions in one request, which holds 200,000 topics and partitions.
             consumer_partitions_max: 100_000,

@@ -111,7 +111,7 @@ fn every_tool_sees_the_group() {
 #[test]
 fn a_groups_configs_act_and_outlast_a_restart() {
     for mut client in clients() {
-        assert_eq!(client.call(1, &join("a")).heartbeat_interval_ms, 1_000);
+        assert_eq!(client.call(1, &join("a")).heartbeat_interval_ms, 750);
         let config = |name, value| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));
         let configs = vec![
             config("consumer.heartbeat.interval.ms", "7000"),

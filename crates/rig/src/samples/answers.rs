@@ -92,7 +92,7 @@ impl Answer {
         header.and_then(|header| serde_json::from_slice(header).ok()).unwrap_or_default()
     }
 
-    /// The first error code of Produce, OffsetCommit, JoinGroup, CreateTopics, SaslAuthenticate and ConsumerGroupHeartbeat.
+    /// The first error code of Produce, OffsetCommit, both kinds of joins, CreateTopics and SaslAuthenticate.
     fn kafka_error(&self) -> Option<&[u8]> {
         let after_name = |at: usize| Some(at + 2 + big_endian(self.bytes.get(at..at + 2)?));
         let at = match big_endian(self.bytes.get(4..8)?) {

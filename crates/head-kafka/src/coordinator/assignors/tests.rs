@@ -41,7 +41,8 @@ proptest! {
         for (topic, count) in counts.iter().enumerate() {
             let subscribers: Vec<usize> = (0..members.len()).filter(|at| members[*at].0.contains(&topic)).collect();
             for index in 0..*count {
-                let owners: Vec<_> = (0..members.len()).filter(|at| targets[*at].contains(&(id(topic), index))).collect();
+                let owns = |at: &usize| targets[*at].contains(&(id(topic), index));
+                let owners: Vec<_> = (0..members.len()).filter(owns).collect();
                 prop_assert_eq!(owners.len(), subscribers.len().min(1));
                 for owner in owners {
                     prop_assert!(subscribers.contains(&owner));

@@ -112,8 +112,8 @@ impl ConsumerGroup {
 
 /// Checks the member of an offset fetch, if the request names a member. `group` is `None` without members.
 ///
-/// Unlike in Apache Kafka, an older epoch passes. Clients fetch while their epochs rise, and some clients take the error
-/// for "no offset" and skip records.
+/// Unlike in Apache Kafka, an older epoch passes. Clients fetch while their epochs rise, and some clients take the
+/// error for "no offset" and skip records.
 pub fn check_fetch(group: Option<&ConsumerGroup>, fetch: &FetchOffsets) -> Result<(), ErrorCode> {
     if fetch.member_id.is_empty() {
         return Ok(());

@@ -86,7 +86,7 @@ fn a_partition_moves_only_after_its_owner_has_confirmed() {
     let (a, b) = (world.add(Style::New, &["t"]), world.add(Style::New, &["t"]));
     world.send(a);
     world.act(a);
-    assert_eq!((world.loads(), world.clients[a].interval_ms), (vec![4, 0], 1_000), "the first heartbeat assigns");
+    assert_eq!((world.loads(), world.clients[a].interval_ms), (vec![4, 0], 750), "the first heartbeat assigns");
     world.send(b);
     world.send(a);
     world.send(a);
@@ -95,7 +95,7 @@ fn a_partition_moves_only_after_its_owner_has_confirmed() {
     assert_eq!((world.loads(), world.clients[b].interval_ms), (vec![4, 0], 100));
     assert_eq!((world.clients[a].epoch, kind(&mut world)), (1, "consumer Reconciling".to_owned()));
     world.settle(&[a, b]);
-    assert_eq!((world.loads(), world.clients[b].interval_ms), (vec![2, 2], 1_000));
+    assert_eq!((world.loads(), world.clients[b].interval_ms), (vec![2, 2], 750));
     let described = world.describe();
     assert!(described.members.iter().all(|member| member.member_epoch == described.assignment_epoch));
     assert_eq!(kind(&mut world), "consumer Stable");

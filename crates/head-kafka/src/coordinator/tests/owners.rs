@@ -48,7 +48,8 @@ fn step() -> impl Strategy<Value = Step> {
         8 => at().prop_map(Step::Act),
         2 => at().prop_map(Step::Echo),
         1 => (at(), 0..SUBSCRIPTIONS.len()).prop_map(|(at, choice)| Step::Subscribe(at, choice)),
-        3 => (at(), style(), any::<bool>()).prop_map(|(at, style, says_goodbye)| Step::Replace { at, style, says_goodbye }),
+        3 => (at(), style(), any::<bool>())
+            .prop_map(|(at, style, says_goodbye)| Step::Replace { at, style, says_goodbye }),
         1 => Just(Step::Grow),
         2 => Just(Step::Restart),
         2 => Just(Step::Round),

@@ -294,8 +294,8 @@ fn groups_show_members_offsets_and_lag() {
     );
     let page = shaped("/v1/groups?limit=1&after=audit", "GroupsAnswer");
     assert_eq!(page["next_after"], Value::Null);
-    let billing = json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer", "state": "Stable",
-            "group_type": "classic", "member_count": 1 }]);
+    let billing = json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer",
+        "state": "Stable", "group_type": "classic", "member_count": 1 }]);
     assert_eq!(page["groups"], billing);
 
     let group = shaped("/v1/groups/billing%2Feu", "GroupAnswer");
