@@ -156,12 +156,14 @@ class Blocks:
 
     def look(self, wire):
         for place, waiting in self.waiting.items():
-            (stable, high), now = wire.ends(*place), time.monotonic() - self.down_s
-            waiting.append((high, now))
-            self.longest_s = max(self.longest_s, now - waiting[0][1])
-            expect(self.longest_s <= TIMEOUT_S + GRACE_S, f"{place} is blocked at offset {stable} for {self.longest_s:.1f} s")
+            # A slow observer must not count as a block: the wait runs from one answer to a later question.
+            asked = time.monotonic() - self.down_s
+            stable, high = wire.ends(*place)
+            waiting.append((high, time.monotonic() - self.down_s))
             while waiting and waiting[0][0] <= stable:
                 waiting.popleft()
+            self.longest_s = max(self.longest_s, asked - waiting[0][1] if waiting else 0)
+            expect(self.longest_s <= TIMEOUT_S + GRACE_S, f"{place} is blocked at offset {stable} for {self.longest_s:.1f} s")
         return not any(self.waiting.values())
 
 

@@ -18,7 +18,7 @@ The login cases run with five of the clients.
 The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
 
-`conformance/kafka/features/` defines each row. Raw-wire cases of transactions run on one shard and on four.
+`conformance/kafka/features/` defines each row. Most raw-wire cases of transactions run on one shard and on four.
 
 Polylog lacks Kerberos, streams groups (KIP-1071; Kafka Streams defaults to classic groups), delegation tokens, client
 telemetry, two-phase commit (KIP-939), and the internal requests that change raft voters, unregister brokers or store

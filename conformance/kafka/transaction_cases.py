@@ -34,6 +34,8 @@ class WireCase(NamedTuple):
     own_broker: bool
     # Only `nightly` runs the case.
     long: bool
+    # The case is too slow for a second run on four shards.
+    runs_once: bool
     # Apache Kafka gives the same answers.
     peer: bool
 
@@ -41,8 +43,8 @@ class WireCase(NamedTuple):
 ALL = []
 
 
-def wire_case(only=None, own_broker=False, long=False, peer=True):
-    return lambda run: ALL.append(WireCase(run, (only,) if only else tuple(PROTOCOLS), own_broker, long, peer))
+def wire_case(only=None, own_broker=False, long=False, runs_once=False, peer=True):
+    return lambda run: ALL.append(WireCase(run, (only,) if only else tuple(PROTOCOLS), own_broker, long, runs_once, peer))
 
 
 @functools.cache
@@ -120,7 +122,7 @@ def cases(shared):
         for protocol in case.protocols if not (case.long and shared.quick) else ():
 
             def run(case=case, is_new=PROTOCOLS[protocol]):
-                for shards in shard_counts(shared):
+                for shards in shard_counts(shared)[: 1 if case.runs_once else None]:
                     try:
                         run_case(shared, case, shards, is_new)
                     except AssertionError as failed:

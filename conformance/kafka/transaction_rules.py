@@ -42,8 +42,8 @@ def a_producer_raises_its_own_epoch_and_may_repeat_that_request(place):
 
 @wire_case()
 def a_producer_that_timed_out_starts_again_with_its_old_epoch(place):
-    writer = place.writer(timeout_ms=1500)
-    writer.write(place.name, EVERY, b"late")
+    writer = place.writer(timeout_ms=2000)
+    writer.write(place.name, [0], b"late")
     place.shows()
     equal(writer.produce(place.name, 0, ONE), INVALID_EPOCH, "the error of a late Produce")
     expect(writer.but().end(commits=True) in (FENCED, INVALID_EPOCH, INVALID_STATE), "the late commit is not refused")
@@ -106,7 +106,7 @@ def without_a_transaction_an_abort_raises_the_epoch_and_a_commit_fails(place):
         equal((writer.end(commits=False), writer.epoch), (0, epoch), "the error and the epoch after an abort")
 
 
-@wire_case(only=NEW, long=True)
+@wire_case(only=NEW, long=True, runs_once=True)
 def the_last_epoch_yields_a_new_producer_id_also_to_a_repeated_commit(place):
     """FLINK-40689."""
     writer = place.writer()

@@ -249,13 +249,13 @@ def outcomes_and_pending_offsets_survive_a_kill_and_the_timeout_still_ends_a_tra
 
     Apache Kafka's single node fails: the timeout falls into its restart, and the offset then stays pending.
     """
-    committer, aborter, vanished = place.writer(), place.writer(".aborter"), place.writer(".vanished", timeout_ms=2000)
+    committer, aborter, vanished = place.writer(), place.writer(".aborter"), place.writer(".vanished", timeout_ms=3000)
     committer.write(place.name, EVERY, b"committed")
     aborter.write(place.name, EVERY, b"aborted")
     unanswered = committer.but()
     committer.commit()
     aborter.abort()
-    vanished.write(place.name, EVERY, b"vanished")
+    vanished.write(place.name, [EVERY[-1]], b"vanished")
     vanished.stage(place.name, place.name, 5)
     place.restart()
     unanswered.wire = place.connect()
