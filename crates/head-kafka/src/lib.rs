@@ -2,11 +2,10 @@
 //! The Kafka head: speaks the client protocol of Apache Kafka 4.3.1.
 //!
 //! `ApiKey::ALL` (`wire/api_key.rs`) lists the supported APIs, each in every version that Kafka 4.3.1 announces. They
-//! cover producing, fetching, topics, configs, ACLs and classic consumer groups. `errors.rs` maps error codes, and
+//! cover producing, fetching, topics, configs, ACLs, groups and transactions. `errors.rs` maps error codes, and
 //! `docs/internals/kafka-head.md` gives an overview.
 //!
-//! Neither supported nor announced: transactions, share groups, KIP-848 groups. Message sets (record formats 0 and 1)
-//! are rejected.
+//! Neither supported nor announced: streams groups. Message sets (record formats 0 and 1) are rejected.
 //!
 //! Owns: the state machine of a connection ([`session::Session`]) and the state shared across connections
 //! ([`coordinator`]).
