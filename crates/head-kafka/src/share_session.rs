@@ -38,7 +38,7 @@ pub struct ShareSession {
     pub member: Text,
     /// The epoch of the next request.
     pub epoch: i32,
-    /// The partitions to fetch. True once a poll may open the partition's ledger, or the ledger exists.
+    /// The partitions to fetch. True once the partition's ledger exists.
     pub partitions: BTreeMap<PartitionKey, bool>,
     /// The group's configs, and the monotonic time of their last request.
     pub rules: Option<(Rules, u64)>,

@@ -317,7 +317,8 @@ pub struct Resolve {
     /// Each resolution with its receipts.
     pub runs: Vec<(Resolution, Vec<Receipt>)>,
     /// One ended lease fails every receipt with [`ReceiptError::Stale`], and nothing changes. The receipt of a record
-    /// that retention has removed succeeds. A lease may still end while a dead letter waits for a disk read.
+    /// that retention has removed succeeds. So does a reject whose dead letter cannot leave: its lease runs on.
+    /// A lease may still end while a dead letter waits for a disk read.
     pub is_whole: bool,
 }
 

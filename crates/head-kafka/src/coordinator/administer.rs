@@ -26,9 +26,9 @@ const STATES: [&str; 6] = ["Empty", "PreparingRebalance", "CompletingRebalance",
 const DEAD: &str = "Dead";
 
 impl GroupContext<'_> {
-    pub fn describe(&mut self, requester: Requester) {
+    pub fn describe(&mut self, who: &Ctx, requester: Requester) {
         if self.head.is_some_and(|head| head.kind == Kind::Consumer) {
-            return self.answer(requester, &Answer::Described(self.describe_consumers_as_classic()));
+            return self.answer(requester, &Answer::Described(self.describe_consumers_as_classic(who)));
         }
         // During a rebalance, no protocol is agreed.
         let protocol = if self.live.state == State::Stable { self.live.protocol_name.clone() } else { None };

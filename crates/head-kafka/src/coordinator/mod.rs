@@ -234,7 +234,7 @@ impl Groups {
         let name = |group: &Text| GroupName { namespace: who.namespace, group: group.clone() };
         match ask {
             Ask::Join(join) => self.join(now, &name(&join.group), requester, &join, out),
-            Ask::Sync(sync) => self.sync(now, &name(&sync.group), requester, &sync, out),
+            Ask::Sync(sync) => self.sync(now, &name(&sync.group), (who, requester), &sync, out),
             Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), requester, &heartbeat, out),
             Ask::Leave(leave) => self.leave(now, &name(&leave.group), requester, &leave, out),
             Ask::Commit(commit) => self.commit(now, &name(&commit.group), requester, &commit, out),
@@ -254,7 +254,7 @@ impl Groups {
             }
             Ask::DeleteOffsets(delete) => self.delete_offsets(now, who, requester, &delete, out),
             Ask::Describe(describe) => match self.number_for(&name(&describe.group), Kind::Classic) {
-                Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
+                Some(number) => self.visit(now, number, out, |turn| turn.describe(who, requester)),
                 None => answer(out, requester, &administer::described_dead()),
             },
             Ask::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(now, who, requester, &heartbeat, out),
@@ -338,9 +338,16 @@ impl Groups {
         self.number_for(name, Kind::Classic).ok_or(otherwise)
     }
 
-    fn sync(&mut self, now: Now, name: &GroupName, requester: Requester, sync: &Sync, out: &mut Decision) {
+    fn sync(
+        &mut self,
+        now: Now,
+        name: &GroupName,
+        (who, requester): (&Ctx, Requester),
+        sync: &Sync,
+        out: &mut Decision,
+    ) {
         match self.known(name, ErrorCode::UnknownMemberId) {
-            Ok(number) => self.visit(now, number, out, |turn| turn.sync(requester, sync)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.sync(who, requester, sync)),
             Err(code) => answer(out, requester, &refused_sync(code)),
         }
     }

@@ -25,6 +25,7 @@ use super::timers::{Alarm, Timer, Timers};
 use super::topics::Topics;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::Ctx;
 use kernel::coordinator::{Decision, Note};
 use kernel::room::Room;
 use model::planted::{Bug, planted};
@@ -426,8 +427,8 @@ impl GroupContext<'_> {
     }
 
     /// SyncGroup.
-    pub fn sync(&mut self, requester: Requester, sync: &Sync) {
-        if let Some(synced) = self.sync_consumers(sync) {
+    pub fn sync(&mut self, who: &Ctx, requester: Requester, sync: &Sync) {
+        if let Some(synced) = self.sync_consumers(who, sync) {
             self.answer(requester, &Answer::Synced(synced));
         } else if let Err(code) = self.try_sync(requester, sync) {
             self.answer(requester, &refused_sync(code));

@@ -386,6 +386,32 @@ fn a_record_stays_while_the_dead_letter_topic_is_missing() {
 }
 
 #[test]
+fn a_compacted_topic_takes_no_dead_letters_and_its_poison_record_blocks_nothing() {
+    use oracle::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    for shard_count in [1, 4] {
+        let [mut a] = group(shard_count, 1, &[("errors.deadletterqueue.topic.name", "dead")]);
+        let compact = AlterableConfig::default().with_name(text("cleanup.policy")).with_value(Some(text("compact")));
+        let topic = AlterConfigsResource::default().with_resource_type(2).with_resource_name(text("dead"));
+        let resources = vec![topic.with_configs(vec![compact])];
+        a.client.call(1, &oracle::IncrementalAlterConfigsRequest::default().with_resources(resources));
+        assert_eq!(configure(&mut a.client, &[("errors.deadletterqueue.topic.name", "dead")]), 40);
+        a.produce(&["0", "1", "2"]);
+        assert_eq!([a.fetch(&[]), a.fetch(&[(0, 2, &[ACCEPT, REJECT, ACCEPT])])], ["0-2x1", ""]);
+        assert_eq!((a.offsets(), a.dead_letters()), (vec![(1, 1)], Vec::new()));
+    }
+}
+
+#[test]
+fn a_reset_of_one_partition_leaves_the_others_at_their_ends() {
+    let [mut a] = group(1, 4, &[("share.auto.offset.reset", "latest")]);
+    (0..4).for_each(|index| a.client.produce("t", index, &["before"]));
+    a.beat(-1, None);
+    assert_eq!(a.reset(0), 0);
+    a.beat(0, Some(&["t"]));
+    assert_eq!([a.fetch(&[]), a.fetch(&[])], ["0-0x1", ""]);
+}
+
+#[test]
 fn a_key_waits_for_its_earlier_record_through_the_retry_delay() {
     let [mut a, mut b] = group(1, 1, &[("share.order", "key"), ("share.retry.delay.ms", "700")]);
     a.produce(&["0", "1"]);

@@ -115,6 +115,9 @@ fn check_dead_letter_topic(cx: &Cx<'_>, operations: &[AlterOperation]) -> std::r
     let names = operations.iter().filter(sets).filter_map(|operation| Some(operation.value.as_ref()?.as_str().trim()));
     for name in names.filter(|name| !name.is_empty()) {
         match map::topic_named(cx.catalog, cx.who, name, Action::Write) {
+            Ok(topic) if topic.settings.compaction.is_some() => {
+                return refuse(ErrorCode::InvalidConfig, "A compacted topic would remove dead letters.");
+            }
             Ok(_) => {}
             Err(code @ ErrorCode::TopicAuthorizationFailed) => {
                 return refuse(code, "A dead-letter topic needs the right to write to that topic.");

@@ -109,7 +109,7 @@ impl Turn<'_, '_> {
                 session_timeout_ms: classic.session_timeout_ms,
                 rebalance_timeout_ms: member.profile.rebalance_timeout_ms,
                 metadata: chosen.map(|protocol| protocol.metadata.clone()).unwrap_or_default(),
-                assignment: self.cx.classic_assignment(&member),
+                assignment: self.cx.classic_assignment(&member, None),
             });
         }
         note.leader = note.members.first().map(|member| member.member_id.clone());

@@ -16,6 +16,7 @@ use crate::coordinator::messages::{Heartbeat, Join, Joined, LeavingMember, Sync,
 use crate::coordinator::rebalance::GroupContext;
 use crate::coordinator::subscription::Subscription;
 use crate::wire::{ErrorCode, Nullable, Text};
+use kernel::Ctx;
 use std::collections::BTreeSet;
 
 /// Each method returns `None` unless this is a consumer group with members.
@@ -25,8 +26,8 @@ impl GroupContext<'_> {
         Some(result.unwrap_or_else(|code| Joined::refused(join.member_id.clone(), code)))
     }
 
-    pub fn sync_consumers(&mut self, sync: &Sync) -> Option<Synced> {
-        Some(self.with_consumers(|turn| turn.classic_sync(sync))?.unwrap_or_else(Synced::refused))
+    pub fn sync_consumers(&mut self, who: &Ctx, sync: &Sync) -> Option<Synced> {
+        Some(self.with_consumers(|turn| turn.classic_sync(who, sync))?.unwrap_or_else(Synced::refused))
     }
 
     pub fn heartbeat_consumers(&mut self, heartbeat: &Heartbeat) -> Option<ErrorCode> {
@@ -108,7 +109,7 @@ impl Turn<'_, '_> {
         Ok((member, member.classic().ok_or(ErrorCode::UnknownMemberId)?))
     }
 
-    fn classic_sync(&mut self, sync: &Sync) -> Result<Synced, ErrorCode> {
+    fn classic_sync(&mut self, who: &Ctx, sync: &Sync) -> Result<Synced, ErrorCode> {
         let (member, classic) = self.find_classic(&sync.member_id, sync.group_instance_id.as_ref())?;
         if sync.generation_id != member.epoch {
             return Err(ErrorCode::IllegalGeneration);
@@ -119,7 +120,7 @@ impl Turn<'_, '_> {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        let assignment = self.cx.classic_assignment(member);
+        let assignment = self.cx.classic_assignment(member, Some(who));
         self.renew_session(&sync.member_id);
         let (protocol_type, protocol_name) = (sync.protocol_type.clone(), sync.protocol_name.clone());
         Ok(Synced { error_code: ErrorCode::None.number(), protocol_type, protocol_name, assignment })

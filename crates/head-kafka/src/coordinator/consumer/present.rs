@@ -16,6 +16,8 @@ use crate::wire::messages::consumer_group_describe::{
 };
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::Ctx;
+use kernel::auth::Action;
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,11 +50,12 @@ impl GroupContext<'_> {
     }
 
     /// The description in the classic layout, for DescribeGroups and for operators.
-    pub fn describe_consumers_as_classic(&self) -> Described {
+    pub fn describe_consumers_as_classic(&self, who: &Ctx) -> Described {
         let group = self.consumers.as_deref();
         let member = |(id, member): (&Text, &Consumer)| {
             // The assigned topics stand in for a pattern.
             let assigned = self.named(member.assigned.keys()).into_iter().map(|topic| topic.topic_name);
+            let assigned = assigned.filter(|name| who.allows_topic(name.as_str(), Action::Describe));
             let topics: BTreeSet<Text> = member.profile.topics.iter().cloned().chain(assigned).collect();
             DescribedMember {
                 member_id: id.clone(),
@@ -60,7 +63,7 @@ impl GroupContext<'_> {
                 client_id: member.profile.client_id.clone(),
                 client_host: member.profile.client_host.clone(),
                 metadata: write_subscription(&Vec::from_iter(topics.iter().map(Text::to_string))),
-                assignment: self.classic_assignment(member),
+                assignment: self.classic_assignment(member, Some(who)),
             }
         };
         Described {
@@ -75,9 +78,11 @@ impl GroupContext<'_> {
         }
     }
 
-    /// A member's partitions in the classic layout.
-    pub(super) fn classic_assignment(&self, member: &Consumer) -> Bytes {
-        let topics = self.named(member.assigned.keys()).into_iter();
+    /// A member's partitions in the classic layout. JoinGroup checks no topic, so a `viewer` gets only the topics that
+    /// the viewer may describe.
+    pub(super) fn classic_assignment(&self, member: &Consumer, viewer: Option<&Ctx>) -> Bytes {
+        let is_shown = |name: &Text| viewer.is_none_or(|who| who.allows_topic(name.as_str(), Action::Describe));
+        let topics = self.named(member.assigned.keys()).into_iter().filter(|topic| is_shown(&topic.topic_name));
         write_assignment(&topics.map(|topic| (topic.topic_name.to_string(), topic.partitions)).collect())
     }
 

@@ -114,7 +114,8 @@ fn limits_of(cx: &Cx<'_>, session: &ShareSession, request: &ShareFetchRequest) -
     Acquire {
         records_max: u32::try_from(request.max_records).unwrap_or(0),
         bytes_max: u32::try_from(request.max_bytes).unwrap_or(0).min(allowed_bytes),
-        wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
+        // A waiting poll keeps its configs, and its dead-letter topic.
+        wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0).min(session::RULES_AGE_MAX_MS),
         poll: cx.sequence.into(),
         form: Form::Batches { fills_batch: request.share_acquire_mode != RECORD_LIMIT },
         ends_with_holder: true,
@@ -199,7 +200,7 @@ impl Fetch {
         })
     }
 
-    /// Prepares the ledgers of the session's new partitions. A topic that fails sits this poll out.
+    /// Opens the ledgers of the session's new partitions. A topic that fails sits this poll out.
     async fn open(&mut self, task: &Task, reset: OffsetReset) {
         let is_new = |(key, _): &(PartitionKey, PartitionRef)| self.session.partitions.get(key) == Some(&false);
         let new: BTreeMap<_, _> = self.sources.iter().copied().filter(is_new).collect();
@@ -208,8 +209,11 @@ impl Fetch {
             let (opener, catalog) = (Opener { task, ledger: &self.session.ledger }, task.catalog());
             let opened = match (reset, map::topic_with_id(&catalog, &task.ctx, id, Action::Read)) {
                 (_, Err(code)) => Err(Refusal::new(code, "")),
-                (OffsetReset::Earliest, _) => Ok(()),
-                (OffsetReset::Latest, Ok(topic)) => opener.prepare_latest(topic, &places).await,
+                (OffsetReset::Earliest, _) => opener.open_all(&places, Start::First).await,
+                (OffsetReset::Latest, Ok(topic)) => match opener.prepare_latest(topic, &places).await {
+                    Ok(()) => opener.open_all(&places, Start::End).await,
+                    refused => refused,
+                },
                 (OffsetReset::Ago { duration_ms }, _) => opener.open_by_time(&places, duration_ms).await,
             };
             match opened {

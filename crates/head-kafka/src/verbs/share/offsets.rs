@@ -6,8 +6,10 @@
 //!
 //! Bound: a description ends after [`PARTITIONS_MAX`] partitions, and further groups get POLICY_VIOLATION.
 
+use super::opening::Opener;
 use super::session::spelled;
 use crate::coordinator::messages::{Answer, Ask, NamedGroup};
+use crate::coordinator::share::OffsetReset;
 use crate::errors;
 use crate::map::{self, Refusal};
 use crate::share_session::ledger_name;
@@ -132,7 +134,12 @@ pub async fn alter(task: Task, request: AlterShareGroupOffsetsRequest) -> Finish
 async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partitions }: AlterTopic) -> AlteredTopic {
     let catalog = task.catalog();
     let topic = map::topic_named(&catalog, &task.ctx, topic_name.as_str(), Action::Read);
+    let prepared = match topic {
+        Ok(topic) => prepare_reset(task, group, topic).await,
+        Err(_) => Ok(()),
+    };
     let reset = |&AlterPartition { partition_index, start_offset }| {
+        prepared.clone()?;
         let place = topic.and_then(|topic| map::place(&catalog, topic, partition_index));
         let place = place.map_err(|code| Refusal::new(code, ""))?;
         let negative = |_| Refusal::new(ErrorCode::InvalidRequest, "A start offset cannot be negative.");
@@ -149,6 +156,17 @@ async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partiti
         }
     }
     AlteredTopic { topic_id: topic.map_or([0; 16], |topic| topic.id.0), topic_name, partitions: altered }
+}
+
+/// Without this step, a group under `latest` would take the partitions above a reset partition for added partitions.
+async fn prepare_reset(task: &Task, group: &Text, topic: &kernel::catalog::Topic) -> Result<(), Refusal> {
+    match task::coordinate(task, &Ask::ShareRules(NamedGroup { group: group.clone() })).await {
+        Ok(Answer::ShareRules(rules)) if rules.offset_reset() == OffsetReset::Latest => {
+            Opener { task, ledger: &ledger_name(group.as_str()) }.open_last(topic).await
+        }
+        Ok(_) => Ok(()),
+        Err(code) => Err(Refusal::new(code, "")),
+    }
 }
 
 pub async fn delete(task: Task, request: DeleteShareGroupOffsetsRequest) -> Finish {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Opens a share group's ledgers where `share.auto.offset.reset` says, if a poll alone cannot find that place.
+//! Opens a share group's ledgers where `share.auto.offset.reset` says. A topic that fails stops no other topic.
 //!
 //! Owns: the start of a new ledger. Must not know: sessions or responses.
 //!
@@ -41,25 +41,44 @@ impl Opener<'_> {
         answered(self.ask(shard, vec![partition], LedgerAction::Open(start))).await.map(drop)
     }
 
+    /// Opens the missing ledgers among these partitions.
+    pub async fn open_all(&self, places: &[PartitionRef], start: Start) -> Result<(), Refusal> {
+        let places = places.iter().map(|place| (place.shard, place.partition));
+        self.apply(places, LedgerAction::Open(start)).await.map(drop)
+    }
+
     /// The existing ledgers among these partitions.
     async fn find(&self, places: impl Iterator<Item = (ShardId, PartitionId)>) -> Result<Vec<LedgerFigures>, Refusal> {
+        self.apply(places, LedgerAction::Describe { leases_max: 0 }).await
+    }
+
+    async fn apply(
+        &self,
+        places: impl Iterator<Item = (ShardId, PartitionId)>,
+        action: LedgerAction,
+    ) -> Result<Vec<LedgerFigures>, Refusal> {
         let mut by_shard = BTreeMap::<ShardId, Vec<PartitionId>>::new();
         places.for_each(|(shard, partition)| by_shard.entry(shard).or_default().push(partition));
         let mut found = Vec::new();
         for (shard, partitions) in by_shard {
             for some in partitions.chunks(lease::ITEMS_MAX) {
-                found.extend(answered(self.ask(shard, some.to_vec(), LedgerAction::Describe { leases_max: 0 })).await?);
+                found.extend(answered(self.ask(shard, some.to_vec(), action)).await?);
             }
         }
         Ok(found)
     }
 
-    /// Afterwards, a poll may open those of the topic's `places` that still have no ledger at their ends.
+    /// Afterwards, those of the topic's `places` that still have no ledger start at their ends.
     pub async fn prepare_latest(&self, topic: &Topic, places: &[PartitionRef]) -> Result<(), Refusal> {
         // A group that has all these ledgers must not depend on the nodes of other partitions.
         if self.find(places.iter().map(|place| (place.shard, place.partition))).await?.len() == places.len() {
             return Ok(());
         }
+        self.open_last(topic).await
+    }
+
+    /// Establishes the invariant for a topic, before the group opens any other of its partitions.
+    pub async fn open_last(&self, topic: &Topic) -> Result<(), Refusal> {
         let found = self.find(topic.partitions.iter().map(|place| (place.shard, place.partition))).await?;
         let (start, first) = match found.iter().map(|ledger| ledger.index as usize).max() {
             Some(highest) => (Start::First, highest + 1),

@@ -32,7 +32,7 @@ pub const NO_LEADER: LeaderIdAndEpoch = LeaderIdAndEpoch { leader_id: -1, leader
 /// The longest member id, as in Apache Kafka: a UUID with dashes.
 const MEMBER_ID_BYTES_MAX: usize = 36;
 /// A session asks for its group's configs this often.
-const RULES_AGE_MAX_US: u64 = 1_000_000;
+pub const RULES_AGE_MAX_MS: u64 = 1_000;
 /// A session that has configs waits this long for newer ones, so that an absent coordinator stops no consumer.
 const RULES_WAIT_MS: u64 = 100;
 
@@ -75,7 +75,7 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
     let now = task.now();
     let ask = || Ask::ShareRules(NamedGroup { group: session.group.clone() });
     let answer = match &session.rules {
-        Some((rules, asked_us)) if now.mono_us < asked_us + RULES_AGE_MAX_US => return Ok(rules.clone()),
+        Some((rules, asked_us)) if now.mono_us < asked_us + RULES_AGE_MAX_MS * 1_000 => return Ok(rules.clone()),
         Some(_) => task.until(now.mono_us_after_ms(RULES_WAIT_MS), task::coordinate(task, &ask())).await,
         None => Some(task::coordinate(task, &ask()).await),
     };
@@ -94,7 +94,7 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
 pub enum GivenUp {
     Dropped,
     Sent(DeadLetters),
-    /// The dead-letter topic has been deleted, so the records stay with the group.
+    /// The dead-letter topic has been deleted or has become compacted, so the records stay with the group.
     Kept,
 }
 
@@ -105,12 +105,13 @@ impl GivenUp {
         }
         // Setting the config has needed the right to write to the topic.
         let topic = map::any_topic_named(catalog, who, rules.dead_letter_topic.as_str());
+        let topic = topic.ok().filter(|topic| topic.settings.compaction.is_none());
         let name = Bytes::copy_from_slice(group.as_str().as_bytes());
         // One partition keeps a group's dead letters in order.
         let hash = stable_hash(&name) as usize;
-        let Some(place) = topic.ok().and_then(|topic| topic.partitions.get(hash.checked_rem(topic.partitions.len())?))
+        let Some(place) = topic.and_then(|topic| topic.partitions.get(hash.checked_rem(topic.partitions.len())?))
         else {
-            let outcome = "the dead-letter topic does not exist, so the group keeps the records that it gives up";
+            let outcome = "the dead-letter topic is missing or compacted, so the group keeps its failed records";
             who.refused(format_args!("group {group}"), "errors.deadletterqueue.topic.name", outcome);
             return GivenUp::Kept;
         };
@@ -202,6 +203,7 @@ fn resolution(acknowledged: &Acknowledged, rules: &Rules, given_up: &GivenUp) ->
         (Verdict::Release, _) if !is_exhausted => release(rules.retry_delay_ms()),
         // The pause keeps a consumer from spinning on a record that cannot leave.
         (Verdict::Release | Verdict::Reject, GivenUp::Kept) => release(rules.lock_ms()),
+        (Verdict::Release, _) if acknowledged.range.deliveries > rules.deliveries_max() => release(rules.lock_ms()),
         // The next poll gives the record up.
         (Verdict::Release, _) => release(0),
         (Verdict::Reject, GivenUp::Sent(to)) => Resolution::Reject(Some(to.clone())),

@@ -145,7 +145,7 @@ fn first_offset(partition: &Partition, start: Start) -> Offset {
         Start::First => first,
         Start::FirstIfSmall { bytes_max } if first == Offset(0) && bytes <= bytes_max => first,
         Start::End | Start::FirstIfSmall { .. } => end,
-        Start::At(offset) => offset.clamp(first, end),
+        Start::At(offset) => offset.clamp(first, partition.high.max(first)),
     }
 }
 

@@ -117,12 +117,11 @@ impl LeaseOps<'_> {
                 }
                 results.push(Ok(()));
             };
-            results.push(match self.reject(id, &resolve.group, rejected) {
-                Err(Stall::Cold(..)) if is_unreadable => Err(ReceiptError::Unavailable),
-                Err(stall) => return Err(stall),
-                Ok(false) => Err(ReceiptError::Unavailable),
-                Ok(true) => Ok(()),
-            });
+            let has_left = match self.reject(id, &resolve.group, rejected) {
+                Err(Stall::Cold(..)) if is_unreadable => false,
+                other => other?,
+            };
+            results.push(if has_left || resolve.is_whole { Ok(()) } else { Err(ReceiptError::Unavailable) });
         }
         results.extend(receipts.map(|_| Err(ReceiptError::Stale)));
         Ok(())
