@@ -21,7 +21,8 @@ use std::sync::Arc;
 pub const NAME_BYTES_MAX: usize = 1_024;
 /// The markers and the removals of this many partitions take 1.6 MB, so an `End` fits one frame.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// A coordinator stages at most this size of notes for one transaction, so an `End` fits one frame.
+/// A coordinator stages at most this size of notes for one transaction, including every further note that the
+/// transaction's end can remove. An `End` therefore fits one frame.
 pub const STAGED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A producer id with its epoch.
@@ -47,7 +48,7 @@ pub struct InTransaction {
     pub joins: bool,
 }
 
-/// A request to the namespace's cell. Each request but `List` and `Abort` needs the right to write the name.
+/// A request to the namespace's cell. Each request but `Abort`, `List` and `Purge` needs the right to write the name.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
     /// Creates a writer, or aborts its open transaction and raises its epoch. Answers with the writer's identity,
@@ -67,6 +68,10 @@ pub enum Request {
     Abort(Target),
     /// Describes the writers that the caller may describe, sorted by name.
     List(Selection),
+    /// Aborts and forgets some of the namespace's writers, and lists them. An empty list means that none is left.
+    ///
+    /// The caller needs the right to alter the namespace.
+    Purge,
 }
 
 /// The transaction that an operator aborts.

@@ -17,6 +17,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::error::WriterError;
 use crate::format::v1::fields::Fields;
+use crate::log::transactions::OPEN_BYTES;
 use crate::transaction::{Identity, Marker, Status};
 use bytes::Bytes;
 use model::{NamespaceId, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
@@ -33,7 +34,7 @@ const FRESH: u8 = 3;
 
 /// A writer's rows in half-empty trees, here and among the shard's timers.
 const WRITER_BYTES: usize = 560;
-/// A joined partition's row. The partition's own entry counts on its shard.
+/// A joined partition's row. The payer also pays for the partition's own entry, which counts on that shard.
 const JOINED_BYTES: usize = 96;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -295,7 +296,11 @@ impl Coordinator for Writers {
     }
 
     fn note_bytes(&self, key: &[u8], _value: &[u8]) -> u64 {
-        (if key.first() == Some(&WRITER) { WRITER_BYTES + key.len() } else { JOINED_BYTES }) as u64
+        if key.first() == Some(&WRITER) {
+            return (WRITER_BYTES + key.len()) as u64;
+        }
+        let Some(Key::Joined(producer, _)) = Key::decode(key) else { return 0 };
+        (JOINED_BYTES + OPEN_BYTES + self.names.get(&producer).map_or(0, |name| name.name.len())) as u64
     }
 
     fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {

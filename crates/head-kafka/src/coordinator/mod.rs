@@ -13,7 +13,7 @@
 //! timers    the deadline queue                   subscription  a member's topics
 //! kind      classic, consumer or share           topics        the cell's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
-//! share     the members of share groups
+//! share     the members of share groups          staged        the offsets of open transactions
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -63,7 +63,7 @@ use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use kernel::room::{Bound, Room};
-use kernel::transaction::{Marker, STAGED_BYTES_MAX};
+use kernel::transaction::Marker;
 use kernel::{Catalog, Ctx};
 use kind::Kind;
 use messages::{
@@ -528,9 +528,7 @@ impl Coordinator for Groups {
         self.commit(now, &name, requester, &commit, &mut out);
         let more_bytes = self.staged.stage(producer, &mut out.notes);
         let object = format_args!("group {}", commit.group.as_str());
-        if self.staged.frame_bytes(producer) + more_bytes > STAGED_BYTES_MAX
-            || self.room.check(object, more_bytes as u64 * COPIES).is_err()
-        {
+        if more_bytes.is_none_or(|bytes| self.room.check(object, bytes as u64 * COPIES).is_err()) {
             out.notes.retain(|note| !staged::is_staged(&note.key));
             out.replies.retain(|(holder, of, _)| (*holder, *of) != (ctx.holder, ticket));
             answer(&mut out, requester, &offsets::commit_codes(&commit, |_, _| ErrorCode::InvalidCommitOffsetSize));
@@ -626,8 +624,9 @@ impl Coordinator for Groups {
     }
 
     fn apply(&mut self, note: &Note) {
-        if staged::is_staged(&note.key) {
-            return self.staged.apply(note);
+        if staged::is_staged(&note.key) && self.staged.apply(note) {
+            // An unreadable note of this key ends here.
+            return drop(self.stored.apply(&Note { key: note.key.clone(), value: None }));
         }
         self.asleep.extend(self.stored.apply(note));
     }
@@ -655,6 +654,6 @@ impl Coordinator for Groups {
     }
 
     fn note(&self, key: &Bytes) -> Option<Bytes> {
-        if staged::is_staged(key) { self.staged.note(key) } else { self.stored.note(key) }
+        self.staged.note(key).or_else(|| self.stored.note(key))
     }
 }

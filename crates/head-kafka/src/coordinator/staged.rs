@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! key:   16 u8 | producer id i64 | the key of the offset (`notes.rs`)
-//! value: version i16 | number i64 | the value of the offset, as bytes
+//! value: version i16 | number i64 | rival count i32 | the value of the offset, as bytes
 //! ```
 //! Invariant: of two commits for one partition, the one that the coordinator heard later wins, staged or not.
 
@@ -15,7 +15,7 @@ use super::notes::{self, GroupName, Key};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::coordinator::{Decision, Note, PaidBy};
-use kernel::transaction::Marker;
+use kernel::transaction::{Marker, STAGED_BYTES_MAX};
 use model::{ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ crate::wire::field::messages! {
     StagedNote {
         /// Greater than the numbers of the offsets that were staged for the partition at that time.
         number: i64,
+        /// The other transactions that had staged the partition at that time. A commit removes their offsets too.
+        rival_count: i32,
         offset: Bytes,
     }
 }
@@ -44,6 +46,17 @@ pub struct Staged {
 struct OfProducer {
     keys: BTreeSet<Bytes>,
     frame_bytes: usize,
+}
+
+impl StagedNote {
+    fn bytes(&self, key: &Bytes) -> usize {
+        notes::frame_bytes(key, &notes::encode(self))
+    }
+
+    /// The frame bytes of the note, and of the removals that its commit can cause.
+    fn frame_bytes(&self, key: &Bytes) -> usize {
+        self.bytes(key) + self.rival_count.unsigned_abs() as usize * notes::frame_bytes(key, &Bytes::new())
+    }
 }
 
 fn key_of(producer: ProducerId, offset_key: &[u8]) -> Bytes {
@@ -86,29 +99,30 @@ impl Staged {
         self.by_group.get(name).map_or(0, BTreeMap::len)
     }
 
-    /// The frame bytes of this transaction's notes.
-    pub fn frame_bytes(&self, producer: ProducerId) -> usize {
-        self.by_producer.get(&producer).map_or(0, |staged| staged.frame_bytes)
-    }
-
     fn at(&self, name: &GroupName, place: Place) -> impl Iterator<Item = (ProducerId, &StagedNote)> {
         let range = move || (place, ProducerId(i64::MIN))..=(place, ProducerId(i64::MAX));
         let staged = self.by_group.get(name).into_iter().flat_map(move |group| group.range(range()));
         staged.map(|((_, producer), staged)| (*producer, staged))
     }
 
-    /// Turns the offsets among a commit's notes into staged offsets. Returns the frame bytes of the new ones.
-    pub fn stage(&self, producer: ProducerId, notes: &mut [Note]) -> usize {
-        let mut more_bytes = 0;
+    /// Turns the offsets among a commit's notes into staged offsets. Returns the bytes by which the notes grow, or
+    /// `None` if the transaction's end would not fit one frame.
+    pub fn stage(&self, producer: ProducerId, notes: &mut [Note]) -> Option<usize> {
+        let (mut more_bytes, mut frame_bytes) = (0, self.by_producer.get(&producer).map_or(0, |own| own.frame_bytes));
         for note in notes {
             let Some(((name, place), offset)) = offset_of(&note.key).zip(note.value.clone()) else { continue };
-            let number = self.at(&name, place).map(|(_, staged)| staged.number + 1).max().unwrap_or(0);
-            let (key, value) = (key_of(producer, &note.key), notes::encode(&StagedNote { number, offset }));
-            let before = self.note(&key).map_or(0, |before| notes::frame_bytes(&key, &before));
-            more_bytes += notes::frame_bytes(&key, &value).saturating_sub(before);
-            *note = Note { key, value: Some(value) };
+            let (key, mut staged) = (key_of(producer, &note.key), StagedNote { number: 0, rival_count: 0, offset });
+            let mut before = None;
+            for (of, earlier) in self.at(&name, place) {
+                staged.number = staged.number.max(earlier.number + 1);
+                staged.rival_count += i32::from(of != producer);
+                before = before.or((of == producer).then_some(earlier));
+            }
+            more_bytes += staged.bytes(&key).saturating_sub(before.map_or(0, |before| before.bytes(&key)));
+            frame_bytes += staged.frame_bytes(&key).saturating_sub(before.map_or(0, |before| before.frame_bytes(&key)));
+            *note = Note { key, value: Some(notes::encode(&staged)) };
         }
-        more_bytes
+        (frame_bytes <= STAGED_BYTES_MAX).then_some(more_bytes)
     }
 
     /// Adds the removal of every staged offset that the decision's own commits and deletions supersede.
@@ -162,23 +176,25 @@ impl Staged {
         }
     }
 
-    pub fn apply(&mut self, note: &Note) {
-        let Some((producer, name, place)) = decode_key(&note.key) else { return };
+    /// Returns false if the note is unreadable. Such a note still ends the earlier note of its key.
+    pub fn apply(&mut self, note: &Note) -> bool {
+        let Some((producer, name, place)) = decode_key(&note.key) else { return false };
         // Copy both: a slice could pin a frame of megabytes.
         let key = Bytes::copy_from_slice(&note.key);
-        let staged = note.value.as_ref().and_then(|value| notes::decode(Bytes::copy_from_slice(value)).ok());
-        let size = |staged: &StagedNote| notes::frame_bytes(&key, &notes::encode(staged));
+        let staged: Option<StagedNote> =
+            note.value.as_ref().and_then(|value| notes::decode(Bytes::copy_from_slice(value)).ok());
+        let is_readable = staged.is_some() == note.value.is_some();
         let group = self.by_group.entry(name.clone()).or_default();
         let of_producer = self.by_producer.entry(producer).or_default();
         if let Some(before) = group.remove(&(place, producer)) {
             of_producer.keys.remove(&key);
-            of_producer.frame_bytes -= size(&before);
-            self.bytes -= ROW_BYTES + size(&before);
+            of_producer.frame_bytes -= before.frame_bytes(&key);
+            self.bytes -= ROW_BYTES + before.bytes(&key);
         }
         if let Some(staged) = staged {
             of_producer.keys.insert(key.clone());
-            of_producer.frame_bytes += size(&staged);
-            self.bytes += ROW_BYTES + size(&staged);
+            of_producer.frame_bytes += staged.frame_bytes(&key);
+            self.bytes += ROW_BYTES + staged.bytes(&key);
             group.insert((place, producer), staged);
         }
         if group.is_empty() {
@@ -187,6 +203,7 @@ impl Staged {
         if of_producer.keys.is_empty() {
             self.by_producer.remove(&producer);
         }
+        is_readable
     }
 
     fn keys(&self) -> impl Iterator<Item = &Bytes> {
@@ -197,7 +214,9 @@ impl Staged {
     pub fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let of_topic = |key: &&Bytes| decode_key(key).is_some_and(|(.., (of, _))| of == topic);
         let keys: Vec<Bytes> = self.keys().filter(of_topic).cloned().collect();
-        keys.iter().for_each(|key| self.apply(&Note { key: key.clone(), value: None }));
+        for key in &keys {
+            self.apply(&Note { key: key.clone(), value: None });
+        }
         keys
     }
 
@@ -208,5 +227,27 @@ impl Staged {
 
     pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
         self.keys().for_each(|key| emit(Note { key: key.clone(), value: self.note(key) }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::NamespaceId;
+
+    #[test]
+    fn the_end_of_a_transaction_fits_a_frame_although_it_removes_its_rivals_offsets() {
+        let name = GroupName { namespace: NamespaceId::DEFAULT, group: "g".repeat(4_000).into() };
+        let key = |partition| Key::Offset { name: name.clone(), topic: TopicId([1; 16]), partition }.encode();
+        let mut staged = Staged::default();
+        let refused = (0..20).map(ProducerId).find(|producer| {
+            let mut notes: Vec<_> = (0..200).map(|at| Note { key: key(at), value: Some(Bytes::new()) }).collect();
+            let fits = staged.stage(*producer, &mut notes).is_some();
+            notes.iter().filter(|_| fits).for_each(|note| assert!(staged.apply(note)));
+            let end_bytes: usize = staged.end(*producer, Marker::Commit).notes.iter().map(notes::removal_bytes).sum();
+            assert!(end_bytes <= 2 * STAGED_BYTES_MAX, "{end_bytes}");
+            !fits
+        });
+        assert_eq!(refused, Some(ProducerId(5)));
     }
 }

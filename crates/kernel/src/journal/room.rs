@@ -7,7 +7,7 @@
 //! | kind | stops when the node uses | and when its coordinator uses |
 //! |---|---|---|
 //! | stored messages: retained, half, waiting replies | 3/4 of the budget | 3/8 |
-//! | the partitions' open and aborted transactions | | 1/4 |
+//! | the partitions' aborted transactions | | 1/4 |
 //! | topics, queues, routed topics, bindings | 15/16 | |
 //! | sessions, members, offsets, ledgers, settings | all | 1/2 |
 //!
@@ -85,14 +85,24 @@ impl Journal {
         self.room(payer, held_bytes, self.state.holdings().and_then(|holdings| holdings.tally(which)))
     }
 
-    /// Checks that a partition has memory to remember one more aborted transaction.
+    /// Charges a partition's lists to the user who begins to write a transaction there.
+    pub(crate) fn charge_transactions(&mut self, ctx: &Ctx, id: PartitionId) {
+        ctx.user().into_iter().for_each(|user| self.state.charge_transactions(id, user));
+    }
+
+    /// Checks that a partition and the caller have memory to remember one more aborted transaction.
     ///
-    /// The lists of all partitions may take a quarter of the budget, of which one partition gets a user's share.
+    /// The lists of all partitions may take a quarter of the budget. One partition gets a user's share of that bound.
     pub(crate) fn check_transaction_room(&self, ctx: &Ctx, partition: &Partition) -> Result<(), Full> {
-        let bytes_max = self.config.declared.bytes_max / 4;
-        let bound = Bound { setting: SETTING, bytes_max, used_bytes: self.state.transactions.bytes };
-        let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.counted_bytes);
+        let (payer, tally) = (Payer::of(ctx), &self.state.transactions.tally);
+        let bound =
+            Bound { setting: SETTING, bytes_max: self.config.declared.bytes_max / 4, used_bytes: tally.bytes() };
+        let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.charged_bytes);
         let left = Left::ALL.within(bound, Owned { namespace: None, user: Some(own_bytes) }, Full::Memory);
+        let left = left.within(bound, owned(&payer, [tally].into_iter()), Full::Memory);
+        let quotas = self.quotas(&payer, Measure::DeclaredBytes);
+        let left =
+            quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)));
         let object = format_args!("transactions of topic {}, partition {}", partition.hosted.name, partition.index);
         left.check(&ctx.principal, object, 1)
     }
@@ -182,7 +192,7 @@ impl Journal {
 
     fn all_tallies(&self) -> impl Iterator<Item = &Tally> {
         let holdings = self.state.holdings().into_iter().flat_map(Holdings::tallies);
-        self.tallies().into_iter().chain([&self.state.ledgers.tally]).chain(holdings)
+        self.tallies().into_iter().chain([&self.state.ledgers.tally, &self.state.transactions.tally]).chain(holdings)
     }
 
     fn tallies(&self) -> [&Tally; 3] {

@@ -18,7 +18,9 @@ use std::sync::Arc;
 /// The memory of the lists without their entries, with one node of each tree.
 const LISTS_BYTES: usize = 1_024;
 /// The memory of an open entry beside its name.
-const OPEN_BYTES: usize = 160;
+pub(crate) const OPEN_BYTES: usize = 160;
+/// The memory of an aborted entry in a half-empty list, and in the index.
+const ABORTED_BYTES: usize = 2 * size_of::<Aborted>() + 48;
 
 /// A change of a partition's transactions. The appends of batches and markers make the other changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +59,9 @@ pub struct Transactions {
     firsts: BTreeSet<Offset>,
     name_bytes: usize,
     /// Sorted by marker. Entries before the partition's start wait here until that trim is durable.
-    pub aborted: VecDeque<Aborted>,
+    aborted: VecDeque<Aborted>,
+    /// The first offsets of `aborted`, by producer and marker.
+    aborted_firsts: BTreeMap<(ProducerId, Offset), Offset>,
     /// Ascending, and apart from each other.
     pub owed: VecDeque<Range<Offset>>,
 
@@ -68,6 +72,9 @@ pub struct Transactions {
     pub(crate) uncaptured_from: Option<Offset>,
     /// This partition's part of the shard's count of memory.
     pub(crate) counted_bytes: u64,
+    /// The user who has last begun to write a transaction here, and the bytes that count against that user.
+    pub(crate) user: Option<Arc<str>>,
+    pub(crate) charged_bytes: u64,
 }
 
 impl Transactions {
@@ -76,9 +83,26 @@ impl Transactions {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        let lists = self.aborted.len() * size_of::<Aborted>() + self.owed.len() * size_of::<Range<Offset>>();
+        (LISTS_BYTES + self.open.len() * OPEN_BYTES + self.name_bytes) as u64 + self.lasting_bytes()
+    }
+
+    /// The memory that outlasts a transaction. The writer's cell charges the rest at the join.
+    pub(crate) fn lasting_bytes(&self) -> u64 {
         // A list doubles its capacity as it grows.
-        (LISTS_BYTES + self.open.len() * OPEN_BYTES + self.name_bytes + 2 * lists) as u64
+        (self.aborted.len() * ABORTED_BYTES + 2 * self.owed.len() * size_of::<Range<Offset>>()) as u64
+    }
+
+    /// Sorted by marker.
+    pub fn aborted(&self) -> &VecDeque<Aborted> {
+        &self.aborted
+    }
+
+    /// Adds entries whose markers ascend behind all earlier markers.
+    pub(crate) fn extend_aborted(&mut self, entries: impl IntoIterator<Item = Aborted>) {
+        for aborted in entries {
+            self.aborted_firsts.insert((aborted.producer, aborted.marker), aborted.first);
+            self.aborted.push_back(aborted);
+        }
     }
 
     pub fn open(&self) -> &BTreeMap<ProducerId, Open> {
@@ -139,7 +163,7 @@ impl Transactions {
         if let Some(Open { first: Some(first), .. }) = self.remove_open(producer)
             && marker == Marker::Abort
         {
-            self.aborted.push_back(Aborted { producer, first, marker: offset, stable: self.stable_before(next) });
+            self.extend_aborted([Aborted { producer, first, marker: offset, stable: self.stable_before(next) }]);
             self.uncaptured_from.get_or_insert(offset);
         }
     }
@@ -152,7 +176,9 @@ impl Transactions {
     }
 
     pub(crate) fn forget_aborted_before(&mut self, before: Offset) {
-        self.aborted.drain(..self.aborted_index(before));
+        for aborted in self.aborted.drain(..self.aborted_index(before)) {
+            self.aborted_firsts.remove(&(aborted.producer, aborted.marker));
+        }
         if self.aborted.capacity() > 2 * self.aborted.len() {
             self.aborted.shrink_to_fit();
         }
@@ -174,11 +200,11 @@ impl Transactions {
 
     /// True if the batch belongs to an aborted transaction.
     pub fn is_aborted(&self, header: &Header) -> bool {
+        let (producer, offset) = (header.producer_id, header.base_offset);
+        let next_abort = || self.aborted_firsts.range((producer, offset)..=(producer, Offset(u64::MAX))).next();
         header.transactional()
             && !header.control()
-            && self
-                .aborted_within(header.base_offset..header.next_offset())
-                .any(|aborted| aborted.producer == header.producer_id)
+            && next_abort().is_some_and(|(_, first)| *first < header.next_offset())
     }
 }
 

@@ -57,7 +57,8 @@ impl Keys {
     /// An empty index for a compaction that ends at `until`.
     pub(crate) fn new(of_partition: Option<&Transactions>, until: Offset) -> Keys {
         let mut keys = Keys::default();
-        keys.transactions.aborted.extend(of_partition.into_iter().flat_map(|all| all.aborted_within(Offset(0)..until)));
+        keys.transactions
+            .extend_aborted(of_partition.into_iter().flat_map(|all| all.aborted_within(Offset(0)..until)).copied());
         keys
     }
 
@@ -146,7 +147,7 @@ impl Keys {
     /// A reader that learns of an aborted transaction skips the producer's batches until the marker, so that marker
     /// must outlast its entry.
     fn thin_marker(&mut self, rule: &Rule, header: &Header) -> Thinned {
-        let aborted = self.transactions.aborted.get(self.transactions.aborted_index(header.base_offset));
+        let aborted = self.transactions.aborted().get(self.transactions.aborted_index(header.base_offset));
         let has_entry = aborted.is_some_and(|aborted| aborted.marker == header.base_offset);
         let due_ms = u64::try_from(header.max_timestamp_ms).unwrap_or(0).saturating_add(rule.tombstone_ms);
         if self.kept_producers.remove(&header.producer_id) || has_entry || due_ms > rule.wall_ms {

@@ -120,10 +120,8 @@ impl ProducerOps<'_> {
         {
             decision = append::Decision::Refuse(PublishError::OutOfSequence { expected });
         }
-        if matches!(decision, append::Decision::Append(..))
-            && is_first_of_transaction(partition, publish)
-            && let Err(full) = self.journal.check_transaction_room(ctx, partition)
-        {
+        let begins = matches!(decision, append::Decision::Append(..)) && is_first_of_transaction(partition, publish);
+        if begins && let Err(full) = self.journal.check_transaction_room(ctx, partition) {
             self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
             decision = append::Decision::Refuse(PublishError::Full(full));
         }
@@ -134,6 +132,9 @@ impl ProducerOps<'_> {
                     self.journal.note_refusal(Refusal::Stalled);
                     let error = PublishError::Overloaded { retry_after_ms: STALLED_RETRY_MS };
                     return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+                }
+                if begins {
+                    self.journal.charge_transactions(ctx, publish.partition);
                 }
                 let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
                 let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };

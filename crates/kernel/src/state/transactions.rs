@@ -4,17 +4,22 @@
 //! Owns: the count of memory, and the list of partitions that may have records for their queues.
 //! Must not know: the rules of the lists (`log/transactions.rs`).
 
+use crate::footprint::Tally;
 use crate::format::v1::transactions::TransactionsObject;
 use crate::log::partition::Partition;
 use crate::log::transactions::{Aborted, Change, Transactions};
+use crate::payer::Payer;
 use crate::state::State;
-use model::{Lsn, Offset, PartitionId};
+use model::{Lsn, NamespaceId, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The volatile sums over the transactions of all partitions.
 #[derive(Debug, Default)]
 pub struct TransactionIndex {
     pub bytes: u64,
+    /// The part of `bytes` that outlasts its transactions, by payer. After a start, only the namespaces are known.
+    pub tally: Tally,
     /// The partitions whose owed records may be ready for their queues.
     pub due: BTreeSet<PartitionId>,
     /// Grows whenever a compaction's entries are forgotten. Batches that were read earlier are stale from then on.
@@ -30,10 +35,19 @@ impl TransactionIndex {
         let is_over = transactions.is_empty() && transactions.stable >= partition.next;
         let bytes = if is_over { 0 } else { transactions.bytes() };
         self.bytes = self.bytes + bytes - std::mem::replace(&mut transactions.counted_bytes, bytes);
+        let lasting_bytes = transactions.lasting_bytes();
+        let before_bytes = std::mem::replace(&mut transactions.charged_bytes, lasting_bytes);
+        self.resize(partition.hosted.namespace, transactions, before_bytes, lasting_bytes);
         if is_over {
             partition.transactions = None;
         } else if !transactions.owed.is_empty() {
             self.due.insert(partition.id);
+        }
+    }
+
+    fn resize(&mut self, namespace: NamespaceId, transactions: &Transactions, before_bytes: u64, after_bytes: u64) {
+        if before_bytes != after_bytes {
+            Payer { namespace, user: transactions.user.clone() }.resize(&mut self.tally, before_bytes, after_bytes);
         }
     }
 
@@ -46,7 +60,10 @@ impl TransactionIndex {
     }
 
     pub(super) fn forget(&mut self, partition: &Partition) {
-        self.bytes -= partition.transactions.as_ref().map_or(0, |transactions| transactions.counted_bytes);
+        if let Some(transactions) = &partition.transactions {
+            self.bytes -= transactions.counted_bytes;
+            self.resize(partition.hosted.namespace, transactions, transactions.charged_bytes, 0);
+        }
         self.due.remove(&partition.id);
     }
 
@@ -77,12 +94,22 @@ impl State {
         self.transactions.changed(partition);
     }
 
+    /// Makes this user the payer of a partition's lists.
+    pub(crate) fn charge_transactions(&mut self, id: PartitionId, user: &Arc<str>) {
+        let Some(partition) = self.partitions.get_mut(id) else { return };
+        if let Some(lists) = partition.transactions.as_mut().filter(|lists| lists.user.as_ref() != Some(user)) {
+            self.transactions.resize(partition.hosted.namespace, lists, lists.charged_bytes, 0);
+            lists.user = Some(user.clone());
+            self.transactions.resize(partition.hosted.namespace, lists, 0, lists.charged_bytes);
+        }
+    }
+
     /// Loads a page behind its partition. A page of a deleted partition stays in the checkpoints until the next base.
     pub(super) fn load_aborted(&mut self, id: PartitionId, page: Vec<Aborted>) {
         let from = self.transactions.aborted_from.get(&id);
         let transactions = self.partitions.get_mut(id).and_then(|partition| partition.transactions.as_mut());
         if let Some((transactions, from)) = transactions.zip(from) {
-            transactions.aborted.extend(page.into_iter().filter(|aborted| aborted.marker >= *from));
+            transactions.extend_aborted(page.into_iter().filter(|aborted| aborted.marker >= *from));
         }
     }
 }

@@ -573,6 +573,20 @@ fn a_full_budget_forgets_idle_writers_and_refuses_new_transactions_but_never_an_
 }
 
 #[test]
+fn a_purge_aborts_and_forgets_every_writer() {
+    let mut system = system_with(2, ShardConfig::default(), None);
+    Client::begin(&mut system, "idle", true);
+    Client::begin(&mut system, "open", true).write(&mut system, 1, "x");
+    write_plain(&mut system, 1, "behind");
+    for count in [2, 0] {
+        let reply = ask(&mut system, ShardId::META, Command::Transaction(Box::new(Request::Purge)));
+        assert!(matches!(&reply, Reply::Transaction(Ok(Answer::Listed(rows))) if rows.len() == count), "{reply:?}");
+    }
+    assert_eq!(system.members[0].shard.figures().transactions.writers, 0);
+    assert_eq!(committed(&mut system, 1), ["behind"]);
+}
+
+#[test]
 fn an_idle_writer_expires_and_a_waiting_reader_wakes_at_the_commit() {
     let config = ShardConfig { writer_expiry_ms: 100_000, ..ShardConfig::default() };
     let mut system = system_with(1, config, None);

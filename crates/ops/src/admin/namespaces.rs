@@ -142,6 +142,7 @@ impl Admin {
         registry::remove_grants(self, scope.ctx.namespace).await?;
         close_connections(&scope).await;
         delete_contents(&scope).await?;
+        super::transactions::purge(&scope).await?;
         delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());

@@ -41,7 +41,7 @@ impl Admin {
     pub async fn transactions(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Transaction>> {
         let (scopes, mut selector) = (self.enter_each(namespace)?, Selector::new(query)?);
         for (at, scope) in scopes.iter().enumerate() {
-            for row in list(scope, Selection::Open).await? {
+            for row in list(scope, Request::List(Selection::Open)).await? {
                 selector.offer(Key::within(&scope.name, &row.name), (at, row.clone()));
             }
         }
@@ -52,7 +52,7 @@ impl Admin {
             if own.is_empty() {
                 continue;
             }
-            for described in list(scope, Selection::Named(own.keys().cloned().collect())).await? {
+            for described in list(scope, Request::List(Selection::Named(own.keys().cloned().collect()))).await? {
                 // The transaction may have ended between the two questions.
                 if let Some(row) = own.get_mut(&described.name).filter(|row| row.since_ms == described.since_ms) {
                     row.partitions = described.partitions;
@@ -88,8 +88,14 @@ async fn ask(scope: &Scope, request: Request) -> Result<std::result::Result<Answ
     }
 }
 
-async fn list(scope: &Scope, selection: Selection) -> Result<Vec<WriterRow>> {
-    match ask(scope, Request::List(selection)).await? {
+/// Aborts the namespace's transactions, and forgets its transactional ids.
+pub(super) async fn purge(scope: &Scope) -> Result<()> {
+    while !list(scope, Request::Purge).await?.is_empty() {}
+    Ok(())
+}
+
+async fn list(scope: &Scope, request: Request) -> Result<Vec<WriterRow>> {
+    match ask(scope, request).await? {
         Ok(Answer::Listed(rows)) => Ok(rows),
         Ok(Answer::Done(_)) => Err(AdminError::wrong_reply()),
         Err(TransactionError::TooLarge) => Err(AdminError::invalid("the list of transactions exceeds 32 MiB")),

@@ -92,7 +92,7 @@ impl ShardSalvage {
     pub(super) fn restore_markers(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
         let mut markers = Vec::new();
         for partition in self.state.partitions.iter() {
-            for aborted in partition.transactions.iter().flat_map(|lists| &lists.aborted) {
+            for aborted in partition.transactions.iter().flat_map(|lists| lists.aborted()) {
                 let (id, at) = (partition.id, aborted.marker);
                 let is_lost = at >= partition.start && !covered.missing(id, at, at.plus(1)).is_empty();
                 if is_lost && covered.take(id, at, at.plus(1)) {

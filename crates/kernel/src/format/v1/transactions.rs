@@ -28,7 +28,7 @@ pub struct TransactionsObject {
 
 /// Encodes the lists of a partition that starts at `start`. Returns `None` if the lists hold nothing durable.
 pub(crate) fn encode(transactions: &Transactions, start: Offset) -> Option<Vec<u8>> {
-    let aborted_from = transactions.aborted.get(transactions.aborted_index(start)).map(|aborted| aborted.marker.0);
+    let aborted_from = transactions.aborted().get(transactions.aborted_index(start)).map(|aborted| aborted.marker.0);
     if transactions.open().is_empty() && transactions.owed.is_empty() && aborted_from.is_none() {
         return None;
     }
@@ -71,7 +71,7 @@ pub(crate) fn read(fields: &mut Fields<'_>, next: Offset) -> TransactionsObject 
 pub(crate) fn encode_pages(transactions: &Transactions, start: Offset, changed_from: Offset) -> Vec<(u64, Vec<u8>)> {
     let from = Offset(changed_from.0 / PAGE_OFFSETS * PAGE_OFFSETS).max(start);
     let mut pages: Vec<(u64, Vec<u8>)> = Vec::new();
-    for aborted in transactions.aborted.range(transactions.aborted_index(from)..) {
+    for aborted in transactions.aborted().range(transactions.aborted_index(from)..) {
         let number = aborted.marker.0 / PAGE_OFFSETS;
         let mut out = pages.pop_if(|(last, _)| *last == number).map_or_else(Vec::new, |(_, out)| out);
         out.extend_from_slice(&aborted.producer.0.to_le_bytes());

@@ -31,6 +31,8 @@ const TURN_BYTES_MAX: usize = 256 * 1024;
 const STEP_BYTES: usize = 256;
 /// The copies of this many records share a frame with their entry, unless the records reach thousands of queues.
 const SLICE_RECORDS_MAX: i32 = 1_024;
+/// A compressed batch can hold millions of records, so a turn ends after this many.
+const TURN_RECORDS_MAX: u64 = 128 * 1_024;
 const READS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -47,6 +49,8 @@ pub(super) struct OwedFeeds {
 enum Fed {
     /// This much work is done.
     Bytes(usize),
+    /// A part of the batch is fed, and the partition's next turn goes on.
+    Paused,
     /// The batch has no durable outcome yet.
     Undecided,
 }
@@ -103,6 +107,7 @@ impl QueueOps<'_> {
         let Some(batch) = self.journal.tail().batch(entry).or_else(in_open_frame) else { return 0 };
         match Header::read(&batch).map(|header| self.feed_batch(now, id, &header, &batch)) {
             Some(Fed::Bytes(bytes)) => bytes,
+            Some(Fed::Paused) => TURN_BYTES_MAX,
             Some(Fed::Undecided) | None => 0,
         }
     }
@@ -145,8 +150,9 @@ impl QueueOps<'_> {
                 if !has_room(self.journal) {
                     return self.journal.set_feed_due(id);
                 }
-                if self.feed_batch(now, id, &header, &piece.bytes.slice(pos..pos + header.bytes)) == Fed::Undecided {
-                    return;
+                match self.feed_batch(now, id, &header, &piece.bytes.slice(pos..pos + header.bytes)) {
+                    Fed::Bytes(_) => {}
+                    Fed::Paused | Fed::Undecided => return,
                 }
             }
         }
@@ -186,6 +192,9 @@ impl QueueOps<'_> {
             }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
                 self.feed_slice(now, id, (origin, std::mem::take(&mut slice)), offset);
+                if !has_room(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
+                    return Fed::Paused;
+                }
             }
             if record.fields.len() > BATCH_BYTES_MAX {
                 self.journal.count_partition_drop(id, DropReason::TooLarge, 1);

@@ -145,6 +145,10 @@ impl TransactionOps<'_> {
             Request::Join { name, producer, partitions } => self.join_explicitly(ctx, name, *producer, partitions),
             Request::End { name, producer, marker, bumps } => self.end(ctx, name, *producer, *marker, *bumps),
             Request::Abort(target) => self.abort(ctx, target),
+            Request::Purge => {
+                let (reply, after) = (Reply::Transaction(self.purge(ctx)), self.last_lsn());
+                return self.journal().reply_after(after, ctx.holder, ticket, reply);
+            }
             Request::List(selection) => {
                 let (reply, after) = (Reply::Transaction(self.list(ctx, selection)), self.last_lsn());
                 return self.journal().report_after(after, (ctx, ticket), reply, || Command::Transaction(request));

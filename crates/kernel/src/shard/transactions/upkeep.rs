@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Aborts overdue transactions, forgets idle writers, and describes the writers to operators.
+//! Aborts overdue transactions, forgets idle and purged writers, and describes the writers to operators.
 //!
 //! Owns: the timers. Must not know: the frame of an end (`mod.rs`).
 //!
@@ -9,6 +9,7 @@
 use super::{Live, TransactionOps, Transactions, writers};
 use crate::auth::{Action, Resource};
 use crate::command::Ctx;
+use crate::error::WriterError;
 use crate::figures::TransactionFigures;
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
@@ -125,6 +126,26 @@ impl TransactionOps<'_> {
         self.journal().log(Entry::Note { which: WRITERS, note: Key::Writer(name).note(None) });
     }
 
+    pub(super) fn purge(&mut self, ctx: &Ctx) -> Result<Answer, TransactionError> {
+        if !ctx.may(Resource::Namespace, Action::Alter) {
+            return Err(WriterError::Denied.into());
+        }
+        let names: Vec<_> =
+            self.writers().of(ctx.namespace).take(SLICE_MAX).map(|(name, _)| name.name.clone()).collect();
+        let mut rows = Vec::new();
+        for name in names.into_iter().map(|name| WriterName { namespace: ctx.namespace, name }) {
+            self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
+            if let Some(open) = self.writers().get(&name).filter(|writer| writer.status == Status::Open) {
+                self.conclude(&name, &open, Marker::Abort, true);
+            }
+            if let Some(writer) = self.writers().get(&name) {
+                rows.push(row(&name, &writer));
+                self.forget_writer(name, &writer);
+            }
+        }
+        Ok(Answer::Listed(rows))
+    }
+
     /// Checks the caller's room for a new writer. Without that room, the caller's own longest idle writers give way.
     pub(super) fn make_room_for_writer(&mut self, ctx: &Ctx, name: &WriterName) -> Result<(), TransactionError> {
         let (bytes, payer) = (self.price(&Key::Writer(name.clone()).note(None).key), Payer::of(ctx));
@@ -152,15 +173,14 @@ impl TransactionOps<'_> {
             if !ctx.allows(Resource::Transaction { namespace, name: &name.name }, Action::Describe) {
                 return Ok(());
             }
-            let Writer { producer, timeout_ms, status, since_ms, .. } = *writer;
-            let joined = writers.joined(producer.id).take_while(|_| matches!(selection, Selection::Named(_)));
+            let joined = writers.joined(writer.producer.id).take_while(|_| matches!(selection, Selection::Named(_)));
             let partitions: Vec<_> = joined.map(|(_, joined)| (joined.topic, joined.index)).collect();
             bytes += size_of::<WriterRow>() + name.name.len() + size_of_val(&partitions[..]);
-            let (name, partition_count) = (name.name.clone(), writers.joined_count(producer.id) as u32);
-            let live = self.transactions.live.get(&producer.id).filter(|_| status == Status::Open);
+            let partition_count = writers.joined_count(writer.producer.id) as u32;
+            let live = self.transactions.live.get(&writer.producer.id).filter(|_| writer.status == Status::Open);
             let left_us = live.map_or(u64::MAX, |live| live.deadline_us.saturating_sub(self.now.mono_us));
-            let open_us = (u64::from(timeout_ms) * 1_000).saturating_sub(left_us);
-            rows.push(WriterRow { name, producer, timeout_ms, status, since_ms, open_us, partition_count, partitions });
+            let open_us = (u64::from(writer.timeout_ms) * 1_000).saturating_sub(left_us);
+            rows.push(WriterRow { open_us, partition_count, partitions, ..row(name, writer) });
             if bytes > LIST_BYTES_MAX { Err(TransactionError::TooLarge) } else { Ok(()) }
         };
         match selection {
@@ -179,4 +199,10 @@ impl TransactionOps<'_> {
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Answer::Listed(rows))
     }
+}
+
+/// A writer's row without its open transaction.
+fn row(name: &WriterName, &Writer { producer, timeout_ms, status, since_ms, .. }: &Writer) -> WriterRow {
+    let (name, partitions) = (name.name.clone(), Vec::new());
+    WriterRow { name, producer, timeout_ms, status, since_ms, open_us: 0, partition_count: 0, partitions }
 }

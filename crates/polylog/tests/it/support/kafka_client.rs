@@ -121,15 +121,21 @@ impl Client {
 
     /// Opens a transaction with these records on partition 0, and returns the request that commits the transaction.
     pub fn open_transaction(&mut self, id: &str, topic: &str, values: &[&[u8]]) -> EndTxnRequest {
+        self.try_open_transaction(id, topic, values).unwrap()
+    }
+
+    /// Like `open_transaction`, but returns the error code of the batch on failure.
+    pub fn try_open_transaction(&mut self, id: &str, topic: &str, values: &[&[u8]]) -> Result<EndTxnRequest, i16> {
         let begin = InitProducerIdRequest::default().with_transactional_id(Some(name(id).into()));
         let begun = self.call(4, &begin.with_transaction_timeout_ms(600_000));
         let (producer_id, producer_epoch) = (ProducerId(begun.producer_id.0), ProducerEpoch(begun.producer_epoch));
         let batch = batch::build(&records(values), Numbering { producer_id, producer_epoch, base_sequence: 0 });
         let mut request = produce_request(topic, values).with_transactional_id(Some(name(id).into()));
         request.topic_data[0].partition_data[0].records = Some(batch::transactional(&batch).bytes().clone());
-        assert_eq!(self.call(12, &request).responses[0].partition_responses[0].error_code, 0);
+        let code = self.call(12, &request).responses[0].partition_responses[0].error_code;
         let commit = EndTxnRequest::default().with_transactional_id(name(id).into()).with_committed(true);
-        commit.with_producer_id(begun.producer_id).with_producer_epoch(begun.producer_epoch)
+        let commit = commit.with_producer_id(begun.producer_id).with_producer_epoch(begun.producer_epoch);
+        if code == 0 { Ok(commit) } else { Err(code) }
     }
 
     /// Appends to a given partition.

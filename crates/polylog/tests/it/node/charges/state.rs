@@ -9,8 +9,8 @@ use crate::support::rocketmq_client::RocketMqClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest,
-    TopicName,
+    AddOffsetsToTxnRequest, ConsumerGroupHeartbeatRequest, GroupId, InitProducerIdRequest, JoinGroupRequest,
+    OffsetCommitRequest, ShareGroupHeartbeatRequest, TopicName, TransactionalId,
 };
 use serde_json::json;
 
@@ -34,7 +34,7 @@ const MESSAGES: [Kind; 2] = [
     }),
 ];
 
-const DURABLE: [Kind; 6] = [
+const DURABLE: [Kind; 7] = [
     ("MQTT session", |tenant, name| tenant.connect(&format!("id={name}{} durable", "x".repeat(100)))),
     ("MQTT subscription", |tenant, name| {
         mqtt(&mut tenant.mqtt[0], &format!("subscribe 1 {name}/{}:01", "x".repeat(200)))
@@ -58,6 +58,14 @@ const DURABLE: [Kind; 6] = [
     ("Kafka share offset", |tenant, name| {
         let mut connection = rig::kafka::Connection::open(tenant.node.kafka, LONG).unwrap();
         connection.set_share_start(name, "t", 0).map_err(|error| error.to_string())
+    }),
+    ("Kafka transaction", |tenant, name| {
+        let (mut client, id) = (Client::connect(tenant.node.kafka), TransactionalId(format!("{name:_<1000}").into()));
+        let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
+        let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
+        kafka(begun.error_code)?;
+        let open = AddOffsetsToTxnRequest::default().with_transactional_id(id).with_producer_id(begun.producer_id);
+        kafka(client.call(3, &open.with_producer_epoch(begun.producer_epoch)).error_code)
     }),
 ];
 
@@ -188,6 +196,18 @@ fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
     for kind in DURABLE.into_iter().chain(VOLATILE).filter(is_for_ann) {
         assert_eq!(ann.add(kind), Ok(()), "{}", kind.0);
     }
+}
+
+#[test]
+fn aborted_transactions_count_against_their_user() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    populate(&node);
+    set_quota(&node, ("user", "guest"), "declared_bytes_max", Some(20_000));
+    let mut client = Client::connect(node.kafka);
+    // Each new start of the writer aborts the previous transaction.
+    let abort_count = (0..300).take_while(|_| client.try_open_transaction("w", "t", &[b"x"]).is_ok()).count();
+    assert!((20..200).contains(&abort_count), "{abort_count}");
 }
 
 #[test]
