@@ -817,7 +817,7 @@ fn every_file_is_identified_by_its_magic_bytes() {
 fn inspect_lists_the_lent_slots_of_a_segment() {
     let dir = filled(1);
     let file = dir.0.join("with_slots");
-    std::fs::write(&file, include_bytes!("../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
+    std::fs::write(&file, include_bytes!("../../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
     let shown = inspect::run(&file).unwrap();
     assert_eq!((shown.kind, shown.exit_code()), ("segment", 0), "{}", shown.to_text());
     assert!(shown.to_text().contains("further batches are in WAL slots 7, 40000;"), "{}", shown.to_text());
