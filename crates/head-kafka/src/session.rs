@@ -26,6 +26,7 @@ use contract::login::{self, Question, Verdict};
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
 use contract::view::ClientView;
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
+use kernel::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, PartitionId, ShardId, Ticket};
@@ -68,6 +69,7 @@ pub struct Session {
     charge: Charge,
     throttled_until_us: u64,
     connected_us: u64,
+    unopened: Option<Identity>,
     commands: VecDeque<(ShardId, Ticket, Command, verbs::Sender)>,
     output: VecDeque<Bytes>,
     output_bytes: usize,
@@ -308,6 +310,7 @@ impl Session {
             served: VecDeque::new(),
             arriving: None,
             connected_us: now.mono_us,
+            unopened: None,
             active_us: now.mono_us,
             closing: None,
             linger_until_us: None,
@@ -567,6 +570,7 @@ impl Session {
         let queued = &self.queue[at];
         Cx {
             connected_us: self.connected_us,
+            unopened: &mut self.unopened,
             now,
             catalog,
             settings: &self.settings,

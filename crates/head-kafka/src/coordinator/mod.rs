@@ -626,7 +626,8 @@ impl Coordinator for Groups {
     fn apply(&mut self, note: &Note) {
         if staged::is_staged(&note.key) && self.staged.apply(note) {
             // An unreadable note of this key ends here.
-            return drop(self.stored.apply(&Note { key: note.key.clone(), value: None }));
+            self.stored.apply(&Note { key: note.key.clone(), value: None });
+            return;
         }
         self.asleep.extend(self.stored.apply(note));
     }

@@ -504,6 +504,22 @@ fn a_transactional_batch_needs_a_transactional_id() {
 }
 
 #[test]
+fn a_transaction_whose_partitions_were_refused_can_be_aborted() {
+    use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+    use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, TransactionalId};
+    let (mut client, id) = (clients().next().unwrap(), TransactionalId("w".into()));
+    let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
+    let producer_id = client.call(4, &begin.with_transaction_timeout_ms(60_000)).producer_id;
+    let abort = EndTxnRequest::default().with_transactional_id(id.clone()).with_producer_id(producer_id);
+    assert_eq!(client.call(3, &abort).error_code, 48);
+    let missing = AddPartitionsToTxnTopic::default().with_name(super::client::text("gone").into());
+    let join = AddPartitionsToTxnRequest::default().with_v3_and_below_transactional_id(id);
+    let join = join.with_v3_and_below_producer_id(producer_id);
+    client.call(3, &join.with_v3_and_below_topics(vec![missing.with_partitions(vec![0])]));
+    assert_eq!(client.call(3, &abort).error_code, 0);
+}
+
+#[test]
 fn spilled_and_unspilled_records_read_the_same() {
     for mut client in clients() {
         client.make_topic("t", 2);

@@ -402,6 +402,14 @@ fn a_compacted_topic_takes_no_dead_letters_and_its_poison_record_blocks_nothing(
 }
 
 #[test]
+fn a_group_that_reads_its_dead_letter_topic_writes_no_dead_letter() {
+    let [mut a] = group(1, 1, &[("errors.deadletterqueue.topic.name", "t")]);
+    a.produce(&["0"]);
+    assert_eq!([a.fetch(&[]), a.fetch(&[(0, 0, &[REJECT])]), a.fetch(&[])], ["0-0x1", "", ""]);
+    assert_eq!(a.offsets(), [(0, 1)]);
+}
+
+#[test]
 fn a_reset_of_one_partition_leaves_the_others_at_their_ends() {
     let [mut a] = group(1, 4, &[("share.auto.offset.reset", "latest")]);
     (0..4).for_each(|index| a.client.produce("t", index, &["before"]));

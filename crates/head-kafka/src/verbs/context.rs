@@ -15,6 +15,7 @@ use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, Field, Format, Text, Writer};
 use bytes::Bytes;
 use contract::memory::ClientMemory;
+use kernel::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, transaction};
 use model::random::Random;
 use model::{Now, ShardId, Ticket};
@@ -31,6 +32,8 @@ pub struct Cx<'a> {
     pub client_host: &'a str,
     /// The monotonic time at which the connection was accepted.
     pub connected_us: u64,
+    /// The producer that has begun a transaction whose partitions were refused.
+    pub unopened: &'a mut Option<Identity>,
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,

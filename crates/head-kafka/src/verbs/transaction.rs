@@ -22,6 +22,7 @@ use kernel::transaction::{Answer, Marker, Request, Selection, TransactionError};
 
 /// The first version of these three requests that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
+const NOT_OPEN: TransactionError = TransactionError::Writer(WriterError::NotOpen);
 const CHALLENGED: TransactionError = TransactionError::Writer(WriterError::Challenged);
 
 /// A request that awaits the cell's answer.
@@ -50,11 +51,13 @@ pub fn add_partitions(cx: &mut Cx<'_>, request: AddPartitionsToTxnRequest) -> St
         };
         topics.push(TopicCodes { name: topic.name, partitions: topic.partitions.into_iter().map(code).collect() });
     }
-    if !may_write || partitions.is_empty() || first_code(&topics) != 0 {
+    let producer = map::identity((request.producer_id, request.producer_epoch));
+    let is_refused = !may_write || partitions.is_empty() || first_code(&topics) != 0;
+    *cx.unopened = is_refused.then_some(producer);
+    if is_refused {
         return Started::Done(answer_partitions(cx, topics, ErrorCode::OperationNotAttempted));
     }
-    let (name, producer) = (request.transactional_id.as_str().into(), (request.producer_id, request.producer_epoch));
-    cx.transact(0, Request::Join { name, producer: map::identity(producer), partitions });
+    cx.transact(0, Request::Join { name: request.transactional_id.as_str().into(), producer, partitions });
     Started::Running(Running::AddPartitions(topics))
 }
 
@@ -85,7 +88,15 @@ pub fn end(cx: &mut Cx<'_>, request: &EndTxnRequest) -> Started<Running> {
 impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, result: Result<Answer, TransactionError>) -> Option<Outcome> {
         let connection_age_us = cx.now.mono_us.saturating_sub(cx.connected_us);
+        let unopened = if matches!(self, Running::End(_)) { cx.unopened.take() } else { None };
         match (&*self, result) {
+            // librdkafka must abort such a transaction, and dies of the refusal that Apache Kafka would give.
+            (Running::End(Request::End { producer, marker: Marker::Abort, .. }), Err(NOT_OPEN))
+                if unopened == Some(*producer) =>
+            {
+                let aborted = Answer::Done(*producer);
+                Some(self.answer(cx, Ok(aborted)))
+            }
             (Running::End(end @ Request::End { name, .. }), Err(CHALLENGED)) => {
                 cx.transact(0, Request::List(Selection::Named(vec![name.clone()])));
                 *self = Running::Challenged(end.clone());

@@ -34,7 +34,7 @@ async fn run(task: Task, mut session: Box<ShareSession>, request: ShareAcknowled
         Ok(rules) => rules,
         Err(refusal) => return Box::new(|cx| refuse(cx, refusal)),
     };
-    let given_up = GivenUp::of(&task.catalog(), &task.ctx, &session.group, &rules);
+    let given_up = GivenUp::of(&task.catalog(), &task.ctx, &session, &rules);
     // The response names every partition of the request, even one without acknowledgements.
     let named = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| ((topic.topic_id, partition.partition_index), Ok(())))

@@ -94,24 +94,27 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
 pub enum GivenUp {
     Dropped,
     Sent(DeadLetters),
-    /// The dead-letter topic has been deleted or has become compacted, so the records stay with the group.
+    /// The dead-letter topic is missing, is compacted or is read by the group, so the records stay with the group.
     Kept,
 }
 
 impl GivenUp {
-    pub fn of(catalog: &Catalog, who: &Ctx, group: &Text, rules: &Rules) -> GivenUp {
+    pub fn of(catalog: &Catalog, who: &Ctx, session: &ShareSession, rules: &Rules) -> GivenUp {
+        let group = &session.group;
         if rules.dead_letter_topic.is_empty() {
             return GivenUp::Dropped;
         }
         // Setting the config has needed the right to write to the topic.
         let topic = map::any_topic_named(catalog, who, rules.dead_letter_topic.as_str());
-        let topic = topic.ok().filter(|topic| topic.settings.compaction.is_none());
+        // A group that read its own dead letters would multiply a poison record for ever.
+        let is_read = |id: Uuid| session.partitions.range((id, i32::MIN)..=(id, i32::MAX)).next().is_some();
+        let topic = topic.ok().filter(|topic| topic.settings.compaction.is_none() && !is_read(topic.id.0));
         let name = Bytes::copy_from_slice(group.as_str().as_bytes());
         // One partition keeps a group's dead letters in order.
         let hash = stable_hash(&name) as usize;
         let Some(place) = topic.and_then(|topic| topic.partitions.get(hash.checked_rem(topic.partitions.len())?))
         else {
-            let outcome = "the dead-letter topic is missing or compacted, so the group keeps its failed records";
+            let outcome = "the group keeps its failed records: their topic is missing, compacted or read by the group";
             who.refused(format_args!("group {group}"), "errors.deadletterqueue.topic.name", outcome);
             return GivenUp::Kept;
         };
