@@ -20,6 +20,7 @@ use crate::format::v1::fields::Fields;
 use crate::log::transactions::OPEN_BYTES;
 use crate::transaction::{Identity, Marker, Status};
 use bytes::Bytes;
+use model::planted::{Bug, planted};
 use model::{NamespaceId, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,8 +90,8 @@ impl Writer {
     }
 
     pub(crate) fn ending(&self, producer: Identity, marker: Marker, bumps: bool) -> Result<Ending, WriterError> {
-        let repeats =
-            if self.status == Status::Ended(marker) { Ok(Ending::Repeats) } else { Err(WriterError::NotOpen) };
+        let is_same = self.status == Status::Ended(marker) && !planted(Bug::RepeatedCommitRefused);
+        let repeats = if is_same { Ok(Ending::Repeats) } else { Err(WriterError::NotOpen) };
         if bumps && self.previous == Some((producer, Cause::End)) && matches!(self.status, Status::Ended(_)) {
             return repeats;
         }

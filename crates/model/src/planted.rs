@@ -173,6 +173,44 @@ pub enum Bug {
     WillAfterDisconnect,
     /// A delayed will is published at once.
     WillDelayIgnored,
+    /// The stable offset follows a marker that is not durable yet.
+    StableBeforeDurable,
+    /// A transaction that times out ends in the cell, but stays open on its partitions.
+    TimeoutLeavesNoMarker,
+    /// A restart forgets the timeouts of open transactions.
+    TimeoutLostAtRestart,
+    /// An abort commits the notes that its transaction has staged.
+    StagedNotesOutliveAbort,
+    /// The retry of a successful commit hears that no transaction is open.
+    RepeatedCommitRefused,
+    /// A delayed end from an abandoned connection is not challenged.
+    StrayEndAccepted,
+    /// Delayed notes from an abandoned connection are not challenged.
+    StrayNotesAccepted,
+    /// A committed read from a segment goes on beyond the stable offset.
+    ColdReadPassesStable,
+    /// A marker empties its producer's dedupe window within one epoch.
+    MarkerClearsWindow,
+    /// Compaction lets an aborted record supersede its key.
+    AbortedSupersedes,
+    /// Compaction keeps every transactional batch.
+    TransactionsNeverCompacted,
+    /// The kernel leaves aborted batches in a committed read.
+    AbortedRead,
+    /// A group leases aborted records.
+    AbortedLeased,
+    /// A search returns aborted records.
+    AbortedFound,
+    /// Bound queues get aborted records.
+    AbortedFed,
+    /// Bound queues get a transactional batch at its append.
+    FedAtAppend,
+    /// A plain batch reaches the bound queues before the transaction ahead of that batch.
+    OwedOvertaken,
+    /// Owed records are marked as fed one frame after their copies.
+    OwedFedTwice,
+    /// Retention removes records that the bound queues still lack.
+    OwedExpired,
     /// An owner deletes objects without looking for a later claim.
     DeletedWithoutLook,
     /// A look that was sent before the checkpoint became durable permits the checkpoint's deletes.
@@ -221,7 +259,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 104] = [
+    pub const ALL: [Bug; 123] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -304,6 +342,25 @@ impl Bug {
         Bug::WillLostAtTakeOver,
         Bug::WillAfterDisconnect,
         Bug::WillDelayIgnored,
+        Bug::StableBeforeDurable,
+        Bug::TimeoutLeavesNoMarker,
+        Bug::TimeoutLostAtRestart,
+        Bug::StagedNotesOutliveAbort,
+        Bug::RepeatedCommitRefused,
+        Bug::StrayEndAccepted,
+        Bug::StrayNotesAccepted,
+        Bug::ColdReadPassesStable,
+        Bug::MarkerClearsWindow,
+        Bug::AbortedSupersedes,
+        Bug::TransactionsNeverCompacted,
+        Bug::AbortedRead,
+        Bug::AbortedLeased,
+        Bug::AbortedFound,
+        Bug::AbortedFed,
+        Bug::FedAtAppend,
+        Bug::OwedOvertaken,
+        Bug::OwedFedTwice,
+        Bug::OwedExpired,
         Bug::DeletedWithoutLook,
         Bug::LookedBeforeCheckpoint,
         Bug::FenceCollected,
@@ -347,16 +404,20 @@ impl Bug {
             | Bug::NameUsedAgain
             | Bug::ReleasedWithPutsUnderWay
             | Bug::EvictedBeforeCopied
-            | Bug::CheckpointCopiedBeforeSegments => Some("A1"),
+            | Bug::CheckpointCopiedBeforeSegments
+            | Bug::AbortedSupersedes
+            | Bug::OwedExpired => Some("A1"),
             Bug::DuplicateAfterRestart
             | Bug::DedupeWindowLost
             | Bug::TimeoutTakenForFailure
-            | Bug::DedupeLostInHandOver => Some("A2"),
+            | Bug::DedupeLostInHandOver
+            | Bug::MarkerClearsWindow
+            | Bug::OwedFedTwice => Some("A2"),
             Bug::PackedOutOfOrder => Some("A3"),
             Bug::OffsetReuse => Some("A4"),
             Bug::SequenceGapAccepted | Bug::ColdReadSkips => Some("A5"),
             Bug::AckBeforeDurable | Bug::AckedAcrossGap | Bug::ConflictTakenForTaken => Some("A6"),
-            Bug::ReadBeforeDurable | Bug::RecoveredUnsynced => Some("A7"),
+            Bug::ReadBeforeDurable | Bug::RecoveredUnsynced | Bug::StableBeforeDurable => Some("A7"),
             Bug::TornFrameAccepted | Bug::StaleFrameAccepted => Some("A8"),
             Bug::LostSync | Bug::SyncLeftOut => Some("A9"),
             Bug::RottenBlockServed => Some("A10"),
@@ -373,14 +434,22 @@ impl Bug {
             Bug::HeldRecordsDropped => Some("A27"),
             Bug::DeadLetterTwice => Some("A28"),
             Bug::BindingsLeftOutOfCheckpoint => Some("A33"),
-            Bug::OffsetsLeftOutOfCheckpoint | Bug::FencedCommitAccepted => Some("A29"),
+            Bug::OffsetsLeftOutOfCheckpoint
+            | Bug::FencedCommitAccepted
+            | Bug::StagedNotesOutliveAbort
+            | Bug::StrayNotesAccepted => Some("A29"),
             Bug::AssignmentGivenTwice | Bug::GenerationReused | Bug::ReplacedMemberHeard => Some("A30"),
             Bug::AssignedBeforeRevoked => Some("A30"),
             Bug::UnusedQueueGoneEarly => Some("A31"),
             Bug::SingleActiveIgnored => Some("A32"),
             Bug::DeclaredBeforeDurable => Some("A33"),
-            Bug::KnownOutcomeUnknown | Bug::ValidOffsetOutOfRange => Some("A35"),
-            Bug::WakeLost | Bug::ParkedForgotten | Bug::OwnPutTakenForFence | Bug::PendingPlaceForgotten => Some("A37"),
+            Bug::KnownOutcomeUnknown | Bug::ValidOffsetOutOfRange | Bug::RepeatedCommitRefused => Some("A35"),
+            Bug::WakeLost
+            | Bug::ParkedForgotten
+            | Bug::OwnPutTakenForFence
+            | Bug::PendingPlaceForgotten
+            | Bug::TimeoutLeavesNoMarker
+            | Bug::TimeoutLostAtRestart => Some("A37"),
             Bug::RecoveryReadsAll => Some("A38"),
             Bug::AnnouncedLengthReserved => Some("A39"),
             Bug::LengthUnchecked => Some("A40"),
@@ -421,6 +490,15 @@ impl Bug {
             | Bug::OldConnectionKept
             | Bug::WillLostAtTakeOver
             | Bug::WillAfterDisconnect
+            | Bug::StrayEndAccepted
+            | Bug::ColdReadPassesStable
+            | Bug::TransactionsNeverCompacted
+            | Bug::AbortedRead
+            | Bug::AbortedLeased
+            | Bug::AbortedFound
+            | Bug::AbortedFed
+            | Bug::FedAtAppend
+            | Bug::OwedOvertaken
             | Bug::WillDelayIgnored => None,
         }
     }

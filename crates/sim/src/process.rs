@@ -91,6 +91,17 @@ pub enum Output {
     Lost { holder: HolderId, shard: ShardId },
 }
 
+impl Output {
+    pub fn holder(&self) -> HolderId {
+        let (Output::Reply { holder, .. }
+        | Output::Wake { holder, .. }
+        | Output::Deliver { holder, .. }
+        | Output::Notice { holder, .. }
+        | Output::Lost { holder, .. }) = self;
+        *holder
+    }
+}
+
 /// Why a start failed.
 #[derive(Debug)]
 pub enum StartError {

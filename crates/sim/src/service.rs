@@ -22,6 +22,8 @@ struct Link<S> {
     server: Option<Server<S>>,
     /// The client's bytes are dropped silently.
     half_open: bool,
+    /// The client has released its end, so the link ends with its session.
+    is_forgotten: bool,
 }
 
 struct Server<S> {
@@ -109,6 +111,12 @@ impl<H: Head> Service<H> {
         Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, profiles, late }
     }
 
+    /// Numbers the connections, and so the holders, from `first` on. Several services can then share a broker.
+    #[must_use]
+    pub fn numbered_from(self, first: u64) -> Service<H> {
+        Service { next_link: first, ..self }
+    }
+
     // The client side.
 
     /// Connects a client to a random node. If no node accepts clients, the connection ends after a while.
@@ -127,7 +135,8 @@ impl<H: Head> Service<H> {
         let (flow, input) = (Flow::default(), BytesMut::new());
         let server =
             seat.map(|seat| Server { seat, session, flow, input, input_bytes_max: 0, fresh: true, blocked: false });
-        let mut link = Link { profile, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
+        let (up, down) = (Pipe::default(), Pipe::default());
+        let mut link = Link { profile, up, down, server, half_open: false, is_forgotten: false };
         if seat.is_none() {
             link.down.end(world.clock.us() + REFUSAL_US, profile, &mut self.net);
         }
@@ -187,6 +196,7 @@ impl<H: Head> Service<H> {
         world.clock.note(42, [id, client as u64, 0], format_args!("client {client} lost connection {id}"));
         if let Some(link) = self.links.get_mut(&id) {
             link.down.die();
+            link.is_forgotten = true;
             if link.server.is_none() {
                 self.links.remove(&id);
             }
@@ -264,6 +274,7 @@ impl<H: Head> Service<H> {
         if world.paused() {
             return Ok(false);
         }
+        self.links.retain(|_, link| link.server.is_some() || !link.is_forgotten);
         let mut due = Vec::new();
         for (id, link) in &mut self.links {
             let seat = link.server.as_ref().map(|server| server.seat);

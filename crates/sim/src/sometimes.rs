@@ -99,7 +99,17 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("several confirms at once", AMQP),
     ("publish not confirmed", AMQP),
     ("message delivered again", AMQP),
-    ("transaction committed", AMQP),
+    ("transaction committed", &["amqp", "transactions", "transactions-bucket"]),
+    ("transaction aborted", TRANSACTIONS),
+    ("commit left in doubt", TRANSACTIONS),
+    ("writer vanished", TRANSACTIONS),
+    ("writer resumed", TRANSACTIONS),
+    ("zombie fenced", TRANSACTIONS),
+    ("delayed request arrived", TRANSACTIONS),
+    ("end challenged", TRANSACTIONS),
+    ("position pending", TRANSACTIONS),
+    ("aborted batch dropped by a reader", TRANSACTIONS),
+    ("read held back by an open transaction", TRANSACTIONS),
     ("connection closed for lack of resources", AMQP),
     ("message sent", AMQP),
     ("record redelivered", QUEUES),
@@ -173,6 +183,7 @@ const WIRED: &[&str] = &["kafka", "groups"];
 const KAFKA: &[&str] = &["kafka"];
 const GROUPS: &[&str] = &["groups"];
 const AMQP: &[&str] = &["amqp"];
+const TRANSACTIONS: &[&str] = &["transactions", "transactions-bucket"];
 const ROCKETMQ: &[&str] = &["rocketmq"];
 const MQTT: &[&str] = &["mqtt"];
 const QUEUES: &[&str] = &["queues"];

@@ -17,7 +17,7 @@ use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Verifie
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
-use model::planted::any_planted;
+use model::planted::{Bug, any_planted, planted};
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, StorageError};
 
 use crate::journal::Journal;
@@ -576,7 +576,8 @@ impl Journal {
         }
         let trim = |read: &Read| {
             // No limit at `high`, because a stored batch beyond that offset is damage.
-            let end = Some(read::end_of(found, read.isolation)).filter(|end| *end < high);
+            let end = Some(read::end_of(found, read.isolation))
+                .filter(|end| *end < high && !planted(Bug::ColdReadPassesStable));
             read::trim_to(&checked.pieces, read.from, end.unwrap_or(Offset(u64::MAX)), read.bytes_max as usize)
         };
         // An error truncates the reply. It is reported only if no valid batch precedes it.

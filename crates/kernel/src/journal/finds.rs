@@ -18,6 +18,7 @@ use crate::log::term_search::{Step, TermSearch};
 use crate::reply::Reply;
 use crate::segments::Work;
 use bytes::Bytes;
+use model::planted::{Bug, planted};
 use model::{HolderId, Offset, Ticket};
 
 impl Journal {
@@ -86,7 +87,11 @@ impl Journal {
 
     fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset) {
         let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
-        let pieces = partition.map_or_else(Vec::new, |partition| read::committed(partition, pieces));
+        let pieces = match partition {
+            _ if planted(Bug::AbortedFound) => pieces,
+            Some(partition) => read::committed(partition, pieces),
+            None => Vec::new(),
+        };
         let task = ScanFor::Term { search, pieces, first };
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }

@@ -13,6 +13,7 @@ use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::log::partition::Partition;
 use crate::log::trim::{self, Removal};
+use model::planted::{Bug, planted};
 use model::storage::WalOp;
 use model::time::JumpGuard;
 use model::{Now, PartitionId};
@@ -97,7 +98,7 @@ impl Journal {
             self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             // Retention waits for the bound queues, unless only retention can free the disk.
-            let owed_from = partition.owed_from().filter(|_| !self.is_storage_full());
+            let owed_from = partition.owed_from().filter(|_| !self.is_storage_full() && !planted(Bug::OwedExpired));
             let kept_from = owed_from.map_or(partition.high, |from| from.min(partition.high));
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut pieces);
             // This check repeats a failed read of owed records.

@@ -25,6 +25,7 @@ use crate::log::tail::TailEntry;
 use crate::log::transactions::Transactions;
 use crate::payer::Payer;
 use model::batch::Header;
+use model::planted::{Bug, planted};
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -136,6 +137,9 @@ impl Partition {
 
     /// The offset before which every record is durable, and has a durable outcome.
     pub fn stable(&self) -> Offset {
+        if planted(Bug::StableBeforeDurable) {
+            return self.decided_stable().min(self.high).max(self.visible_start);
+        }
         self.transactions.as_ref().map_or(self.high, |transactions| transactions.stable.max(self.visible_start))
     }
 

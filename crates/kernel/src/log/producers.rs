@@ -155,7 +155,7 @@ pub(crate) fn record(producers: &mut PartitionProducers, header: &Header, append
     }
     if header.control() {
         if let Some(producer) = producers.get_mut(header.producer_id) {
-            if producer.epoch < header.producer_epoch {
+            if producer.epoch < header.producer_epoch || planted(Bug::MarkerClearsWindow) {
                 *producer = Producer { indexed_ms: producer.indexed_ms, ..Producer::new(header.producer_epoch) };
             }
             producer.last_ms = appended_ms;

@@ -121,8 +121,9 @@ pub fn committed(partition: &Partition, pieces: Vec<Bytes>) -> Vec<Bytes> {
     if !has_transactions(&pieces) {
         return pieces;
     }
+    let stays = |header: &Header| partition.is_committed(header) || (planted(Bug::AbortedRead) && !header.control());
     let kept = pieces.iter().flat_map(|piece| {
-        let batches = Walk::of(piece).map_while(Result::ok).filter(|(_, header)| partition.is_committed(header));
+        let batches = Walk::of(piece).map_while(Result::ok).filter(|(_, header)| stays(header));
         batches.map(|(pos, header)| piece.slice(pos..pos + header.bytes))
     });
     kept.collect()

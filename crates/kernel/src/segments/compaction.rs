@@ -77,7 +77,7 @@ impl Keys {
             if header.base_offset >= until || self.full_at.is_some() {
                 return Ok(());
             }
-            if header.control() || self.transactions.is_aborted(&header) {
+            if header.control() || (self.transactions.is_aborted(&header) && !planted(Bug::AbortedSupersedes)) {
                 continue;
             }
             let inner = batch::inflate(&batch, &header).map_err(|_| unreadable(name, pos))?;
@@ -100,7 +100,7 @@ impl Keys {
     /// # Errors
     /// The records are malformed.
     fn thin(&mut self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
-        if header.base_offset >= rule.until {
+        if header.base_offset >= rule.until || (planted(Bug::TransactionsNeverCompacted) && header.transactional()) {
             return Ok((Thinned::Whole, None));
         }
         let is_last_batch = header.next_offset() >= rule.replaced;

@@ -106,6 +106,7 @@ impl CoordinatorOps<'_> {
 
     /// Asks every coordinator for its decision at the end of a transaction. [`Self::log_staged`] must follow.
     pub(super) fn end_staging(&mut self, now: Now, producer: ProducerId, marker: Marker) -> Staged {
+        let marker = if planted(Bug::StagedNotesOutliveAbort) { Marker::Commit } else { marker };
         let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
         let ended = |which| Some((which, self.journal.coordinator(which)?.ended(now, producer, marker)));
         Staged(numbers.into_iter().filter_map(ended).filter(|(_, decision)| !decision.notes.is_empty()).collect())

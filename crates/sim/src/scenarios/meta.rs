@@ -10,6 +10,7 @@ pub fn run(setup: &Setup) -> Outcome {
         super::leases::run,
         super::rocketmq::run,
         super::mqtt::run,
+        super::transactions::run,
         super::amqp::run,
         super::queues::run,
         super::groups::run,

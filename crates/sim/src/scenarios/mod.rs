@@ -22,6 +22,7 @@ pub mod shards;
 pub mod share;
 pub mod streams;
 pub mod tiered;
+pub mod transactions;
 pub mod trouble;
 
 pub use run::{Failure, Outcome, Run, Setup};
@@ -37,6 +38,8 @@ pub const ALL: &[(&str, Run)] = &[
     ("groups", groups::run),
     ("share", share::run),
     ("amqp", amqp::run),
+    ("transactions", transactions::run),
+    ("transactions-bucket", nodes::transactions),
     ("rocketmq", rocketmq::run),
     ("mqtt", mqtt::run),
     ("queues", queues::run),
@@ -114,6 +117,25 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::WillLostAtTakeOver
         | Bug::WillAfterDisconnect
         | Bug::WillDelayIgnored => "mqtt",
+        Bug::StableBeforeDurable
+        | Bug::TimeoutLeavesNoMarker
+        | Bug::TimeoutLostAtRestart
+        | Bug::StagedNotesOutliveAbort
+        | Bug::RepeatedCommitRefused
+        | Bug::StrayEndAccepted
+        | Bug::StrayNotesAccepted
+        | Bug::ColdReadPassesStable
+        | Bug::MarkerClearsWindow
+        | Bug::AbortedSupersedes
+        | Bug::TransactionsNeverCompacted
+        | Bug::AbortedRead
+        | Bug::AbortedLeased
+        | Bug::AbortedFound
+        | Bug::AbortedFed
+        | Bug::FedAtAppend
+        | Bug::OwedOvertaken
+        | Bug::OwedFedTwice
+        | Bug::OwedExpired => "transactions",
         Bug::DeletedWithoutLook
         | Bug::LookedBeforeCheckpoint
         | Bug::FenceCollected

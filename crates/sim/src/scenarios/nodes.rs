@@ -29,6 +29,16 @@ pub fn cluster(setup: &Setup) -> Outcome {
     run_on(Layout::Cluster, &ON_A_CLUSTER, &Setup { shard_count, ..setup.clone() })
 }
 
+/// Transactions run on a cluster in two seeds of four, across owners in the third, and tiered in the fourth.
+pub fn transactions(setup: &Setup) -> Outcome {
+    let shard_count = setup.shard_count + (setup.seed % 3) as u32;
+    match setup.seed % 4 {
+        0 | 1 => run_on(Layout::Cluster, &["transactions"], &Setup { shard_count, ..setup.clone() }),
+        2 => run_on(Layout::Succession, &["transactions"], &Setup { shard_count, ..setup.clone() }),
+        _ => super::transactions::run(&Setup { is_tiered: true, ..setup.clone() }),
+    }
+}
+
 fn run_on(layout: Layout, workloads: &[&str], setup: &Setup) -> Outcome {
     let name = workloads[(setup.seed % workloads.len() as u64) as usize];
     let run: Run = if name == "roaming" { roaming::run } else { named(name).expect("a scenario") };

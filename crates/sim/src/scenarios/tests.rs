@@ -68,6 +68,12 @@ fn amqp_clients_lose_nothing_and_nobody_has_what_another_holds() {
 }
 
 #[test]
+fn transactions_are_all_or_nothing_for_every_reader() {
+    clean("transactions", 1..2, 1);
+    clean("transactions-bucket", 1..2, 1);
+}
+
+#[test]
 fn rocketmq_keeps_leases_order_timers_and_transactions_over_both_protocols() {
     clean("rocketmq", 1..3, 2);
 }

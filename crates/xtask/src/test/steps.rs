@@ -170,6 +170,8 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" | "share" => [40, 40],
         "tiered" => [60, 60],
+        "transactions" => [16, 8],
+        "transactions-bucket" => [8, 4],
         "bucket" => [1000, 200],
         "cluster" => [1000, 50],
         "meta" | "overload" | "cut" => [30, 30],

@@ -16,6 +16,7 @@ use crate::record_meta;
 use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Records};
 use model::compression::Compression;
+use model::planted::{Bug, planted};
 use model::{Offset, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -226,6 +227,7 @@ impl<'a> Reader<'a> {
         if let Content::Stored(header, _) | Content::Inflated(header, ..) = &span.content
             && !self.reads_uncommitted
             && self.source.transactions.is_some_and(|transactions| transactions.is_aborted(header))
+            && !planted(Bug::AbortedLeased)
         {
             return Ok(Span { end: span.end, content: Content::Nothing });
         }

@@ -23,6 +23,7 @@ use crate::shard::queues::{QueueOps, Queues};
 use bytes::Bytes;
 use model::batch::{self, Builder, Header, Records};
 use model::limits::BATCH_BYTES_MAX;
+use model::planted::{Bug, planted};
 use model::{Now, Offset, PartitionId};
 use std::collections::BTreeSet;
 
@@ -71,7 +72,11 @@ impl QueueOps<'_> {
     pub(super) fn is_owed(&self, publish: &Publish) -> bool {
         let state = self.journal.state();
         let owes = || state.partitions.get(publish.partition).is_some_and(|found| found.owed_from().is_some());
-        state.transactions.bytes > 0 && publish.feeds_queues && (publish.batch.header().transactional() || owes())
+        let is_held = || match publish.batch.header().transactional() {
+            true => !planted(Bug::FedAtAppend),
+            false => owes() && !planted(Bug::OwedOvertaken),
+        };
+        state.transactions.bytes > 0 && publish.feeds_queues && is_held()
     }
 
     /// Gives the partitions that owe records their turns, at the end of a drain.
@@ -174,7 +179,7 @@ impl QueueOps<'_> {
         if header.transactional() && !header.control() && end > partition.stable() {
             return Fed::Undecided;
         }
-        let is_committed = partition.is_committed(header);
+        let is_committed = partition.is_committed(header) || (planted(Bug::AbortedFed) && !header.control());
         let Some(Ok(inner)) = is_committed.then(|| batch::inflate(stored, header)) else {
             let count = if is_committed { header.record_count.max(0) as u64 } else { 0 };
             self.journal.count_partition_drop(id, DropReason::Unreadable, count);
@@ -213,6 +218,11 @@ impl QueueOps<'_> {
         }
         let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
         let batch = records.finish(origin.numbering());
+        if planted(Bug::OwedFedTwice) {
+            self.feed_stored(now, id, (origin, &batch), 0, |_| {});
+            self.journal.close_frame();
+            return self.log_fed(id, before);
+        }
         self.feed_stored(now, id, (origin, &batch), entry_bytes(16), |journal| {
             journal.log(fed);
         });

@@ -38,6 +38,7 @@ use crate::transaction::{
 use crate::writers::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
+use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -442,7 +443,8 @@ impl TransactionOps<'_> {
         }
         let (live, holder) = (self.live(producer), Some(ctx.holder));
         let is_expected = std::mem::replace(&mut live.stager, holder) == holder || live.ender == holder;
-        if is_expected || live.is_first_transaction { Ok(()) } else { Err(WriterError::Challenged.into()) }
+        let may_be_stray = !live.is_first_transaction && !planted(Bug::StrayNotesAccepted);
+        if is_expected || !may_be_stray { Ok(()) } else { Err(WriterError::Challenged.into()) }
     }
 
     fn end(
@@ -459,7 +461,8 @@ impl TransactionOps<'_> {
             return Ok(Done { producer: writer.producer, awaits: Vec::new() });
         }
         let live = self.live(producer);
-        if !bumps && !live.is_first_transaction && live.ender.replace(ctx.holder) != Some(ctx.holder) {
+        let may_be_stray = !bumps && !live.is_first_transaction && !planted(Bug::StrayEndAccepted);
+        if may_be_stray && live.ender.replace(ctx.holder) != Some(ctx.holder) {
             return Err(WriterError::Challenged.into());
         }
         self.check_log_room(self.coordinators.journal.has_room_for_consumers())?;
@@ -520,7 +523,10 @@ impl TransactionOps<'_> {
         self.journal().begin_group(own_bytes + staged.frame_bytes());
         self.log_writer(name, next);
         self.journal().log_group(joined.iter().map(|(partition, _)| removal(*partition)).collect());
-        self.take_step(marked, joined.into_iter(), &step);
+        let is_overdue = |live: &Live| live.deadline_us <= now.mono_us;
+        if !(planted(Bug::TimeoutLeavesNoMarker) && self.transactions.live.get(&id).is_some_and(is_overdue)) {
+            self.take_step(marked, joined.into_iter(), &step);
+        }
         self.coordinators.log_staged(now, staged);
         self.journal().end_group();
 

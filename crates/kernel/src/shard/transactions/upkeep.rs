@@ -17,6 +17,7 @@ use crate::payer::Payer;
 use crate::refusal::Requester;
 use crate::transaction::{Answer, Marker, Selection, Status, TransactionError, WriterRow};
 use crate::writers::{Key, WRITERS, Writer, WriterName};
+use model::planted::{Bug, planted};
 use model::{Now, ProducerId};
 
 const SLICE_MAX: usize = 256;
@@ -33,7 +34,9 @@ impl Transactions {
         let (writers, mut transactions) = (writers(journal), Transactions::default());
         for (_, writer) in writers.open().iter().filter_map(|(_, producer)| writers.with_id(*producer)) {
             let left_ms = u64::from(writer.timeout_ms).saturating_sub(now.wall_ms.saturating_sub(writer.since_ms));
-            transactions.set_deadline(writer.producer.id, now.mono_us_after_ms(left_ms));
+            if !planted(Bug::TimeoutLostAtRestart) {
+                transactions.set_deadline(writer.producer.id, now.mono_us_after_ms(left_ms));
+            }
         }
         transactions
     }

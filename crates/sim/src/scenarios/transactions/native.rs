@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A stream processor's side of transactions: the kernel's commands alone, and a coordinator for its positions.
+//!
+//! Must not know: any head, or the order of a transaction's requests.
+
+use super::direct::{Heard, Submission};
+use super::port::{Answer, Identity, Page, Port, Position, Request};
+use super::scene::{Scene, Stray};
+use crate::checker::transactions::Marks;
+use bytes::Bytes;
+use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
+use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::error::{CoordinatorError, LocateError, PublishError, ReadError, WriterError};
+use kernel::transaction::{self, InTransaction, Marker, TransactionError};
+use kernel::{Command, Ctx, Reply};
+use model::{HolderId, Now, Offset, ProducerEpoch, ProducerId, ShardId, Ticket};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const POSITIONS: u8 = 126;
+/// The answer to a question about a position that a transaction has staged.
+const PENDING: &[u8] = b"?";
+
+/// Every write joins by itself, and every end raises the epoch.
+#[derive(Default)]
+pub struct NativePort {
+    holder: Option<HolderId>,
+}
+
+fn writer_name(name: usize) -> Arc<str> {
+    format!("processor-{name}").into()
+}
+
+fn in_transaction(name: usize) -> Box<InTransaction> {
+    Box::new(InTransaction { name: writer_name(name), joins: true })
+}
+
+fn producer_of(identity: Identity) -> transaction::Identity {
+    transaction::Identity { id: ProducerId(identity.producer), epoch: ProducerEpoch(identity.epoch) }
+}
+
+fn submissions(scene: &Scene, request: &Request) -> Vec<Submission> {
+    let to_cell = |command| vec![(ShardId::META, command)];
+    let decide = |request| to_cell(Command::Transaction(Box::new(request)));
+    let isolation = Isolation::Committed;
+    match *request {
+        Request::Begin { name, timeout_ms, seen } => {
+            decide(transaction::Request::Begin { name: writer_name(name), timeout_ms, seen: seen.map(producer_of) })
+        }
+        Request::Join { .. } | Request::JoinGroup { .. } => unreachable!("only the old Kafka protocol joins"),
+        Request::Publish { writer, partition, ref batches } => {
+            let place = scene.places[partition as usize];
+            let publishes = batches.iter().map(|outgoing| Publish {
+                partition: place.partition,
+                leader_epoch: None,
+                batch: outgoing.batch.clone(),
+                has_keys: true,
+                origin: Origin::VERBATIM,
+                feeds_queues: true,
+                writer: writer.map(|(name, _)| in_transaction(name)),
+            });
+            publishes.map(|publish| (place.shard, Command::Publish(publish))).collect()
+        }
+        Request::Stage { name, writer, position: Position { offset, staged_by } } => {
+            let input = [&[name as u8][..], &offset.to_le_bytes(), &staged_by.to_le_bytes()].concat().into();
+            let (transaction, producer) = (in_transaction(name), producer_of(writer));
+            to_cell(Command::CoordinatorIn { transaction, producer, which: POSITIONS, input })
+        }
+        Request::End { name, writer, commits } => {
+            let (name, marker) = (writer_name(name), if commits { Marker::Commit } else { Marker::Abort });
+            decide(transaction::Request::End { name, producer: producer_of(writer), marker, bumps: true })
+        }
+        Request::Recall { name } => to_cell(Command::Coordinator { which: POSITIONS, input: vec![name as u8].into() }),
+        Request::Read { partition, from, bytes_max, .. } => {
+            let (place, from) = (scene.places[partition as usize], Offset(from));
+            let read = Read { partition: place.partition, from, bytes_max, isolation, leader_epoch: None, watch: None };
+            vec![(place.shard, Command::Read(read))]
+        }
+        Request::Start { partition } => {
+            let place = scene.places[partition as usize];
+            let locate = Locate { partition: place.partition, by: LocateBy::Start, isolation, leader_epoch: None };
+            vec![(place.shard, Command::Locate(locate))]
+        }
+    }
+}
+
+fn interpret(request: &Request, reply: Reply) -> Result<Answer, String> {
+    use {CoordinatorError as Staging, PublishError as Publishing, TransactionError as Deciding};
+    Ok(match (reply, request) {
+        (Reply::Transaction(Ok(transaction::Answer::Done(producer))), _) => {
+            Answer::Granted(Identity { producer: producer.id.0, epoch: producer.epoch.0 })
+        }
+        (Reply::Published(Ok(published)), _) => Answer::Stored(vec![published.base_offset.0]),
+        (Reply::Coordinated(Ok(_)), Request::Stage { .. }) => Answer::Done,
+        (Reply::Coordinated(Ok(answer)), _) if answer == PENDING => Answer::Retry,
+        (Reply::Coordinated(Ok(answer)), _) => Answer::Position(match answer.as_chunks().0 {
+            [offset, by] => Some(Position { offset: u64::from_le_bytes(*offset), staged_by: u64::from_le_bytes(*by) }),
+            _ => None,
+        }),
+        (Reply::Read(Ok(read)), &Request::Read { from, .. }) => {
+            let marks = Some(Marks { start: read.start.0, stable: read.stable.0, high: read.high.0 });
+            Answer::Page(Page { next: read.next.0, marks, ..Page::of(read.pieces.concat().into(), from, |_, _| true)? })
+        }
+        (Reply::Read(Err(ReadError::OutOfRange { .. })), _) => Answer::OutOfRange,
+        (Reply::Located(Ok(located)), _) => Answer::Start(located.offset.unwrap_or_default().0),
+        (
+            Reply::Transaction(Err(Deciding::Writer(WriterError::Fenced)))
+            | Reply::Coordinated(Err(Staging::Writer(WriterError::Fenced)))
+            | Reply::Published(Err(Publishing::ProducerFenced)),
+            _,
+        ) => Answer::Fenced,
+        (Reply::Transaction(Err(Deciding::Writer(WriterError::NotOpen))), _) => Answer::InvalidState,
+        (
+            Reply::Transaction(Err(Deciding::Unconfirmed | Deciding::Overloaded | Deciding::StorageFull))
+            | Reply::Transaction(Err(Deciding::LogFailed | Deciding::NotOwner))
+            | Reply::Coordinated(Err(Staging::Overloaded { .. } | Staging::StorageFull))
+            | Reply::Coordinated(Err(Staging::LogFailed | Staging::NotOwner))
+            | Reply::Published(Err(Publishing::Overloaded { .. } | Publishing::StorageFull))
+            | Reply::Published(Err(Publishing::LogFailed | Publishing::NotOwner))
+            | Reply::Read(Err(ReadError::Storage | ReadError::NotOwner))
+            | Reply::Located(Err(LocateError::Storage | LocateError::NotOwner)),
+            _,
+        ) => Answer::Retry,
+        (reply, _) => return Err(format!("a correct command got {reply:?}: {request:?}")),
+    })
+}
+
+impl NativePort {
+    fn holder(&mut self, scene: &mut Scene) -> HolderId {
+        *self.holder.get_or_insert_with(|| {
+            let seat = scene.any_seat();
+            scene.direct.open(seat)
+        })
+    }
+}
+
+impl Port for NativePort {
+    fn send(&mut self, scene: &mut Scene, request: &Request) {
+        let (holder, submissions) = (self.holder(scene), submissions(scene, request));
+        scene.direct.send(holder, submissions);
+    }
+
+    fn withhold(&mut self, scene: &mut Scene, request: &Request) -> Stray {
+        let holder = self.holder(scene);
+        self.holder = None;
+        Stray::Direct { holder, submissions: submissions(scene, request) }
+    }
+
+    fn poll(&mut self, scene: &mut Scene, request: &Request) -> Result<Option<Answer>, String> {
+        let replies = match self.holder.map_or(Heard::Nothing, |holder| scene.direct.hear(holder)) {
+            Heard::Nothing => return Ok(None),
+            Heard::Lost => return Ok(Some(Answer::Lost)),
+            Heard::Replies(replies) => replies,
+        };
+        // The first refusal explains the later ones, which may well be out of sequence.
+        let stored_count = replies.iter().take_while(|reply| matches!(reply, Reply::Published(Ok(_)))).count();
+        let answers = replies.into_iter().take(stored_count + 1).map(|reply| interpret(request, reply));
+        Ok(Answer::of_batches(answers.collect::<Result<_, _>>()?))
+    }
+
+    fn hang_up(&mut self, scene: &mut Scene) {
+        self.holder.take().into_iter().for_each(|holder| scene.direct.close(holder));
+    }
+}
+
+/// One position for each name. A question is the name's byte, and a staged input is that byte and the position.
+///
+/// ```text
+/// note key            value
+/// name u8             position
+/// producer id i64     name u8 | position
+/// ```
+#[derive(Default)]
+pub struct Positions {
+    notes: BTreeMap<Bytes, Bytes>,
+}
+
+fn staging_key(producer: ProducerId) -> Bytes {
+    producer.0.to_be_bytes().to_vec().into()
+}
+
+impl Coordinator for Positions {
+    fn which(&self) -> u8 {
+        POSITIONS
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        input.len() == 1
+    }
+
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, name: &Bytes) -> Decision {
+        let is_pending = self.notes.iter().any(|(key, staged)| key.len() > 1 && staged.starts_with(name));
+        let answer = if is_pending { PENDING.into() } else { self.note(name).unwrap_or_default() };
+        Decision { replies: vec![(ctx.holder, ticket, answer)], ..Decision::default() }
+    }
+
+    fn stage(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, producer: ProducerId, input: &Bytes) -> Decision {
+        let notes = vec![Note { key: staging_key(producer), value: Some(input.clone()) }];
+        Decision { notes, replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    fn ended(&mut self, _now: Now, producer: ProducerId, marker: Marker) -> Decision {
+        let key = staging_key(producer);
+        let Some(staged) = self.note(&key) else { return Decision::default() };
+        let mut notes = vec![Note { key, value: None }];
+        if marker == Marker::Commit {
+            notes.push(Note { key: staged.slice(..1), value: Some(staged.slice(1..)) });
+        }
+        Decision { notes, ..Decision::default() }
+    }
+
+    fn apply(&mut self, note: &Note) {
+        match &note.value {
+            Some(value) => self.notes.insert(note.key.clone(), value.clone()),
+            None => self.notes.remove(&note.key),
+        };
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.notes.iter().for_each(|(key, value)| emit(Note { key: key.clone(), value: Some(value.clone()) }));
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.notes.get(key).cloned()
+    }
+}
