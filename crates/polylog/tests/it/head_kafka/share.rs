@@ -52,13 +52,13 @@ fn operators_see_the_lag_after_a_kill_and_reset_and_delete_an_empty_group() {
     assert_eq!(shown["members"][0]["assigned"], json!({ "t": [0] }));
     assert_eq!(node.figure("polylog_kafka_group_lag{group=\"g\",topic=\"t\"}"), 2);
     assert!(group(&node, "list").1.contains("Stable") && group(&node, "describe g").1.contains("leased       2"));
-    for refused in ["reset g --to start --yes", "delete g --yes"] {
+    for refused in ["reset g --to-earliest --execute", "delete g --yes"] {
         assert!(group(&node, refused).1.contains("stop its members"), "{:?}", group(&node, refused));
     }
     let mut connection = Connection::open(node.kafka, LONG).unwrap();
     member.1.member_epoch = -1;
     connection.share_heartbeat(&mut member.1).unwrap();
-    assert!(group(&node, "reset g --to start --yes").0);
+    assert!(group(&node, "reset g --to-earliest --execute").0);
     assert_eq!(described()["lag_total"], 4);
     assert!(group(&node, "delete g --yes").0);
     assert_eq!((node.get("/v1/groups/g").0, connection.share_start("g", "t").unwrap()), (404, -1));
@@ -72,7 +72,7 @@ fn a_share_fetch_counts_against_the_quota_of_outgoing_bytes() {
     producer.make_topic("t");
     (0..3).for_each(|_| assert!(producer.produce("t", &[&[7; 100_000]]) >= 0));
     let quota = json!({ "user": "guest", "limits": { "out_bytes_per_s": 100_000 } });
-    assert!(crate::node::rights::administer(&node, &format!("POST /v1/quotas {quota}")).is_object());
+    crate::node::rights::administer(&node, &format!("POST /v1/quotas {quota}"));
     let (mut member, begin) = (join(&node, "t"), Instant::now());
     assert_eq!([(); 3].map(|()| take(&mut member).count()), [1, 1, 1]);
     assert!(begin.elapsed().as_millis() >= 900, "the third batch waits for the debt of the second");

@@ -34,7 +34,7 @@ const MESSAGES: [Kind; 2] = [
     }),
 ];
 
-const DURABLE: [Kind; 7] = [
+const DURABLE: [Kind; 5] = [
     ("MQTT session", |tenant, name| tenant.connect(&format!("id={name}{} durable", "x".repeat(100)))),
     ("MQTT subscription", |tenant, name| {
         mqtt(&mut tenant.mqtt[0], &format!("subscribe 1 {name}/{}:01", "x".repeat(200)))
@@ -49,6 +49,18 @@ const DURABLE: [Kind; 7] = [
         let request = request.with_topics(vec![topic.with_partitions(vec![partition])]);
         kafka(Client::connect(tenant.node.kafka).call(8, &request).topics[0].partitions[0].error_code)
     }),
+    ("Kafka transaction", |tenant, name| {
+        let (mut client, id) = (Client::connect(tenant.node.kafka), TransactionalId(format!("{name:_<1000}").into()));
+        let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
+        let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
+        kafka(begun.error_code)?;
+        let open = AddOffsetsToTxnRequest::default().with_transactional_id(id).with_producer_id(begun.producer_id);
+        kafka(client.call(3, &open.with_producer_epoch(begun.producer_epoch)).error_code)
+    }),
+];
+
+/// A start frees the charge of the second kind, which is a ledger.
+const SHARE: [Kind; 2] = [
     ("Kafka share member", |tenant, name| {
         let topics = (0..10).map(|number| TopicName(format!("{number:0200}").into())).collect();
         let request = ShareGroupHeartbeatRequest::default().with_group_id(GroupId(name.to_owned().into()));
@@ -58,14 +70,6 @@ const DURABLE: [Kind; 7] = [
     ("Kafka share offset", |tenant, name| {
         let mut connection = rig::kafka::Connection::open(tenant.node.kafka, LONG).unwrap();
         connection.set_share_start(name, "t", 0).map_err(|error| error.to_string())
-    }),
-    ("Kafka transaction", |tenant, name| {
-        let (mut client, id) = (Client::connect(tenant.node.kafka), TransactionalId(format!("{name:_<1000}").into()));
-        let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
-        let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
-        kafka(begun.error_code)?;
-        let open = AddOffsetsToTxnRequest::default().with_transactional_id(id).with_producer_id(begun.producer_id);
-        kafka(client.call(3, &open.with_producer_epoch(begun.producer_epoch)).error_code)
     }),
 ];
 
@@ -156,7 +160,7 @@ fn every_kind_of_state_counts_against_its_user_even_after_a_restart() {
             assert!(!is_for_ann(kind) || ann.add(*kind).is_ok(), "{}", kind.0);
         }
     };
-    fill_each(&node, 0, &[&MESSAGES[..], &DURABLE].concat());
+    fill_each(&node, 0, &[&MESSAGES[..], &SHARE[..1], &DURABLE].concat());
     assert!(!node.get("/v1/topics").1.contains("%DLQ%"), "no group has a dead letter");
     // The first start replays the log, and the second start loads a checkpoint.
     for count in [1000, 2000] {
@@ -171,7 +175,7 @@ fn every_kind_of_state_counts_against_its_user_even_after_a_restart() {
         // The last refusal left room for less than one offset, and the start has freed the ledgers' part.
         assert!((0..5).any(|_| guest.add(DURABLE[3]).is_err()));
     }
-    fill_each(&node, 3000, &VOLATILE);
+    fill_each(&node, 3000, &[&VOLATILE[..], &SHARE[1..]].concat());
 
     set_quota(&node, ("user", "guest"), "declared_bytes_max", Some(0));
     let mut guest = Tenant::new(&node, "guest", 4000);
@@ -187,7 +191,7 @@ fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
     let (mut guest, mut ann) = (Tenant::new(&node, "guest", 0), Tenant::new(&node, "ann", 0));
     MESSAGES.into_iter().for_each(|kind| guest.fill(kind, 60));
     MESSAGES.into_iter().for_each(|kind| assert_eq!(ann.add(kind), Ok(()), "{}", kind.0));
-    for kind in DURABLE.into_iter().chain(VOLATILE) {
+    for kind in DURABLE.into_iter().chain(SHARE).chain(VOLATILE) {
         assert_eq!(guest.add(kind), Ok(()), "stored messages took the room of: {}", kind.0);
     }
     for kind in [VOLATILE[0], VOLATILE[1], DURABLE[3], DURABLE[0]] {
