@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The transactions of one partition: which are open, which were aborted, and which records the bound queues still lack.
+//! The transactions of one partition: which are open, which were aborted, and which records the bound queues lack.
 //!
 //! Owns: these three lists, the stable offset, and the test for an aborted batch.
 //! Must not know: writers' timeouts, other partitions, or who decides an outcome.

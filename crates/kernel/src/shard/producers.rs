@@ -175,7 +175,8 @@ impl ProducerOps<'_> {
         match decision {
             Some(
                 Append(..)
-                | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown | PublishError::NotInTransaction),
+                | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown)
+                | Refuse(PublishError::NotInTransaction),
             ) => {
                 self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(PublishError::NotStored)));
             }

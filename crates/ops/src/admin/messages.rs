@@ -374,7 +374,7 @@ impl Admin {
         charge.try_resize(bytes)
     }
 
-    /// Reads up to `limit` committed records from `offset`, or else from the partition's start. Reading changes nothing.
+    /// Reads up to `limit` committed records from `offset`, or else from the partition's start, and changes nothing.
     pub async fn records(
         &self,
         namespace: &str,

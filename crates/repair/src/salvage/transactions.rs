@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Gives every transaction of damaged shards an outcome, so that no aborted record shows and no partition stays blocked.
+//! Gives every transaction of damaged shards an outcome, so no aborted record shows and no partition stays blocked.
 //!
 //! Owns: the markers that salvage adds. Must not know: where the batches come from.
 //!
