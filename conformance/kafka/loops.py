@@ -130,6 +130,7 @@ def held_back(megabytes, broker, wire, stack):
         writer.write(topic, EVERY, b"%d transactional" % number, key=b"key")
         for _ in range(0 if commits else megabytes):
             writer.write(topic, [EVERY[-1]], big, key=b"key")
+            equal(counts(readers), before, "while open")
         for partition in EVERY:
             wire.produce(topic, batch([Record(b"key", b"%d plain" % number)]), partition)
         end = time.monotonic() + SILENCE_S

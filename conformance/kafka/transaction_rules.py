@@ -281,6 +281,9 @@ def every_request_in_every_state_refuses_wrong_ids_and_epochs(place):
                 is_unchecked = when == "open" and request.startswith("Produce" if place.is_polylog else ("Produce", "TxnOffsetCommit"))
                 if impostor == "an unknown name" and (request == "InitProducerId" or is_unchecked):
                     continue
+                # After such a batch, Apache Kafka refuses the true writer's next sequence.
+                if impostor.endswith("sequence 0") and not place.is_polylog:
+                    continue
                 # Apache Kafka aborts the open transaction before checking the epoch.
                 if (when, request) == ("open", "InitProducerId") and not place.is_polylog:
                     continue
@@ -289,7 +292,7 @@ def every_request_in_every_state_refuses_wrong_ids_and_epochs(place):
                 equal(state(), before, f"{when}: the state after {request} with {impostor}")
 
     wrong, other = [], place.writer(".other")
-    writer = [place.writer() for _ in range(4)][-1]
+    writer = [place.writer(timeout_ms=600_000) for _ in range(4)][-1]
     attack("fresh")
     for commits in (True, False):
         writer.write(place.name, EVERY, b"%d" % commits)
