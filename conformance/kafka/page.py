@@ -4,6 +4,7 @@
 import json
 import os
 import sys
+import textwrap
 
 from changed_settings import CHANGED
 from settings_table import print_changed
@@ -41,6 +42,7 @@ PROGRAMS = {
     "loops": "Transactions as the other protocols see them, and consume-transform-produce loops",
     "exactly-once": "Unmodified programs with transactions. Each writing program is killed in a transaction, and so is Polylog",
 }
+COLUMNS_MAX = 120
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 
 
@@ -98,7 +100,7 @@ class Page:
         print()
         self.table(names, [(f"cross_read {name}", name) for name in names])
         for program, version in self.programs.items():
-            print(f"{PROGRAMS.get(program, program)} ({version}):")
+            print(textwrap.fill(f"{PROGRAMS.get(program, program)} ({version}):", COLUMNS_MAX))
             print()
             print("| | Polylog / Apache Kafka |")
             print("|---|---|")
@@ -114,7 +116,7 @@ class Page:
                 words = result["case"].removeprefix("kafka/").replace("_", " ")
                 beside = self.peer.get(result["case"])
                 told = f"; Apache Kafka: {beside['outcome']}" if beside else ""
-                print(f"- {words}: {result['outcome']}{told}")
+                print(textwrap.fill(f"- {words}: {result['outcome']}{told}", COLUMNS_MAX, subsequent_indent="  "))
         print()
         print_changed(CHANGED)
 
