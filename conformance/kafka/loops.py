@@ -128,9 +128,11 @@ def held_back(megabytes, broker, wire, stack):
     for number, commits in enumerate((False, True)):
         before = counts(readers)
         writer.write(topic, EVERY, b"%d transactional" % number, key=b"key")
-        for _ in range(0 if commits else megabytes):
+        for written in range(0 if commits else megabytes):
             writer.write(topic, [EVERY[-1]], big, key=b"key")
-            equal(counts(readers), before, "while open")
+            # A poll keeps the readers' connections alive, but can take seconds.
+            if written % 40 == 39:
+                equal(counts(readers), before, "while open")
         for partition in EVERY:
             wire.produce(topic, batch([Record(b"key", b"%d plain" % number)]), partition)
         end = time.monotonic() + SILENCE_S
