@@ -299,6 +299,7 @@ def every_request_in_every_state_refuses_wrong_ids_and_epochs(place):
         writer.stage(place.name, place.name, 5 + commits)
         attack("open")
         equal(writer.end(commits), 0, "the error of the true writer's end")
+        place.wire.await_markers(place.name, len(EVERY))
         attack("committed" if commits else "aborted")
     expect(not wrong, lambda: "wrong errors: " + "; ".join(wrong))
     place.shows(b"1")

@@ -49,6 +49,8 @@ const STRETCH_ROUNDS_MAX: u64 = 25;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A run of this many rounds must send every advertised request.
 const ALL_ASKED_ROUNDS: u64 = 20;
+/// The keys of logins, ACLs, quotas and credentials, which the integration tests send through restarts.
+const ACCESS_KEYS: [i16; 9] = [17, 29, 30, 31, 36, 48, 49, 50, 51];
 /// Time range from the broker's first response to the kill.
 const LOAD_MS: std::ops::Range<u64> = 80..1_100;
 
@@ -144,7 +146,8 @@ impl Verdict {
         let methods: Vec<String> = channel::sent().map(|(name, count)| format!("{name} {count}")).collect();
         println!("sent over AMQP: {}", methods.join(", "));
         let was_sent = |key: &i16| sent.iter().any(|(api, count)| api.key_and_version().0 == *key && *count > 0);
-        let never = self.announced.iter().filter(|key| !was_sent(key)).map(i16::to_string);
+        let never =
+            self.announced.iter().filter(|key| !was_sent(key) && !ACCESS_KEYS.contains(key)).map(i16::to_string);
         let never_asked = channel::sent().filter(|(_, count)| *count == 0).map(|(name, _)| name.to_owned());
         let never: Vec<String> = never.chain(never_asked).collect();
         if !never.is_empty() {

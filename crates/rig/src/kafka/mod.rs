@@ -97,7 +97,11 @@ apis! {
     DeleteRecords = 21, 1, Plain;
     InitProducerId = 22, 1, Plain;
     OffsetForLeaderEpoch = 23, 3, Plain;
+    AddPartitionsToTxn = 24, 3, Flexible;
+    AddOffsetsToTxn = 25, 3, Flexible;
     EndTxn = 26, 5, Flexible;
+    WriteTxnMarkers = 27, 1, Flexible;
+    TxnOffsetCommit = 28, 3, Flexible;
     DescribeConfigs = 32, 1, Plain;
     AlterConfigs = 33, 1, Plain;
     AlterReplicaLogDirs = 34, 1, Plain;
@@ -113,6 +117,8 @@ apis! {
     UpdateFeatures = 57, 2, Flexible;
     DescribeCluster = 60, 0, Flexible;
     DescribeProducers = 61, 0, Flexible;
+    DescribeTransactions = 65, 0, Flexible;
+    ListTransactions = 66, 0, Flexible;
     ConsumerGroupHeartbeat = 68, 1, Flexible;
     ConsumerGroupDescribe = 69, 1, Flexible;
     ListConfigResources = 74, 0, Flexible;
@@ -228,7 +234,7 @@ impl Code {
 
     /// True if a retry of a group request may succeed.
     pub fn coordinator_busy(self) -> bool {
-        self.retriable() || matches!(self.0, 14..=16)
+        self.retriable() || matches!(self.0, 14..=16 | 51)
     }
 
     /// Turns an error code into an error.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A transactional producer's requests in version 2 of KIP-890: a Produce joins by itself, and an end raises the epoch.
+//! The requests of transactional producers and operators. A Produce joins by itself, and an end raises the epoch.
 //!
 //! Must not know: the layout of a message. The library `kafka-protocol` encodes and decodes these requests.
 
@@ -43,6 +43,55 @@ impl Connection {
         let request = request.with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
         let answer = Api::JoiningProduce.only(self.call(Api::JoiningProduce, &request)?.responses)?;
         answer.partition_responses.iter().try_for_each(|partition| Api::JoiningProduce.check(partition.error_code))
+    }
+
+    /// Joins partition 0 of `topic` explicitly, and stages the group's offset for that partition.
+    pub fn stage_offset(&mut self, writer: &Writer, group: &str, topic: &str, offset: i64) -> Result<(), WireError> {
+        use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
+        let (name, id, epoch) = (&writer.name, writer.producer.0.into(), writer.producer.1);
+        let api = Api::AddPartitionsToTxn;
+        let joined = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_name(text(topic));
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(text(name))
+            .with_v3_and_below_producer_id(id)
+            .with_v3_and_below_producer_epoch(epoch)
+            .with_v3_and_below_topics(vec![joined.with_partitions(vec![0])]);
+        let results = api.only(self.call(api, &request)?.results_by_topic_v3_and_below)?.results_by_partition;
+        api.check(api.only(results)?.partition_error_code)?;
+
+        let request = AddOffsetsToTxnRequest::default().with_transactional_id(text(name)).with_group_id(text(group));
+        let request = request.with_producer_id(id).with_producer_epoch(epoch);
+        Api::AddOffsetsToTxn.check(self.call(Api::AddOffsetsToTxn, &request)?.error_code)?;
+
+        let api = Api::TxnOffsetCommit;
+        let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
+        let topics = vec![TxnOffsetCommitRequestTopic::default().with_name(text(topic)).with_partitions(partitions)];
+        let request = TxnOffsetCommitRequest::default().with_transactional_id(text(name)).with_group_id(text(group));
+        let request = request.with_producer_id(id).with_producer_epoch(epoch).with_topics(topics);
+        api.check(api.only(api.only(self.call(api, &request)?.topics)?.partitions)?.error_code)
+    }
+
+    /// The state of a transactional id in its description, and in the list.
+    pub fn writer_states(&mut self, name: &str) -> Result<(String, Option<String>), WireError> {
+        let api = Api::DescribeTransactions;
+        let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(name)]);
+        let described = api.only(self.call(api, &request)?.transaction_states)?;
+        api.check(described.error_code)?;
+        let list = self.call(Api::ListTransactions, &ListTransactionsRequest::default())?;
+        Api::ListTransactions.check(list.error_code)?;
+        let listed = list.transaction_states.into_iter().find(|one| one.transactional_id.as_str() == name);
+        Ok((described.transaction_state.to_string(), listed.map(|one| one.transaction_state.to_string())))
+    }
+
+    /// Aborts the transaction that has joined partition 0 of `topic`, as an operator does.
+    pub fn abort_transaction(&mut self, writer: &Writer, topic: &str) -> Result<(), WireError> {
+        use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+        let api = Api::WriteTxnMarkers;
+        let topics = vec![WritableTxnMarkerTopic::default().with_name(text(topic)).with_partition_indexes(vec![0])];
+        let marker = WritableTxnMarker::default().with_producer_id(writer.producer.0.into()).with_topics(topics);
+        let markers = vec![marker.with_producer_epoch(writer.producer.1)];
+        let answer = api.only(self.call(api, &WriteTxnMarkersRequest::default().with_markers(markers))?.markers)?;
+        api.check(api.only(api.only(answer.topics)?.partitions)?.error_code)
     }
 
     /// Commits the open transaction, and gives `writer` its next epoch.

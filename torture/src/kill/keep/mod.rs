@@ -20,6 +20,7 @@ pub mod stamped;
 pub mod timed;
 pub mod tokens;
 pub mod topics;
+pub mod transactions;
 pub mod writer;
 
 use super::shared::Shared;
@@ -40,7 +41,7 @@ const FINAL_ATTEMPTS_MAX: u32 = 20;
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Number of keepers.
-pub const KEEPERS: u32 = 6;
+pub const KEEPERS: u32 = 7;
 
 /// A keeper's connection, with a classification of its errors.
 pub trait Link: Sized {
@@ -110,6 +111,7 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, s
     scope.spawn(move || run(&mut groups::Groups::new(named), shared, rng(3)));
     scope.spawn(move || run(&mut settings::Settings::new(named), shared, rng(4)));
     scope.spawn(move || run(&mut shares::Shares::new(named), shared, rng(19)));
+    scope.spawn(move || run(&mut transactions::Transactions::new(named), shared, rng(20)));
 }
 
 /// Starts the AMQP keepers.
