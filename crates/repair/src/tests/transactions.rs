@@ -62,7 +62,11 @@ fn with_transactions(shard_count: u32) -> TestDir {
 
 /// The committed values of a partition, and whether a transaction holds its readers back.
 fn committed(broker: &mut Broker, index: usize) -> (Vec<Bytes>, bool) {
-    let ((partition, shard), mut found, mut from) = (broker.placement("t", index), BTreeMap::new(), Offset(0));
+    committed_at(broker, broker.placement("t", index))
+}
+
+fn committed_at(broker: &mut Broker, (partition, shard): (PartitionId, ShardId)) -> (Vec<Bytes>, bool) {
+    let (mut found, mut from) = (BTreeMap::new(), Offset(0));
     loop {
         let isolation = Isolation::Committed;
         let read = Read { partition, from, bytes_max: 100_000, isolation, leader_epoch: None, watch: None };
@@ -94,11 +98,21 @@ fn lose_abort_markers(dir: &TestDir) {
     }
 }
 
-fn lose_checkpoints(dir: &TestDir) {
+/// Overwrites the old frames of the WAL, and damages the checkpoints of shard 0. Returns the places of the partitions.
+fn lose_state(dir: &TestDir) -> [(PartitionId, ShardId); 2] {
+    let mut broker = Broker::open(&dir.data(), 1).unwrap();
+    broker.declare("filler", 2);
+    for round in 0..6 {
+        (0..2).for_each(|index| broker.publish("filler", index, round * 8_000, 8_000));
+        broker.checkpoint();
+    }
+    let places = [0, 1].map(|index| broker.placement("t", index));
+    drop(broker);
     for file in blob_files(dir, BlobKind::Checkpoint) {
         let middle = std::fs::metadata(&file).unwrap().len() / 2;
         flip(&file, middle, 0);
     }
+    places
 }
 
 #[test]
@@ -127,16 +141,16 @@ fn a_lost_abort_marker_is_written_again() {
 fn after_a_loss_of_state_every_open_transaction_is_aborted_and_no_aborted_record_shows() {
     for (shard_count, loses_markers) in [(1, false), (1, true), (2, false), (2, true)] {
         let dir = with_transactions(shard_count);
-        lose_checkpoints(&dir);
+        let places = lose_state(&dir);
         if loses_markers {
             lose_abort_markers(&dir);
         }
         let (mut broker, report) = salvage_and_open(&dir);
         assert!(report.contains("transaction"), "{report}");
         assert_eq!(transact(&mut broker, Request::List(Selection::Open)), Answer::Listed(Vec::new()), "{report}");
-        for index in 0..2 {
+        for place in places {
             let expected = vec!["first".into(), "second".into(), "behind".into()];
-            assert_eq!(committed(&mut broker, index), (expected, false), "{shard_count} shards\n{report}");
+            assert_eq!(committed_at(&mut broker, place), (expected, false), "{shard_count} shards\n{report}");
         }
     }
 }
