@@ -16,17 +16,23 @@ use std::collections::BTreeMap;
 
 /// An open transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Transaction {
+    /// The namespace's name.
     pub namespace: String,
+    /// The name under which the producer runs its transactions.
     pub transactional_id: String,
     /// In decimal digits, because the id exceeds the integers of JavaScript.
     pub producer_id: String,
+    /// Rises with each new producer of the transactional id, and for some clients with each transaction.
     pub producer_epoch: i16,
     /// Milliseconds since 1970.
     pub started_at_ms: u64,
+    /// Milliseconds since the start.
     pub age_ms: u64,
     /// The broker aborts the transaction at this age.
     pub timeout_ms: u32,
+    /// The partitions that have joined the transaction.
     pub partition_count: u32,
     /// The partitions by topic, for the topics that the user may see.
     pub topics: BTreeMap<String, Vec<u32>>,

@@ -31,7 +31,7 @@ fn an_operator_finds_the_transaction_that_holds_readers_back_and_aborts_it() {
     cli.run("transaction abort pay").ok();
     assert_eq!(cli.run("consume t").ok(), "committed\nbehind\n");
     assert_eq!(cli.run("transaction list --json").json(), json!({ "transactions": [] }));
-    assert_eq!(producer.call(5, &commit).error_code, 90, "the producer is fenced");
+    assert_eq!(producer.call(5, &commit).error_code, 48, "the commit comes too late");
     let commit = producer.open_transaction("pay", "t", &[b"last"]);
     assert_eq!(producer.call(5, &commit).error_code, 0);
     cli.run("transaction abort pay").fails(1, "has no open transaction");
