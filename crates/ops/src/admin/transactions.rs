@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 
 /// An open transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct Transaction {
     /// The namespace's name.
     pub namespace: String,
