@@ -297,7 +297,8 @@ fn a_session_needs_its_epoch_its_member_and_its_group() {
     let [mut a] = group(1, 1, &[]);
     a.produce(&["0"]);
     assert_eq!([1, -1, 0].map(|epoch| a.acknowledge_as(epoch, &[])), [122, 122, 123]);
-    let refusals: [(fn(&mut ShareFetchRequest), i16); 6] = [
+    type Change = fn(&mut ShareFetchRequest);
+    let refusals: [(Change, i16); 6] = [
         (|request| request.share_session_epoch = 7, 122),
         (|request| request.group_id = None, 42),
         (|request| request.member_id = None, 42),
