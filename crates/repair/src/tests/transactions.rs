@@ -90,7 +90,8 @@ fn lose_abort_markers(dir: &TestDir) {
     for segment in blob_files(dir, BlobKind::Segment) {
         let bytes = std::fs::read(&segment).unwrap();
         for at in 0..bytes.len() {
-            let header = Header::read(&bytes[at..]).filter(|header| at + header.bytes <= bytes.len());
+            let header =
+                Header::read(&bytes[at..]).filter(|header| header.magic == 2 && at + header.bytes <= bytes.len());
             if let Some(header) = header.filter(|header| header.control() && header.base_offset == Offset(3)) {
                 flip(&segment, (at + header.bytes - 2) as u64, 1);
             }
