@@ -93,6 +93,12 @@ impl Judge {
         if lock.count < 1 || own.arrivals.insert(lock.count, now_ms).is_some() {
             return Err(format!("a delivery count repeats: {lock:?}"));
         }
+        // A rejected record returns if its dead letter cannot leave, as when the link to that shard is full.
+        if own.settled.take_if(|(verdict, count)| *verdict == Verdict::Reject && *count < lock.count).is_some()
+            && own.is_dead
+        {
+            return Err(format!("a dead letter is delivered again: {lock:?}"));
+        }
         if own.settled.is_some_and(|(_, count)| count < lock.count) {
             return Err(format!("a settled record is delivered again: {lock:?}"));
         }
