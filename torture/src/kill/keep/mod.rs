@@ -102,6 +102,18 @@ pub trait Keeper {
     ) -> Result<(), <Self::Link as Link>::Error>;
 }
 
+impl Keeper for transactions::Transactions {
+    type Link = Connection;
+
+    fn verify(&mut self, link: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+        transactions::Transactions::verify(self, link, shared)
+    }
+
+    fn change(&mut self, link: &mut Connection, shared: &Shared, rng: &mut Rng) -> Result<(), WireError> {
+        transactions::Transactions::change(self, link, shared, rng)
+    }
+}
+
 /// Starts the Kafka keepers, which run until `shared` ends. `named` becomes part of their objects' names.
 pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, seed: u64, named: u32) {
     let rng = move |part| Rng::of(seed, u64::MAX - part);

@@ -6,10 +6,8 @@
 //! - An open transaction is described and listed as open.
 
 use super::super::shared::Shared;
-use super::Keeper;
-use super::writer::Writer;
 use checker::rng::Rng;
-use rig::kafka::{Connection, WireError};
+use rig::kafka::{Code, Connection, WireError};
 
 const TIMEOUT_MS: i32 = 600_000;
 const ABORT_ONE_IN: u64 = 3;
@@ -17,7 +15,6 @@ const ABORT_ONE_IN: u64 = 3;
 pub struct Transactions {
     /// The name of the transactional id, of the topic and of the group.
     name: String,
-    topic: Writer,
     last_offset: i64,
     /// The committed offset, and the offset of a commit without an answer.
     committed: (i64, Option<i64>),
@@ -25,16 +22,14 @@ pub struct Transactions {
 
 impl Transactions {
     pub fn new(named: u32) -> Transactions {
-        let name = format!("transactions-{named}");
-        Transactions { topic: Writer::new(&name, &[]), name, last_offset: 0, committed: (-1, None) }
+        Transactions { name: format!("transactions-{named}"), last_offset: 0, committed: (-1, None) }
     }
-}
 
-impl Keeper for Transactions {
-    type Link = Connection;
-
-    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
-        self.topic.ready(connection, shared)?;
+    pub fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+        match connection.create_topic(&self.name, 1, &[]) {
+            Ok(()) | Err(WireError::Refused { code: Code::TOPIC_ALREADY_EXISTS, .. }) => {}
+            Err(error) => return Err(error),
+        }
         // A new epoch aborts the transaction that a fault has left open.
         connection.init_writer(&self.name, TIMEOUT_MS)?;
         let offset = connection.committed_offsets(&self.name, &self.name, &[0])?.first().map_or(-1, |one| one.offset);
@@ -45,7 +40,7 @@ impl Keeper for Transactions {
         Ok(())
     }
 
-    fn change(&mut self, connection: &mut Connection, shared: &Shared, rng: &mut Rng) -> Result<(), WireError> {
+    pub fn change(&mut self, connection: &mut Connection, shared: &Shared, rng: &mut Rng) -> Result<(), WireError> {
         let mut writer = connection.init_writer(&self.name, TIMEOUT_MS)?;
         self.last_offset += 1;
         connection.stage_offset(&writer, &self.name, &self.name, self.last_offset)?;
