@@ -35,5 +35,5 @@ fn an_operator_finds_the_transaction_that_holds_readers_back_and_aborts_it() {
     let commit = producer.open_transaction("pay", "t", &[b"last"]);
     assert_eq!(producer.call(5, &commit).error_code, 0);
     cli.run("transaction abort pay").fails(1, "has no open transaction");
-    cli.run("transaction abort nobody").fails(1, "nobody");
+    cli.run("transaction abort nobody").fails(3, "nobody");
 }
