@@ -2,20 +2,39 @@
 //! Keeps foreign web pages from using an operator's browser against the node.
 //!
 //! - A browser names the calling page in `Origin` and `Sec-Fetch-Site`, so a change refuses foreign values.
-//! - An HTML form cannot send `application/json`, so a change accepts no other media type.
+//! - An HTML form cannot send `application/json`, so a change accepts no other media type. The console is the
+//!   exception: its forms carry a token.
 //! - DNS rebinding makes a foreign page look local but keeps the foreign `Host`, which a loopback listener refuses.
 //!   Every listener refuses such a request the trust of loopback, and `guest`'s well-known password.
 //!
 //! Owns: these checks, which run before every handler. Must not know: users and rights.
 
 use crate::answer::{JSON_TYPE, Refused};
+use crate::console;
+use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, StatusCode};
 use std::net::IpAddr;
 
+/// Marks a request that came through the proxy at `http.public_url`. Such a request is never local.
+#[derive(Clone, Copy)]
+pub struct Public;
+
+/// Returns true if the request's `Host` or `Origin` names `public_url`, and restores a `Host` that the proxy replaced.
+pub fn mark_public(request: &mut Request, public_url: &str) -> bool {
+    let Some((_, host)) = public_url.split_once("://") else { return false };
+    let names = |header, wanted| text(request.headers(), header).is_some_and(|it| it.eq_ignore_ascii_case(wanted));
+    let is_public = names("host", host) || names("origin", public_url);
+    if is_public && let Ok(host) = host.parse() {
+        request.headers_mut().insert("host", host);
+        request.extensions_mut().insert(Public);
+    }
+    is_public
+}
+
 /// # Errors
 /// 403 for a foreign host or origin, 415 for a change that is not JSON.
-pub fn check(method: &Method, headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
+pub fn check(method: &Method, path: &str, headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
     if is_loopback_listener && !text(headers, "host").is_none_or(is_loopback_name) {
         return Err(Refused::new(StatusCode::FORBIDDEN, "a loopback listener accepts only a loopback name as Host"));
     }
@@ -24,6 +43,9 @@ pub fn check(method: &Method, headers: &HeaderMap, is_loopback_listener: bool) -
     }
     if is_foreign(headers) {
         return Err(Refused::new(StatusCode::FORBIDDEN, "a page of another origin cannot change anything"));
+    }
+    if console::owns(path) {
+        return Ok(());
     }
     let has_body = headers.contains_key("transfer-encoding")
         || text(headers, "content-length").is_some_and(|length| length != "0");

@@ -9,9 +9,11 @@
 //! | files | own |
 //! |---|---|
 //! | `server.rs`, `listener.rs`, `body.rs`, `turns.rs` | the router, and the bounds on connections and requests |
+//! | `https.rs` | TLS over a listener |
 //! | `guard.rs`, `login.rs` | the defence against foreign web pages, and the caller's identity |
 //! | `pages.rs`, `about.rs`, `health.rs`, `metrics.rs` | the state that handlers share, and the node's own reports |
 //! | `v1/` | the endpoints that belong to no head, and the form of a table of endpoints |
+//! | `console/` | the console's logins and headers, and its way to the endpoints |
 //! | `host/` | the running node as `ops::admin` sees it |
 //! | `plug.rs`, `exporter.rs` | the form in which a head brings dialects, endpoints, a foreign API and metrics |
 //! | [`heads`] | one folder with one [`Plug`] for each protocol |
@@ -22,11 +24,13 @@
 mod about;
 mod answer;
 mod body;
+mod console;
 mod exporter;
 mod guard;
 pub mod heads;
 mod health;
 mod host;
+mod https;
 mod listener;
 mod login;
 mod metrics;

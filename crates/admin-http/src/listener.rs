@@ -66,6 +66,8 @@ impl Idle {
 #[derive(Clone)]
 pub struct Client {
     pub peer: SocketAddr,
+    /// This node ends the connection's TLS.
+    pub is_tls: bool,
     idle: Arc<IdleCell>,
     permits: Arc<Semaphore>,
     /// Pays for the largest head or answer so far, because the HTTP library never shrinks a connection's buffers.
@@ -175,6 +177,7 @@ impl Listener for BoundedListener {
         self.connections.push(Arc::downgrade(&idle));
         let client = Client {
             peer,
+            is_tls: false,
             idle,
             permits: self.permits.clone(),
             buffers: Shared::new(self.memory.open(peer.ip(), "http").charge()),
@@ -191,7 +194,7 @@ impl Listener for BoundedListener {
 /// A TCP stream that fails once its idle deadline has passed.
 pub struct BoundedStream {
     stream: TcpStream,
-    client: Client,
+    pub client: Client,
     timer: Pin<Box<Sleep>>,
     metrics: Arc<ProtocolMetrics>,
     _permit: OwnedSemaphorePermit,

@@ -67,7 +67,8 @@ pub fn peer(head: &Parts) -> IpAddr {
 
 /// The client's address, for a decision that trusts loopback. A web page on the node's machine counts as remote.
 pub fn trusted_peer(head: &Parts) -> IpAddr {
-    if guard::may_be_rebound(&head.headers) { Ipv4Addr::UNSPECIFIED.into() } else { peer(head) }
+    let is_remote = guard::may_be_rebound(&head.headers) || head.extensions.get::<guard::Public>().is_some();
+    if is_remote { Ipv4Addr::UNSPECIFIED.into() } else { peer(head) }
 }
 
 fn bearer(node: &Node, head: &Parts, token: &str) -> Option<Arc<str>> {
@@ -75,7 +76,7 @@ fn bearer(node: &Node, head: &Parts, token: &str) -> Option<Arc<str>> {
     node.logins.admits(&user, trusted_peer(head)).then_some(user)
 }
 
-async fn basic(node: &Arc<Node>, head: &Parts, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
+pub async fn basic(node: &Arc<Node>, head: &Parts, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
     // Every web page knows this password, wherever `guest` may log in from.
     let may_be_page = (user, password) == (GUEST, GUEST) && guard::may_be_rebound(&head.headers);
     let is_right = !may_be_page

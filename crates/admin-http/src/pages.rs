@@ -27,6 +27,8 @@ use std::time::Instant;
 /// Facts that are fixed at startup.
 pub struct About {
     pub cluster_id: String,
+    /// The origin of a reverse proxy, without a path. Empty for none.
+    pub public_url: String,
     pub started_at_ms: u64,
     pub started: Instant,
     pub storage: StorageMode,
@@ -39,6 +41,7 @@ pub struct About {
     pub limits: Limits,
     /// A family of metrics whose labels clients choose has at most this many series.
     pub series_max: usize,
+    pub history_bytes_max: usize,
 }
 
 pub struct Pages {
@@ -89,10 +92,14 @@ impl Pages {
         let Some((node, host)) = self.node.get().zip(self.host.get()) else {
             return Err(AdminError::unavailable(self.health.phase().to_string()));
         };
-        let admin = login::log_in(node, host.clone(), head).await?;
-        let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() else { return Ok(admin) };
+        Ok(Pages::on_connection(login::log_in(node, host.clone(), head).await?, head))
+    }
+
+    /// Makes a verified caller the owner of the request's connection, which then pays for the caller's answers.
+    pub fn on_connection(admin: Admin, head: &Parts) -> Admin {
+        let Some(ConnectInfo(client)) = head.extensions.get::<ConnectInfo<Client>>() else { return admin };
         client.note_login(admin.caller());
-        Ok(admin.paying_from(client.buffers.clone()))
+        admin.paying_from(client.buffers.clone())
     }
 
     /// The memory that pays for the body of one request.

@@ -6,28 +6,31 @@
 use crate::answer::Refused;
 use crate::host::NodeHost;
 use crate::host::dialects::Dialects;
+use crate::host::history::Keeper;
+use crate::https::HttpsListener;
 use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
-use crate::{body, guard, v1};
+use crate::{body, console, guard, v1};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use contract::NodeInfo;
 use contract::settings::Values;
 use node::Node;
 use node::net::listener::listen;
 use node::net::proxy::Acceptor;
+use node::net::tls::Offer;
 use node::settings::Proxies;
 use ops::api::shapes::ListenerShape;
 use ops::{Health, Metrics};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 
 /// Further requests get 503, except health checks, which therefore always find a connection.
@@ -40,6 +43,7 @@ pub struct Server {
     /// All addresses share the routes with their state, and the permits for requests.
     routes: Router,
     requests: Arc<Semaphore>,
+    history: OnceLock<Arc<Keeper>>,
 }
 
 impl Server {
@@ -50,13 +54,20 @@ impl Server {
         let operations = endpoints.iter().map(|endpoint| &endpoint.operation).collect();
         let exporters = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
-        let mut routes = v1::router(endpoints).route("/", get(front)).with_state(pages.clone());
+        let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
+        let mut routes = own.route("/", get(front)).with_state(pages.clone());
         for api in plugs.iter().filter_map(|plug| plug.foreign_api) {
             routes = routes.merge((api.router)(pages.clone()));
         }
         let unknown =
             || async { Refused::new(StatusCode::NOT_FOUND, "unknown path; /v1/openapi.json lists all paths") };
-        Server { plugs, pages, routes: routes.fallback(unknown), requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+        Server {
+            plugs,
+            pages,
+            routes: routes.fallback(unknown),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            history: OnceLock::new(),
+        }
     }
 
     /// Serves on `address` and on the plugs' further addresses until the runtime stops. Returns the bound `address`.
@@ -64,13 +75,21 @@ impl Server {
     /// # Errors
     /// `address` cannot be bound. A further address that cannot be bound causes only a warning.
     pub fn listen(&self, address: SocketAddr, proxies: &Proxies, values: &Values) -> Result<SocketAddr, String> {
-        let bound = self.serve(address, proxies)?;
+        let bound = self.serve(address, proxies, None)?;
         for (api, further) in self.plugs.iter().filter_map(|plug| plug.foreign_api.zip(plug.http_address(values))) {
-            if let Err(why) = self.serve(further, proxies) {
+            if let Err(why) = self.serve(further, proxies, None) {
                 tracing::warn!("{why}; {} is still available at {bound}", api.title);
             }
         }
         Ok(bound)
+    }
+
+    /// Serves the same pages over TLS on `address`, and returns the bound address.
+    ///
+    /// # Errors
+    /// `address` cannot be bound.
+    pub fn listen_with_tls(&self, address: SocketAddr, proxies: &Proxies, offer: Offer) -> Result<SocketAddr, String> {
+        self.serve(address, proxies, Some(offer))
     }
 
     /// Opens administration after recovery, and finishes interrupted policy changes in the background.
@@ -81,7 +100,11 @@ impl Server {
         let dialects = Dialects::sort(self.plugs.iter().flat_map(|plug| (plug.dialects)(values, info)))?;
         self.pages.node_id.get_or_init(|| info.node_id);
         self.pages.node.get_or_init(|| node.clone());
-        let host = self.pages.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), dialects))).clone();
+        let About { cluster_id, history_bytes_max, data_dir, .. } = &self.pages.about;
+        let host: Arc<dyn ops::admin::host::Host> = Arc::new(NodeHost::new(node.clone(), dialects, *history_bytes_max));
+        let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
+        self.history.get_or_init(|| keeper);
+        self.pages.host.get_or_init(|| host.clone());
         node.runtime.spawn(async move {
             for (vhost, error) in ops::admin::policies::resume(&host).await {
                 tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");
@@ -90,18 +113,25 @@ impl Server {
         Ok(())
     }
 
+    /// Saves the history of the charts. Call this when the node stops.
+    pub fn save_history(&self) {
+        self.history.get().inspect(|keeper| keeper.save());
+    }
+
     /// Reports the listeners of the protocols, once clients can connect.
     pub fn show_listeners(&self, listeners: Vec<ListenerShape>) {
         self.pages.listeners.get_or_init(|| listeners);
     }
 
-    fn serve(&self, address: SocketAddr, proxies: &Proxies) -> Result<SocketAddr, String> {
+    fn serve(&self, address: SocketAddr, proxies: &Proxies, tls: Option<Offer>) -> Result<SocketAddr, String> {
         let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
         let listener = listen(address).map_err(wrong)?;
         let bound = listener.local_addr().map_err(wrong)?;
-        self.pages.http_ports.lock().push(bound.port());
+        if tls.is_none() {
+            self.pages.http_ports.lock().push(bound.port());
+        }
         let is_loopback = bound.ip().to_canonical().is_loopback();
-        if !is_loopback {
+        if !is_loopback && tls.is_none() {
             tracing::warn!(
                 address = %bound,
                 "HTTP is not bound to a loopback address: passwords and tokens cross the network in clear text"
@@ -111,15 +141,20 @@ impl Server {
         let is_local = is_loopback && proxies.networks.is_empty();
         let listener = Acceptor::new(listener, "http", proxies.clone());
         let listener = BoundedListener::new(listener, self.pages.metrics.clone(), self.pages.about.memory.clone());
-        let guard = move |request: Request, next: Next| async move {
-            guard::check(request.method(), request.headers(), is_local)?;
+        let guard = move |State(pages): State<Arc<Pages>>, mut request: Request, next: Next| async move {
+            let is_public = guard::mark_public(&mut request, &pages.about.public_url);
+            guard::check(request.method(), request.uri().path(), request.headers(), is_local && !is_public)?;
             Ok::<_, Refused>(next.run(request).await)
         };
         let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
-        let router = self.routes.clone().layer(middleware::from_fn(guard)).layer(admit);
+        let router = self.routes.clone().layer(middleware::from_fn_with_state(self.pages.clone(), guard)).layer(admit);
         let service = router.into_make_service_with_connect_info::<Client>();
         tokio::spawn(async move {
-            if let Err(error) = axum::serve(listener, service).await {
+            let served = match tls {
+                None => axum::serve(listener, service).await,
+                Some(offer) => axum::serve(HttpsListener { listener, offer }, service).await,
+            };
+            if let Err(error) = served {
                 tracing::error!(%error, "the HTTP server stopped");
             }
         });
@@ -134,7 +169,7 @@ async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
-    let has_credentials = request.headers().contains_key(header::AUTHORIZATION);
+    let has_credentials = request.headers().contains_key(header::AUTHORIZATION) || console::is_login(&request);
     let refusal_time = pages.node.get().filter(|_| has_credentials).map(|node| node.logins.refusal_time());
     let permit = requests.try_acquire();
     let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
@@ -163,7 +198,11 @@ async fn admit(
     response
 }
 
-async fn front(State(pages): State<Arc<Pages>>) -> Html<String> {
+/// Leads a browser to the console. Other clients get the paths that take no parameter.
+async fn front(State(pages): State<Arc<Pages>>, headers: HeaderMap) -> Response {
+    if headers.get(header::ACCEPT).and_then(|types| types.to_str().ok()).is_some_and(|types| types.contains("html")) {
+        return Redirect::to(::console::ROOT).into_response();
+    }
     let links: Vec<String> = pages
         .operations
         .iter()
@@ -176,6 +215,7 @@ async fn front(State(pages): State<Arc<Pages>>) -> Html<String> {
         escaped(&pages.health.phase().to_string()),
         links.join(" "),
     ))
+    .into_response()
 }
 
 fn escaped(text: &str) -> String {

@@ -4,7 +4,7 @@
 //! | folder | holds |
 //! |---|---|
 //! | `commands/` | one file for each noun; `mod.rs` lists the nouns and places each noun in `polylog --help` |
-//! | `remote/` | the flags that name a broker, and the clients of `/v1`, Kafka and AMQP |
+//! | `remote/` | the flags that name a broker, and the clients of `/v1`, Kafka, AMQP and MQTT |
 //! | `terminal/` | tables, JSON, questions, input lines and Ctrl-C |
 //!
 //! A new verb is a variant in its noun's file. A new noun is a file, a variant of [`Command`] and a name in

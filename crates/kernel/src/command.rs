@@ -252,6 +252,7 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Credit(_)
             | Command::Reserved { .. }
+            | Command::Survey(Survey::Traffic)
             | Command::Settle(_) => Owner::Addressee,
             Command::InitProducer
             | Command::Coordinator { which: crate::auth::ACCESS, .. }

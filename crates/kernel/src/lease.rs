@@ -273,6 +273,13 @@ pub struct LeasedBatches {
     pub ranges: Vec<LeasedRange>,
 }
 
+impl LeasedBatches {
+    /// The number of leased records.
+    pub fn record_count(&self) -> u64 {
+        self.ranges.iter().map(|range| u64::from(range.count)).sum()
+    }
+}
+
 /// Consecutive records with the same delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LeasedRange {

@@ -43,6 +43,7 @@ pub mod spread_poll;
 pub mod state;
 pub mod survey;
 pub mod timer;
+pub mod traffic;
 mod trail;
 pub mod transaction;
 pub mod writers;

@@ -9,6 +9,7 @@ use crate::drops::Drops;
 use crate::queue::{BindTo, Queue, RoutedTopic};
 use crate::queue_ledger::{ConsumerId, Depth};
 use crate::routing::BindingPosition;
+use crate::traffic::Window;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, PartitionId};
@@ -38,6 +39,8 @@ pub enum Survey {
     Conversions { converter: u8 },
     /// The namespace's use of its quotas. Needs the right to describe the namespace.
     Usage,
+    /// The latest window of traffic in all namespaces. Any shard answers for itself, and only to the broker.
+    Traffic,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -53,6 +56,7 @@ pub struct Surveyed {
     /// The cursor for the next page of bindings. `None` on the last page.
     pub bindings_behind: Option<BindingPosition>,
     pub usage: Option<Box<Usage>>,
+    pub traffic: Option<Box<Window>>,
 }
 
 /// The part of a namespace's quotas that is in use.

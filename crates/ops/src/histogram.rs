@@ -18,7 +18,38 @@ pub struct Histogram {
     sum_us: AtomicU64,
 }
 
+/// The bucket counts of one moment, or their growth between two moments.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts([u64; BOUNDS + 1]);
+
+impl Counts {
+    pub fn since(&self, earlier: &Counts) -> Counts {
+        Counts(std::array::from_fn(|at| self.0[at] - earlier.0[at]))
+    }
+
+    pub fn plus(&self, other: &Counts) -> Counts {
+        Counts(std::array::from_fn(|at| self.0[at] + other.0[at]))
+    }
+
+    /// Interpolates within the quantile's bucket. Returns `None` without any duration.
+    pub fn quantile_us(&self, share: f64) -> Option<f64> {
+        let mut rank = self.0.iter().sum::<u64>() as f64 * share;
+        for (index, count) in self.0.iter().map(|count| *count as f64).enumerate() {
+            if count > 0.0 && rank <= count {
+                let upper_us = (FIRST_BOUND_US << index) as f64;
+                return Some(upper_us / 2.0 * (1.0 + rank / count));
+            }
+            rank -= count;
+        }
+        None
+    }
+}
+
 impl Histogram {
+    pub(crate) fn counts(&self) -> Counts {
+        Counts(std::array::from_fn(|at| self.counts[at].load(Ordering::Relaxed)))
+    }
+
     /// Adds one duration.
     pub fn add_us(&self, us: u64) {
         self.add_many_us(us, 1);
@@ -65,6 +96,17 @@ mod tests {
         assert_eq!(bucket(FIRST_BOUND_US << (BOUNDS - 1)), BOUNDS - 1);
         assert_eq!(bucket((FIRST_BOUND_US << (BOUNDS - 1)) + 1), BOUNDS);
         assert_eq!(bucket(1 << 60), BOUNDS);
+    }
+
+    #[test]
+    fn a_quantile_covers_only_the_durations_since_the_earlier_counts() {
+        let histogram = Histogram::default();
+        histogram.add_many_us(9_000_000, 50);
+        let earlier = histogram.counts();
+        assert_eq!(earlier.since(&earlier).quantile_us(0.99), None);
+        histogram.add_many_us(100, 98);
+        histogram.add_many_us(1_500, 2);
+        assert_eq!(histogram.counts().since(&earlier).quantile_us(0.99), Some(1_536.0));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! | [`admin`] | every administrative operation, with its rights check, its bounds and the shapes of its answers |
 //! | [`api`] | the description of an endpoint, and the OpenAPI document that such descriptions yield |
 //! | [`metrics`], [`histogram`] | the counters that all protocols share, with their names |
+//! | [`history`] | the recent past of rates and levels, within a bound on memory |
 //! | [`health`] | the node's phase |
 //! | [`text`] | the texts that operators type and read: times, sizes, query strings |
 //!
@@ -18,6 +19,7 @@ pub mod admin;
 pub mod api;
 pub mod health;
 pub mod histogram;
+pub mod history;
 pub mod metrics;
 pub mod text;
 

@@ -36,6 +36,7 @@ const SECRET_BYTES_MAX: usize = 512;
 /// The keys that derive from the master key.
 pub struct Keyring {
     hashing: hmac::Key,
+    signing: hmac::Key,
     encryption: LessSafeKey,
     /// The path and the text of a new master key that no credential needs yet.
     unsaved: Mutex<Option<(PathBuf, String)>>,
@@ -60,6 +61,7 @@ impl Keyring {
             UnboundKey::new(&AES_256_GCM, derive(b"encryption").as_ref()).expect("SHA-256 yields 32 bytes");
         Keyring {
             hashing: hmac::Key::new(hmac::HMAC_SHA256, derive(b"hashing").as_ref()),
+            signing: hmac::Key::new(hmac::HMAC_SHA256, derive(b"signing").as_ref()),
             encryption: LessSafeKey::new(encryption),
             unsaved: Mutex::default(),
         }
@@ -143,6 +145,24 @@ impl Keyring {
         if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
             return Err(AdminError::invalid(format!("a key's name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ -")));
         }
+        self.save()
+    }
+
+    /// Signs a list of texts for the console's cookies and forms. Every node of a cluster gives the same signature.
+    pub fn sign<'a>(&self, parts: impl IntoIterator<Item = &'a str>) -> String {
+        let mut mac = hmac::Context::with_key(&self.signing);
+        for part in parts {
+            mac.update(&(part.len() as u64).to_le_bytes());
+            mac.update(part.as_bytes());
+        }
+        base64::write_id(mac.sign().as_ref())
+    }
+
+    /// Saves a new master key, so that signatures survive a restart. The first call blocks on the disk.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save(&self) -> Result<(), AdminError> {
         let mut unsaved = self.unsaved.lock();
         if let Some((path, text)) = &*unsaved {
             write_master_key(path, text).map_err(AdminError::unavailable)?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Replaces `path` atomically. If `is_durable`, the new file also survives a power cut.
-pub fn write(path: &Path, text: &str, is_durable: bool) -> io::Result<()> {
+pub fn write(path: &Path, content: impl AsRef<[u8]>, is_durable: bool) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let draft = path.with_extension("new");
     // A leftover draft could have wider permissions.
@@ -15,7 +15,7 @@ pub fn write(path: &Path, text: &str, is_durable: bool) -> io::Result<()> {
         fs::remove_file(&draft)?;
     }
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     if is_durable {
         file.sync_all()?;
     }

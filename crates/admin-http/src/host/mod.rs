@@ -5,6 +5,7 @@
 //! Must not know: who calls, what the caller may do, or which head brought a dialect.
 
 pub mod dialects;
+pub mod history;
 mod nodes;
 
 use contract::view::ConnectionView;
@@ -22,6 +23,7 @@ use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
+use ops::history::Recorder;
 use secrets::{passwords, random};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,11 +39,13 @@ pub struct NodeHost {
     dialects: Dialects,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
+    history: parking_lot::Mutex<Recorder>,
 }
 
 impl NodeHost {
-    pub fn new(node: Arc<Node>, dialects: Dialects) -> NodeHost {
-        NodeHost { node, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()) }
+    pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize) -> NodeHost {
+        let history = Recorder::new(history_bytes_max).into();
+        NodeHost { node, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()), history }
     }
 }
 
@@ -108,8 +112,20 @@ impl Host for NodeHost {
         nodes::describe(&self.node)
     }
 
+    fn protocols(&self) -> Vec<&'static str> {
+        self.node.heads.protocols().map(|protocol| protocol.name).collect()
+    }
+
+    fn history(&self) -> &parking_lot::Mutex<Recorder> {
+        &self.history
+    }
+
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::drain(&self.node, node))
+    }
+
+    fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
+        Box::pin(nodes::resume(&self.node, node))
     }
 
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>> {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Shows the cluster to administration, and carries out an operator's drain or move.
+//! Shows the cluster to administration, and carries out an operator's drain, resume or move.
 //!
 //! A node without a bucket appears as a cluster of one node, so scripts need no special case.
 //!
@@ -55,6 +55,11 @@ pub async fn drain(node: &Node, id: NodeId) -> Result<()> {
     insist(node, move |members, now_us| members.drain(now_us, id), is_done).await
 }
 
+pub async fn resume(node: &Node, id: NodeId) -> Result<()> {
+    let is_done = |view: &View| view.nodes.get(&id).is_some_and(|node| node.state == NodeState::Active);
+    insist(node, move |members, now_us| members.resume(now_us, id), is_done).await
+}
+
 pub async fn move_shard(node: &Node, shard: ShardId, to: NodeId) -> Result<()> {
     let is_done = |view: &View| {
         view.shards.get(shard.0 as usize).is_some_and(|now| (now.node, now.state) == (Some(to), ShardState::Serving))
@@ -83,7 +88,7 @@ async fn insist(
             return Ok(());
         }
     }
-    Err(AdminError::unavailable("the hand-over has not finished yet; `polylog shard list` shows each shard's state"))
+    Err(AdminError::unavailable("the order has no effect yet; see `polylog node list` and `polylog shard list`"))
 }
 
 fn kind(error: OrderError) -> ErrorKind {

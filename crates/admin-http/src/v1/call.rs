@@ -10,6 +10,7 @@ use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::survey::QueueMeasure;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::groups::GroupName;
+use ops::admin::history::{HistoryQuery, Subject};
 use ops::admin::listing::{NameFilter, Sort};
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
@@ -21,9 +22,10 @@ use serde::de::DeserializeOwned;
 use std::str::FromStr;
 
 const LIMIT_DEFAULT: usize = 100;
+const RANGE_MS_DEFAULT: u64 = 15 * 60_000;
 const LIMIT_MAX: usize = 1_000;
 
-const SORTS: [(&str, Sort); 7] = [
+const SORTS: [(&str, Sort); 9] = [
     ("namespace", Sort::Namespace),
     ("name", Sort::Name),
     ("messages", Sort::Measure(QueueMeasure::Records)),
@@ -31,6 +33,8 @@ const SORTS: [(&str, Sort); 7] = [
     ("unacknowledged", Sort::Measure(QueueMeasure::Unsettled)),
     ("bytes", Sort::Measure(QueueMeasure::Bytes)),
     ("consumers", Sort::Measure(QueueMeasure::Consumers)),
+    ("rate", Sort::Rate),
+    ("lag", Sort::Lag),
 ];
 
 pub const LIMIT: Parameter = Parameter {
@@ -52,9 +56,27 @@ pub const LIST: Group = &[
 ];
 pub const SORT: Group = &[Parameter {
     name: "sort",
-    schema: |_| json_schema!({ "type": "string", "enum": SORTS.map(|(name, _)| name), "default": SORTS[0].0 }),
-    meaning: "The order. `messages` is the sum of `ready` and `unacknowledged`.",
+    schema: |_| sorts(|sort| sort != Sort::Lag),
+    meaning: "The order. `messages` is the sum of `ready` and `unacknowledged`, and `rate` is the sum of both rates.",
 }];
+pub const TOPIC_SORT: Group = &[Parameter {
+    name: "sort",
+    schema: |_| sorts(|sort| matches!(sort, Sort::Namespace | Sort::Name | Sort::Rate)),
+    meaning: "The order. `rate` is the sum of both rates.",
+}];
+pub const GROUP_SORT: Group = &[Parameter {
+    name: "sort",
+    schema: |_| sorts(|sort| matches!(sort, Sort::Namespace | Sort::Name | Sort::Lag)),
+    meaning: "The order.",
+}];
+pub const TOP: Group = &[LIMIT];
+pub const SUBJECT: Group = &[
+    Parameter::of::<String>("topic", "The history of this topic."),
+    Parameter::of::<String>("queue", "The history of this queue."),
+    Parameter::of::<String>("group", "The history of this group."),
+    Parameter::of::<String>("protocol", "The protocol of the group. Without a group, the history of this protocol."),
+    Parameter::of::<u64>("range_ms", "The time up to now, at most 8 days. The default is 15 minutes."),
+];
 pub const PARTITIONS: Group = &[LIMIT, Parameter::of::<u32>("after", "The `next_after` of the previous page.")];
 pub const RECORDS: Group = &[
     LIMIT,
@@ -75,6 +97,11 @@ pub const USER: Group = &[Parameter::of::<String>("user", "Only this user.")];
 pub const QUEUE: Group = &[Parameter::of::<String>("queue", "Only this queue.")];
 pub const PROTOCOL: Group = &[Parameter::of::<String>("protocol", "Only this protocol.")];
 pub const REASON: Group = &[Parameter::of::<String>("reason", "The text that the client gets.")];
+
+fn sorts(applies: fn(Sort) -> bool) -> schemars::Schema {
+    let names: Vec<&str> = SORTS.iter().filter(|(_, sort)| applies(*sort)).map(|(name, _)| *name).collect();
+    json_schema!({ "type": "string", "enum": names, "default": SORTS[0].0 })
+}
 
 pub struct Call<'a> {
     pub pages: &'a Pages,
@@ -97,6 +124,12 @@ impl<'a> Call<'a> {
         let known: Vec<&str> = operation.query_parameters().map(|parameter| parameter.name).collect();
         let parameters = query::read(uri.query().unwrap_or_default(), &known).map_err(AdminError::invalid)?;
         Ok(Call { pages, admin: Some(admin), names: names.collect::<Result<_>>()?, parameters, body })
+    }
+
+    /// Returns a call that the console makes within the process.
+    pub fn of_console(pages: &'a Pages, admin: Admin, request: console::Request) -> Call<'a> {
+        let console::Request { names, parameters, body, .. } = request;
+        Call { pages, admin: Some(admin), names, parameters, body: body.to_string().into() }
     }
 
     pub fn admin(&self) -> Result<&Admin> {
@@ -163,6 +196,23 @@ impl<'a> Call<'a> {
         };
         let after = self.text("after").map(str::to_owned);
         Ok(Query { filter, sort, descending: self.flag("descending")?, after, skip: 0, limit: self.limit()? })
+    }
+
+    pub fn history(&self) -> Result<HistoryQuery> {
+        let [topic, queue, group, protocol] =
+            ["topic", "queue", "group", "protocol"].map(|name| self.text(name).map(str::to_owned));
+        let namespace = self.namespace().to_owned();
+        let subject = match (topic, queue, group, protocol) {
+            (None, None, None, None) => Subject::Node,
+            (None, None, None, Some(protocol)) => Subject::Protocol(protocol),
+            (Some(name), None, None, None) => Subject::Topic { namespace, name },
+            (None, Some(name), None, None) => Subject::Queue { namespace, name },
+            (None, None, Some(name), protocol) => {
+                Subject::Group { namespace, name, protocol: protocol.unwrap_or_default() }
+            }
+            _ => return Err(AdminError::invalid("name only one topic, queue, group or protocol")),
+        };
+        Ok(HistoryQuery { subject, range_ms: self.parsed("range_ms")?.unwrap_or(RANGE_MS_DEFAULT) })
     }
 
     pub fn ends(&self) -> Result<Ends<'_>> {

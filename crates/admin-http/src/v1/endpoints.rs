@@ -10,6 +10,7 @@ use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
+use ops::admin::history::{Busiest, History};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
@@ -42,11 +43,18 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     node: GET "/v1/node", Monitor, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
     totals: GET "/v1/totals", Manage, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
+    /// Returns the recent past of a topic, a queue or a group. A protocol and, by default, the node need monitoring.
+    history: GET "/v1/history", Manage, [NAMESPACE, SUBJECT] -> History = call.admin()?.history(&call.history()?).await;
+    /// Lists the topics and queues with the most traffic.
+    busiest: GET "/v1/busiest", Manage, [ANY_NAMESPACE, TOP] -> Busiest =
+        call.admin()?.busiest(call.any_namespace(), call.limit()?);
 
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Moves all shards off a node, and answers when other nodes serve the shards.
     drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
+    /// Ends the drain of a node, and answers when the node is active.
+    resume_node: POST "/v1/nodes/{id}/resume", Administer, [] = call.admin()?.resume_node(call.name()).await;
     /// Lists the shards with their owners.
     shards: GET "/v1/shards", Monitor, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
     /// Hands a shard to another node, and answers when that node serves the shard.
@@ -54,7 +62,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.move_shard(call.name(), &change).await;
 
     /// Lists topics.
-    topics: GET "/v1/topics", Manage, [NAMESPACE, LIST] -> Page<TopicSummary> =
+    topics: GET "/v1/topics", Manage, [NAMESPACE, LIST, TOPIC_SORT] -> Page<TopicSummary> =
         call.admin()?.topics(call.namespace(), &call.query()?).await;
     /// Describes a topic with one page of its partitions.
     topic: GET "/v1/topics/{name}", Manage, [NAMESPACE, PARTITIONS] -> TopicAnswer =
@@ -78,7 +86,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     };
 
     /// Lists consumer groups.
-    groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST] -> Page<GroupSummary> =
+    groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST, GROUP_SORT] -> Page<GroupSummary> =
         call.admin()?.groups(call.namespace(), call.text("protocol"), &call.query()?).await;
     /// Describes a group with its members, committed offsets, lag, leases and dead letters.
     group: GET "/v1/groups/{id}", Manage, [NAMESPACE, PROTOCOL] -> GroupAnswer =

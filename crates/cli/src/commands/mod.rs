@@ -5,6 +5,7 @@ mod binding;
 mod connection;
 mod consume;
 mod definitions;
+mod demo;
 mod exchange;
 mod flags;
 mod group;
@@ -66,10 +67,12 @@ pub enum Command {
     Mqtt(mqtt::MqttCommand),
     /// Say whether the broker is well; the exit code is 0 only for a well broker
     Status(status::Status),
+    /// Run a small shop against the broker until Ctrl-C, to try the console
+    Demo(demo::Demo),
     /// List and close the connections of clients
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
-    /// List and drain the nodes of a cluster
+    /// List, drain and resume the nodes of a cluster
     #[command(subcommand)]
     Node(nodes::NodeCommand),
     /// List shards and move them between nodes
@@ -99,7 +102,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
-    Row::new(Task::Operation, &["status"], "Say whether the broker is well"),
+    Row::new(Task::Operation, &["status", "demo"], "Say whether the broker is well; run a sample shop"),
     Row::new(Task::Operation, &["connection"], "List and close the connections of clients"),
     Row::new(Task::Operation, &["node", "shard"], "See a cluster, drain a node, move a shard"),
     Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
@@ -123,6 +126,7 @@ impl Command {
             Command::Definitions(command) => command.run(),
             Command::Mqtt(command) => command.run(),
             Command::Status(command) => command.run(),
+            Command::Demo(command) => command.run(),
             Command::Connection(command) => command.run(),
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),

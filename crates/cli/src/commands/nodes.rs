@@ -28,8 +28,15 @@ const SHARDS: &[Shown] = &[
 pub enum NodeCommand {
     /// List the nodes with their states and shards
     List(Api),
-    /// Move all shards off a node, which then stays empty until its next start
+    /// Move all shards off a node, which then stays empty until `resume` or its next start
     Drain {
+        /// The node's id
+        node: u32,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// End a drain, so that the node takes its share of the shards again
+    Resume {
         /// The node's id
         node: u32,
         #[command(flatten)]
@@ -61,6 +68,11 @@ impl NodeCommand {
                 let subject = format!("node {node}");
                 api.call(&subject, "POST", &format!("nodes/{node}/drain"), Some(&json!({})))?;
                 api.say("drained", &[subject])
+            }
+            NodeCommand::Resume { node, api } => {
+                let subject = format!("node {node}");
+                api.call(&subject, "POST", &format!("nodes/{node}/resume"), Some(&json!({})))?;
+                api.say("resumed", &[subject])
             }
         }
     }

@@ -4,6 +4,7 @@
 //! Owns: the flags that name the node and the user, paging, and the translation of statuses into exit codes.
 //! Must not know: the meaning of a request.
 
+use super::clients::Clients;
 use super::http::{Address, Answer, DEFAULT_PORT, Http, Request};
 use super::kafka::{self, Listener, split_server};
 use super::security::{Credentials, Security};
@@ -11,7 +12,7 @@ use super::{HEADING, read_timeout};
 use crate::outcome::{CommandError, NOT_FOUND, UNREACHABLE};
 use crate::terminal::output::{Column, Output, Table, plain};
 use clap::Args;
-use ops::api::shapes::Identity;
+use ops::api::shapes::{Identity, ListenerShape};
 use ops::text::query::encoded;
 use secrets::operator_token;
 use serde::Serialize;
@@ -98,6 +99,13 @@ impl NodeFlags {
             ))),
             _ => Ok((api, node.node_id)),
         }
+    }
+
+    /// Returns the way to the `listeners` of the node behind `api`.
+    pub fn clients(&self, api: &Api, listeners: Vec<ListenerShape>) -> Result<Clients<'_>, CommandError> {
+        let (flags, security, timeout) = (&self.listener, &self.api.security, self.api.timeout);
+        let (host, tls) = (api.address()?.host.clone(), flags.tls(security)?);
+        Ok(Clients { host, listeners, kafka_server: self.server.clone(), flags, security, tls, timeout })
     }
 }
 

@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub struct Address {
     is_https: bool,
     /// An IPv6 host has brackets.
-    host: String,
+    pub host: String,
     /// `None` is the scheme's own port.
     port: Option<u16>,
     /// The path under which a proxy offers the node. Empty, or with a slash at the start and none at the end.

@@ -3,8 +3,10 @@
 
 pub mod amqp;
 pub mod api;
+pub mod clients;
 pub mod http;
 pub mod kafka;
+pub mod mqtt;
 pub mod security;
 
 use std::time::Duration;

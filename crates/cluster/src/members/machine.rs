@@ -206,6 +206,9 @@ impl Members {
             Message::Beat(_) if from == self.id => {}
             Message::Beat(status) => self.roster.handle_beat(now_us, from, status),
             Message::Drain => self.enter(Stage::Draining),
+            Message::Resume if self.own.status.stage == Stage::Draining => self.own.status.stage = Stage::Active,
+            // A node that is stopping never turns back.
+            Message::Resume => {}
             // The sender repeats an order that has no effect, and then finds the reason in its own view.
             Message::Move { shard, to } => {
                 if to != self.id && self.check_move(shard, to) == Ok(self.id) {
@@ -274,13 +277,20 @@ impl Members {
         }
     }
 
-    /// Orders any node to give up its shards until the node restarts. The order may get lost, and may be repeated.
+    /// Orders any node to give up its shards until a resume or a restart. The order may get lost, and may be repeated.
     pub fn drain(&mut self, now_us: u64, node: NodeId) -> Result<(), OrderError> {
         self.check_reachable(node)?;
         if !self.survey().nodes.iter().any(|(id, other)| *id != node && other.status.stage == Stage::Active) {
             return Err(OrderError::LastNode(node));
         }
         self.order(now_us, node, Message::Drain);
+        Ok(())
+    }
+
+    /// Orders any node to end its drain. The order may get lost, and may be repeated.
+    pub fn resume(&mut self, now_us: u64, node: NodeId) -> Result<(), OrderError> {
+        self.check_reachable(node)?;
+        self.order(now_us, node, Message::Resume);
         Ok(())
     }
 

@@ -83,7 +83,7 @@ pub struct Status {
     pub(super) shards: Vec<ShardStatus>,
 }
 
-/// A node only moves forward through the stages.
+/// A node only moves forward through the stages, except that an operator can end a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Stage {
     Active,
@@ -146,6 +146,8 @@ pub enum Message {
         #[serde(with = "NodeNumber")]
         to: NodeId,
     },
+    /// An operator ends the receiver's drain.
+    Resume,
 }
 
 /// The contents of `node/<id>`.

@@ -690,6 +690,9 @@ impl Journal {
             "nothing is sent beyond the durable mark"
         );
         self.figures.read_bytes += reply.bytes as u64;
+        if reply.bytes > 0 {
+            self.count_read(read.partition, next.0.saturating_sub(read.from.0), reply.bytes);
+        }
         if let Some(watch) = read.watch
             && let Some(partition) = self.state.partitions.get(read.partition)
             && next >= read::end_of(partition, read.isolation)

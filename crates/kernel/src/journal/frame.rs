@@ -141,8 +141,30 @@ impl Journal {
         self.figures.appended_batches += 1;
         self.figures.appended_records += header.record_count.max(0) as u64;
         self.figures.appended_bytes += header.bytes as u64;
+        if let Some(row) = self.topic_traffic(partition).filter(|_| !header.control()) {
+            row.records_in += header.record_count.max(0) as u64;
+            row.bytes_in += header.bytes as u64;
+        }
         self.state.apply(lsn, &entry);
         lsn
+    }
+
+    /// The traffic of a partition's topic. `None` for the partition of a queue, because a queue counts its own traffic.
+    fn topic_traffic(&mut self, id: PartitionId) -> Option<&mut crate::traffic::Row> {
+        let hosted = &self.state.partitions.get(id).filter(|partition| partition.queue.is_none())?.hosted;
+        self.traffic.topic(hosted.topic, hosted.namespace, &hosted.name)
+    }
+
+    pub(crate) fn state_and_traffic(&mut self) -> (&crate::state::State, &mut crate::traffic::Traffic) {
+        (&self.state, &mut self.traffic)
+    }
+
+    /// Counts records that leave a partition of a topic for a reader.
+    pub(crate) fn count_read(&mut self, id: PartitionId, record_count: u64, bytes: usize) {
+        if let Some(row) = self.topic_traffic(id) {
+            row.records_out += record_count;
+            row.bytes_out += bytes as u64;
+        }
     }
 
     /// Appends a batch to several queues, storing it once.

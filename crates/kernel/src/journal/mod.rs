@@ -105,6 +105,7 @@ pub(crate) struct Journal {
     /// While the log is short, consumers may fill the tail up to this size.
     short_tail_bytes_max: u64,
     drops: DropCounters,
+    pub(crate) traffic: crate::traffic::Traffic,
     /// The first passing cause for which a part has refused the current command.
     refusal: Cell<Option<Refusal>>,
     figures: ShardFigures,

@@ -124,6 +124,7 @@ pub(crate) fn open(
         is_log_short: false,
         short_tail_bytes_max: 0,
         drops: Default::default(),
+        traffic: Default::default(),
         refusal: Default::default(),
         figures: ShardFigures::default(),
     };

@@ -137,6 +137,7 @@ impl Shard {
     /// Accepts a command. The reply arrives as an effect, now or later, unless the command has no reply or the WAL
     /// fails.
     pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        self.journal.traffic.set_time(now);
         match self.queues.fanouts.blocks(ctx.holder) {
             true => self.queues.fanouts.defer(ctx, ticket, command),
             false => self.admit(now, ctx, ticket, command),

@@ -122,7 +122,7 @@ impl Logins {
     }
 
     /// Whether the user's next login replaces a weak hash.
-    pub(super) fn must_upgrade(&self, account: &Account) -> bool {
+    pub fn must_upgrade(&self, account: &Account) -> bool {
         passwords::is_old(&account.credentials)
             && (self.upgrades_mosquitto_hashes || !passwords::is_from_mosquitto(&account.credentials))
     }

@@ -39,6 +39,6 @@ pub fn remember(dir: &Path, cluster_id: &[u8; 16]) -> Result<(), String> {
     if path.exists() {
         return Ok(());
     }
-    private_file::write(&path, &base64::write_id(cluster_id), true)
+    private_file::write(&path, base64::write_id(cluster_id), true)
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -9,6 +9,7 @@ use crate::access::gate::{Gate, Step};
 use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
+use crate::net::message_counts::MessageCounts;
 use crate::node::Node;
 use crate::quotas::meter::Meter;
 use crate::shards::mailbox::Mail;
@@ -54,6 +55,7 @@ pub struct Driver<S: Session> {
     pub flow: Flow,
     node: Arc<Node>,
     meter: Meter,
+    counts: MessageCounts,
     /// The end of the throttle that the session last heard of.
     throttled_until_us: u64,
     arrival: Arrival,
@@ -86,6 +88,7 @@ impl<S: Session> Driver<S> {
             flow: Flow::default(),
             node,
             meter: Meter::default(),
+            counts: MessageCounts::default(),
             throttled_until_us: 0,
             arrival,
             gate,
@@ -129,6 +132,7 @@ impl<S: Session> Driver<S> {
         let Some(mail) = self.fetches.intercept(mail) else { return };
         self.renew_access(now, catalog);
         self.meter_mail(now, &mail);
+        self.counts.note_mail(&self.metrics, now, &mail);
         let event = match mail {
             ConnectionMail::Reply(ticket, reply) => {
                 self.report_overload(&reply);
@@ -299,6 +303,7 @@ impl<S: Session> Driver<S> {
             );
             return self.mailbox.ask_close();
         }
+        self.counts.note_command(&self.metrics, &self.node.clock, &ctx, ticket, &command);
         if self.node.forwarding.get().is_some() {
             return self.unrouted.push(Submission { shard, ctx, ticket, command });
         }

@@ -5,7 +5,7 @@
 //! Invariant: a listener keeps its old certificate until the new files load as a whole. Open connections go on.
 
 use crate::net::listener::Endpoint;
-use crate::net::tls::Versions;
+use crate::net::tls::{Offer, Versions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
@@ -13,10 +13,27 @@ use tokio::signal::unix::Signal;
 /// A look costs three `stat` calls for each listener. A watch would miss a swapped symbolic link, as Kubernetes uses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The TLS of one listener, with the listener's names for the log.
+pub struct Offered {
+    pub protocol: &'static str,
+    pub listener: Arc<str>,
+    pub offer: Offer,
+}
+
+impl Offered {
+    pub fn of(endpoint: &Endpoint) -> Option<Offered> {
+        Some(Offered {
+            protocol: endpoint.protocol.name,
+            listener: endpoint.name.clone(),
+            offer: endpoint.tls.clone()?,
+        })
+    }
+}
+
 /// Runs until the process ends.
-pub async fn run(mut hangups: Signal, endpoints: Vec<Arc<Endpoint>>) {
-    let watch = |endpoint: Arc<Endpoint>| Some((endpoint.tls.as_ref()?.source()?.1.clone(), endpoint));
-    let mut watched: Vec<_> = endpoints.into_iter().filter_map(watch).collect();
+pub async fn run(mut hangups: Signal, offers: Vec<Offered>) {
+    let watch = |offered: Offered| Some((offered.offer.source()?.1.clone(), offered));
+    let mut watched: Vec<_> = offers.into_iter().filter_map(watch).collect();
     loop {
         let is_asked = tokio::select! {
             Some(()) = hangups.recv() => true,
@@ -26,17 +43,16 @@ pub async fn run(mut hangups: Signal, endpoints: Vec<Arc<Endpoint>>) {
         if is_asked {
             tracing::info!(listeners = watched.len(), "SIGHUP: reloading the certificates");
         }
-        tokio::task::block_in_place(|| watched.iter_mut().for_each(|(seen, endpoint)| look(endpoint, seen, is_asked)));
+        tokio::task::block_in_place(|| watched.iter_mut().for_each(|(seen, offered)| look(offered, seen, is_asked)));
     }
 }
 
-fn look(endpoint: &Endpoint, seen: &mut Versions, is_asked: bool) {
-    let Some(offer) = &endpoint.tls else { return };
+fn look(offered: &Offered, seen: &mut Versions, is_asked: bool) {
+    let (protocol, listener, offer) = (offered.protocol, &*offered.listener, &offered.offer);
     let Some((files, _)) = offer.source() else { return };
     if std::mem::replace(seen, Versions::of(files)) == *seen && !is_asked {
         return;
     }
-    let (protocol, listener) = (endpoint.protocol.name, &*endpoint.name);
     match offer.reload() {
         Ok(()) => tracing::info!(protocol, listener, "reloaded the certificate"),
         Err(error) => tracing::warn!(protocol, listener, error, "the listener keeps its old certificate"),

@@ -56,6 +56,10 @@ impl Offer {
         Ok(Some(Offer { config: Arc::new(ArcSwap::from_pointee(config)), source, allows_plaintext }))
     }
 
+    pub(super) fn config(&self) -> Arc<ServerConfig> {
+        self.config.load_full()
+    }
+
     /// The listener's files, and their versions at the start.
     pub fn source(&self) -> Option<&(TlsFiles, Versions)> {
         self.source.as_deref()

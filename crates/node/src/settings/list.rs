@@ -13,7 +13,8 @@ contract::declare_settings! {
     pub struct Settings;
 
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
-        "Directory for all persistent data. With storage = bucket, only for scratch files and the operator token.";
+        "Directory for all persistent data. With storage = bucket, only for scratch files, charts and the operator \
+         token.";
     storage: StorageMode = "storage", Kind::Choice(StorageMode::NAMES), "local",
         Some(("storage", "MODE")),
         "Storage backend. local = files in data_dir, synced before each acknowledgement; tiered = the same, with old \
@@ -84,6 +85,15 @@ contract::declare_settings! {
 
     http_bind: SocketAddr = "http.bind", Kind::Address, "127.0.0.1:7070", Some(("http", "ADDR")),
         "Address of the HTTP server. Only health checks and, from loopback, /metrics need no login.";
+    http_tls_bind: Option<SocketAddr> = "http.tls_bind", Kind::AddressOrOff, "off", None,
+        "A second address of the HTTP server, which speaks only HTTPS. Needs http.tls_certificate and http.tls_key.";
+    http_tls_certificate: String = "http.tls_certificate", Kind::Text, "", None,
+        "PEM file of the certificate for http.tls_bind, followed by any intermediates.";
+    http_tls_key: String = "http.tls_key", Kind::Text, "", None, "PEM file of the key of http.tls_certificate.";
+    http_tls_client_ca: String = "http.tls_client_ca", Kind::Text, "", None,
+        "PEM file of authorities. If set, a client of http.tls_bind needs a certificate from one of them, and a login.";
+    http_public_url: String = "http.public_url", Kind::Text, "", None,
+        "The origin at which browsers reach the console through a reverse proxy, such as https://mq.example.com.";
     http_proxy_protocol_from: String = "http.proxy_protocol_from", Kind::Text, "", None,
         "Addresses and ranges, with commas between them, whose HTTP connections must begin with a PROXY header.";
 
@@ -110,6 +120,9 @@ contract::declare_settings! {
     metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max",
         Kind::Count { min: 0, max: 100_000 }, "1000", None,
         "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
+
+    history_bytes_max: u64 = "history.bytes_max", Kind::Size { min: MIB, max: GIB }, "32MiB", None,
+        "Memory for the history behind charts and rates. At the limit, the quietest objects lose their history.";
 
     fairness: bool = "fairness", Kind::Switch, "true", None,
         "Slow a user whose surge of publishes takes throughput from lighter users.";

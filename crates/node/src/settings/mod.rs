@@ -156,6 +156,8 @@ pub struct Loaded {
     pub listeners: Vec<Listener>,
     /// The proxies in front of every HTTP address.
     pub http_proxies: Proxies,
+    /// The address and the files of HTTPS.
+    pub https: Option<(SocketAddr, TlsFiles)>,
     /// The values of the node's and the heads' settings.
     pub values: Values,
     pub sources: BTreeMap<&'static str, Source>,
@@ -232,7 +234,9 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
     let settings = Settings::from_values(&values);
     let http_proxies = Proxies::read(&settings.http_proxy_protocol_from)
         .map_err(|why| SettingsError { place: "http.proxy_protocol_from".to_owned(), why })?;
-    let mut loaded = Loaded { heads, settings, listeners: Vec::new(), http_proxies, values, sources };
+    let https = https(&settings)?;
+    check_public_url(&settings.http_public_url)?;
+    let mut loaded = Loaded { heads, settings, listeners: Vec::new(), http_proxies, https, values, sources };
     for protocol in heads.protocols() {
         loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);
     }
@@ -293,6 +297,33 @@ impl Loaded {
 
     pub fn listeners_of(&self, protocol: &str) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(move |listener| listener.protocol == protocol)
+    }
+}
+
+/// A browser's `Origin` has no path, so a URL with a path would never match.
+fn check_public_url(url: &str) -> Result<(), SettingsError> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    let host = url.strip_prefix("https://").or(url.strip_prefix("http://")).unwrap_or_default();
+    if url.is_empty() || (!host.is_empty() && host.bytes().all(is_plain)) {
+        return Ok(());
+    }
+    let why = "expected a scheme and a host without a path, such as https://mq.example.com".to_owned();
+    Err(SettingsError { place: "http.public_url".to_owned(), why })
+}
+
+/// A half-made HTTPS must stop the start, because the operator would otherwise trust a port without TLS.
+fn https(settings: &Settings) -> Result<Option<(SocketAddr, TlsFiles)>, SettingsError> {
+    let file = |text: &String| (!text.is_empty()).then(|| PathBuf::from(text));
+    let (certificate, key) = (file(&settings.http_tls_certificate), file(&settings.http_tls_key));
+    match (settings.http_tls_bind, certificate, key, file(&settings.http_tls_client_ca)) {
+        (None, None, None, None) => Ok(None),
+        (Some(bind), Some(certificate), Some(key), client_ca) => {
+            Ok(Some((bind, TlsFiles { certificate, key, client_ca, allows_plaintext: false })))
+        }
+        _ => {
+            let why = "HTTPS needs http.tls_bind, http.tls_certificate and http.tls_key together".to_owned();
+            Err(SettingsError { place: "http".to_owned(), why })
+        }
     }
 }
 

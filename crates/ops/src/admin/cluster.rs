@@ -129,6 +129,12 @@ impl Admin {
         self.host.drain_node(NodeId(number("node", id)?)).await
     }
 
+    /// Ends a drain. Returns after the node is active; balancing then brings shards to the node.
+    pub async fn resume_node(&self, id: &str) -> Result<()> {
+        self.require(Right::Administer)?;
+        self.host.resume_node(NodeId(number("node", id)?)).await
+    }
+
     /// Returns after the new owner serves the shard.
     pub async fn move_shard(&self, id: &str, change: &ShardMove) -> Result<()> {
         self.require(Right::Administer)?;

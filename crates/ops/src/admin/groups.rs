@@ -8,7 +8,7 @@
 
 use super::dialect::{Commits, Committed, GroupDialect};
 use super::error::optional;
-use super::listing::{Key, Row, Selector};
+use super::listing::{Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
@@ -59,6 +59,9 @@ pub struct GroupSummary {
     pub group_type: String,
     /// The number of members.
     pub member_count: u32,
+    /// The unfinished records in the visible topics; null if the list could not count all of the group's offsets.
+    #[serde(default)]
+    pub lag: Option<u64>,
 }
 
 /// A group.
@@ -212,16 +215,21 @@ impl Commit {
 impl Admin {
     pub async fn groups(&self, namespace: &str, protocol: Option<&str>, query: &Query) -> Result<Page<GroupSummary>> {
         let scope = self.enter(namespace)?;
-        let (usual, mut groups) = (self.host.log_dialect().protocol(), Vec::new());
-        let mut selector = Selector::new(query)?;
-        for dialect in dialects(&scope, protocol)? {
-            groups.extend(dialect.groups(&scope).await?);
+        let (usual, mut selector) = (self.host.log_dialect().protocol(), Selector::new(query)?);
+        let mut groups = visible_groups(&scope, protocol).await?;
+        if query.sort == Sort::Lag {
+            count_lags(&scope, &mut groups).await?;
         }
         for group in &groups {
             let detail = if group.protocol == usual { "" } else { group.protocol.as_str() };
-            selector.offer(Key { detail, ..Key::named(&group.group_id) }, group);
+            selector.offer(Key { detail, measure: group.lag.unwrap_or(0), ..Key::named(&group.group_id) }, group);
         }
-        Ok(selector.finish().map(Clone::clone))
+        let mut page = selector.finish().map(Clone::clone);
+        // A lost shard must not hide the groups, so the rows then say that their lag is unknown.
+        if query.sort != Sort::Lag && count_lags(&scope, &mut page.rows).await.is_err() {
+            page.rows.iter_mut().for_each(|group| group.lag = None);
+        }
+        Ok(page)
     }
 
     pub async fn group(&self, namespace: &str, name: GroupName<'_>) -> Result<GroupAnswer> {
@@ -264,34 +272,72 @@ impl Admin {
         dialect.resend(&scope, name.id, count_max).await
     }
 
-    /// Counts the lag of every group of the log dialect, and asks each partition only once.
+    /// Counts the lag of every group of the log dialect.
     pub async fn lags(&self, namespace: &str) -> Result<Lags> {
         let scope = self.enter(namespace)?;
-        // Unchecked: the list of groups and `named` keep only what the caller may describe.
-        let system = scope.acting_as(Principal::System);
-        let (mut lags, mut found) = (Lags::default(), Vec::new());
-        let protocol = Some(self.host.log_dialect().protocol());
-        for chunk in self.groups(namespace, protocol, &Query::all()).await?.rows.chunks(LAG_GROUPS_MAX) {
-            let ids: Vec<&str> = chunk.iter().map(|group| group.group_id.as_str()).collect();
-            for (group, commits) in chunk.iter().zip(self.host.log_dialect().commits(&system, &ids).await?) {
-                lags.groups.push(group.clone());
-                let (id, room) = (Arc::<str>::from(group.group_id.as_str()), LAG_OFFSETS_MAX - found.len());
-                lags.incomplete += u64::from(!commits.as_ref().is_ok_and(|commits| commits.len() <= room));
-                let commits = named(&scope, commits.unwrap_or_default()).into_iter().take(room);
-                found.extend(commits.map(|((topic, _), commit)| ((id.clone(), topic), commit)));
-            }
-        }
-        found.sort_by_key(|(_, commit)| commit.placement.partition);
-        let by_partition: Vec<_> = found.chunk_by(|one, other| one.1.placement == other.1.placement).collect();
-        let placements: Vec<_> = by_partition.iter().map(|readers| readers[0].1.placement).collect();
-        for (readers, figures) in by_partition.into_iter().zip(topics::describe(&scope, &placements).await?) {
-            let Some(figures) = figures else { continue };
-            for (key, commit) in readers {
-                *lags.records.entry(key.clone()).or_default() += commit.lag(&figures);
-            }
-        }
-        Ok(lags)
+        let mut groups = self.host.log_dialect().groups(&scope).await?;
+        groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
+        let records = count_lags(&scope, &mut groups).await?;
+        Ok(Lags { incomplete: groups.iter().filter(|group| group.lag.is_none()).count() as u64, groups, records })
     }
+}
+
+/// Returns the groups without their lags.
+pub(crate) async fn visible_groups(scope: &Scope, protocol: Option<&str>) -> Result<Vec<GroupSummary>> {
+    let mut groups = Vec::new();
+    for dialect in dialects(scope, protocol)? {
+        groups.extend(dialect.groups(scope).await?);
+    }
+    Ok(groups)
+}
+
+/// Sets the `lag` of visible groups, and returns the records by group and topic. Asks each partition only once.
+pub(crate) async fn count_lags(
+    scope: &Scope,
+    groups: &mut [GroupSummary],
+) -> Result<BTreeMap<(Arc<str>, Arc<str>), u64>> {
+    // Unchecked: the list of groups and `named` keep only what the caller may describe.
+    let system = scope.acting_as(Principal::System);
+    let mut found = Vec::new();
+    for dialect in scope.host.group_dialects() {
+        let own: Vec<usize> = (0..groups.len()).filter(|at| groups[*at].protocol == dialect.protocol()).collect();
+        for chunk in own.chunks(LAG_GROUPS_MAX) {
+            let ids: Vec<&str> = chunk.iter().map(|at| groups[*at].group_id.as_str()).collect();
+            for (&at, commits) in chunk.iter().zip(dialect.commits(&system, &ids).await?) {
+                let (id, room) = (Arc::<str>::from(groups[at].group_id.as_str()), LAG_OFFSETS_MAX - found.len());
+                groups[at].lag = commits.as_ref().is_ok_and(|commits| commits.len() <= room).then_some(0);
+                let commits = named(scope, commits.unwrap_or_default()).into_iter().take(room);
+                found.extend(commits.map(|((topic, _), commit)| ((id.clone(), topic), commit, at)));
+            }
+        }
+    }
+    found.sort_by_key(|(_, commit, _)| commit.placement.partition);
+    let by_partition: Vec<_> = found.chunk_by(|one, other| one.1.placement == other.1.placement).collect();
+    let placements: Vec<_> = by_partition.iter().map(|readers| readers[0].1.placement).collect();
+    let mut records = BTreeMap::new();
+    for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
+        let Some(figures) = figures else { continue };
+        for (key, commit, at) in readers {
+            *records.entry(key.clone()).or_default() += commit.lag(&figures);
+            groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(&figures));
+        }
+    }
+    Ok(records)
+}
+
+/// Returns a group's protocol and lag. The lag is `None` if the group reads a topic that the caller may not see.
+pub(super) async fn whole_lag(scope: &Scope, name: GroupName<'_>) -> Result<(&'static str, Option<u64>)> {
+    let (dialect, Some(_)) = find(scope, name).await? else { return Err(AdminError::not_found("group", name.id)) };
+    // Unchecked: the caller may describe the group, and gets a figure only if every topic is visible too.
+    let commits = visible_commits(&scope.acting_as(Principal::System), dialect, name.id).await?;
+    let catalog = scope.catalog();
+    if commits.keys().any(|(topic, _)| catalog.by_name(&scope.ctx, topic).is_none()) {
+        return Ok((dialect.protocol(), None));
+    }
+    let placements: Vec<_> = commits.values().take(LAG_OFFSETS_MAX).map(|commit| commit.placement).collect();
+    let figures = topics::describe(scope, &placements).await?;
+    let lags = commits.values().zip(figures).filter_map(|(commit, figures)| Some(commit.lag(&figures?)));
+    Ok((dialect.protocol(), Some(lags.sum())))
 }
 
 /// Returns a group with its dialect. For a missing group, returns the dialect that would create the group.

@@ -6,12 +6,14 @@
 use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
+use crate::history::Recorder;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, NodeId, Now, ShardId};
+use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -68,8 +70,17 @@ pub trait Host: Send + Sync {
 
     fn cluster(&self) -> Cluster;
 
+    /// The names of the protocols that the binary speaks.
+    fn protocols(&self) -> Vec<&'static str>;
+
+    /// This node's series. Never hold the lock across a wait.
+    fn history(&self) -> &Mutex<Recorder>;
+
     /// Waits until other nodes serve all shards of `node`.
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
+
+    /// Waits until `node` is active.
+    fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
 
     /// Waits until node `to` serves the shard.
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;

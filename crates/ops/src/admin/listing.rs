@@ -60,6 +60,10 @@ pub enum Sort {
     Name,
     /// By a figure, then by namespace and name. Only queues have such figures.
     Measure(QueueMeasure),
+    /// By the sum of the present rates. Only topics and queues have rates.
+    Rate,
+    /// Only groups have a lag.
+    Lag,
 }
 
 /// Selects one page of a list.
@@ -156,7 +160,7 @@ pub struct Key<'a> {
     pub name: &'a str,
     /// Tells objects of the same name apart.
     pub detail: &'a str,
-    /// The figure that [`Sort::Measure`] names, else 0.
+    /// The figure that the [`Sort`] names, else 0.
     pub measure: u64,
 }
 
@@ -172,7 +176,9 @@ impl<'a> Key<'a> {
     fn compare(self, other: Key<'a>, query: &Query) -> Ordering {
         let rank = |key: Key<'a>| match query.sort {
             Sort::Name => (0, key.name, key.namespace, key.detail),
-            Sort::Namespace | Sort::Measure(_) => (key.measure, key.namespace, key.name, key.detail),
+            Sort::Namespace | Sort::Measure(_) | Sort::Rate | Sort::Lag => {
+                (key.measure, key.namespace, key.name, key.detail)
+            }
         };
         let order = rank(self).cmp(&rank(other));
         if query.descending { order.reverse() } else { order }

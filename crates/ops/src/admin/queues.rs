@@ -9,7 +9,8 @@ use super::listing::{Key, Row, Selector, Sort};
 use super::policies::AppliedPolicies;
 use super::scope::surveyed;
 use super::topics::{by_reason, summaries};
-use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
+use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
+use crate::history::Kind;
 use kernel::Command;
 use kernel::catalog::Topic;
 use kernel::queue::Lifetime;
@@ -57,6 +58,12 @@ pub struct Queue {
     /// Messages that left without reaching a consumer since the node started, by reason.
     #[serde(default)]
     pub dropped: BTreeMap<String, u64>,
+    /// Arriving messages per second, over the last 15 seconds.
+    #[serde(default)]
+    pub in_rate: f64,
+    /// Delivered messages per second, over the last 15 seconds.
+    #[serde(default)]
+    pub out_rate: f64,
 }
 
 /// Message counters since the node started.
@@ -139,13 +146,17 @@ impl Admin {
         let sort_by = if let Sort::Measure(measure) = query.sort { Some(measure) } else { None };
         let mut selector = Selector::new(query)?;
         for (at, scope) in scopes.iter().enumerate() {
-            let offer =
-                |name: &str, measure| selector.offer(Key { measure, ..Key::within(&scope.name, name) }, (at, None));
+            let [busy_queues, busy_streams] = [Kind::Queue, Kind::Topic]
+                .map(|kind| if query.sort == Sort::Rate { scope::busy(scope, kind) } else { BTreeMap::new() });
+            let offer = |name: &str, measure: u64| {
+                let measure = measure.max(scope::rate_measure(&busy_queues, name));
+                selector.offer(Key { measure, ..Key::within(&scope.name, name) }, (at, None));
+            };
             scope.index_queues(sort_by, offer).await?;
             for stream in streams(scope) {
                 let measure = match sort_by {
                     Some(measure) => measure.of(&stream_depth(scope, &stream).await?, 0),
-                    None => 0,
+                    None => scope::rate_measure(&busy_streams, &stream.name),
                 };
                 let key = Key { namespace: &scope.name, name: &stream.name, detail: "stream", measure };
                 selector.offer(key, (at, Some(stream.clone())));
@@ -280,6 +291,7 @@ pub(super) fn stream(scope: &Scope, name: &str) -> Option<Arc<Topic>> {
 fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
     let QueueFigures { queue, depth, consumer_count, unused_ms, flow, drops, .. } = figures;
     let declaration = scope.dialect().describe_queue(queue);
+    let rates = scope::rates(scope, Kind::Queue, &queue.name);
     Queue {
         namespace: scope.name.to_string(),
         name: queue.name.to_string(),
@@ -297,6 +309,8 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         idle_since_ms: (*consumer_count == 0).then(|| scope.host.now().wall_ms.saturating_sub(*unused_ms)),
         traffic: (*flow != Flow::default()).then(|| Traffic::from(*flow)),
         dropped: by_reason(drops.as_deref()),
+        in_rate: rates.incoming,
+        out_rate: rates.outgoing,
     }
 }
 
@@ -308,6 +322,7 @@ async fn stream_depth(scope: &Scope, stream: &Arc<Topic>) -> Result<Depth> {
 async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderCounts>) -> Result<Queue> {
     let depth = stream_depth(scope, stream).await?;
     let declaration = scope.dialect().describe_stream(stream);
+    let rates = scope::rates(scope, Kind::Topic, &stream.name);
     Ok(Queue {
         namespace: scope.name.to_string(),
         name: stream.name.to_string(),
@@ -325,5 +340,7 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         idle_since_ms: None,
         traffic: None,
         dropped: BTreeMap::new(),
+        in_rate: rates.incoming,
+        out_rate: rates.outgoing,
     })
 }

@@ -66,6 +66,15 @@ pub(super) async fn update<R: Record, T>(
     update_with(&*admin.host, |seen, changes| change_as(admin, seen, changes), key, edit).await
 }
 
+/// Edits the caller's own account, whatever the caller's tags. The edit must not add a right.
+pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut Account)) -> Result<()> {
+    let store = |seen, changes| admin.host.change_registry(admin.trusted(""), seen, changes);
+    let edit = move |account: &mut Option<Account>| {
+        account.as_mut().map(&edit).ok_or_else(|| AdminError::not_found("user", &admin.user))
+    };
+    update_with(&*admin.host, store, FactKey::User(admin.user.clone()), edit).await
+}
+
 async fn update_with<R: Record, T, F: Future<Output = Result<Vec<Changed>>>>(
     host: &dyn Host,
     store: impl Fn(Vec<Change>, Vec<Change>) -> F,

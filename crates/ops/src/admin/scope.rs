@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One principal inside one namespace: the way from an operation to the shards.
 //!
-//! Owns: sending commands, and walking surveys piece by piece. Must not know: which operation asks.
+//! Owns: sending commands, walking surveys piece by piece, and reading the present rates.
+//! Must not know: which operation asks.
 
 use super::dialect::QueueDialect;
 use super::host::Host;
 use super::{AdminError, Result};
+use crate::history::{Key, Kind, Rates};
 use kernel::auth::Principal;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -13,6 +15,7 @@ use kernel::queue::RoutedTopic;
 use kernel::survey::{QueueFigures, QueueMeasure, Survey, Surveyed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, PartitionId, ShardId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Each link has its own deadline, so a long job uses a new link after this many commands.
@@ -29,7 +32,7 @@ pub struct Scope {
 
 impl Scope {
     /// Enters a namespace without any rights check.
-    pub(super) fn system(host: &Arc<dyn Host>, name: &str) -> Result<Scope> {
+    pub(crate) fn system(host: &Arc<dyn Host>, name: &str) -> Result<Scope> {
         let namespace = match host.catalog().access.namespace(name) {
             Some(namespace) => namespace.clone(),
             // The default namespace works before the first start has written its row.
@@ -159,4 +162,19 @@ impl ExchangePieces<'_> {
         self.behind = Some(last.name.clone());
         Ok(Some(exchanges))
     }
+}
+
+/// The rates of an object that the caller may see.
+pub(super) fn rates(scope: &Scope, kind: Kind, name: &Arc<str>) -> Rates {
+    scope.host.history().lock().rates(&Key::new(kind, scope.ctx.namespace, name.clone()))
+}
+
+/// The objects with traffic, including those that the caller may not see.
+pub(super) fn busy(scope: &Scope, kind: Kind) -> BTreeMap<Arc<str>, Rates> {
+    scope.host.history().lock().busy(kind, scope.ctx.namespace)
+}
+
+/// The figure by which [`super::listing::Sort::Rate`] sorts an object: its messages in 1,000 seconds.
+pub(super) fn rate_measure(busy: &BTreeMap<Arc<str>, Rates>, name: &str) -> u64 {
+    busy.get(name).map_or(0, |rates| ((rates.incoming + rates.outgoing) * 1e3) as u64)
 }

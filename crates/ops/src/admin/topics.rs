@@ -4,8 +4,9 @@
 //! Owns: the operations on topics. Must not know: the names and the meaning of topic settings.
 
 use super::dialect::SettingChanges;
-use super::listing::{Key, Row, Selector};
-use super::{Admin, AdminError, Page, Query, Result, Scope};
+use super::listing::{Key, Row, Selector, Sort};
+use super::{Admin, AdminError, Page, Query, Result, Scope, scope};
+use crate::history::Kind;
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
@@ -36,6 +37,12 @@ pub struct TopicSummary {
     pub stored_bytes: u64,
     /// Dead bytes that the topic's live records keep on disk.
     pub pinned_bytes: u64,
+    /// Arriving messages per second, over the last 15 seconds.
+    #[serde(default)]
+    pub in_rate: f64,
+    /// Delivered messages per second, over the last 15 seconds.
+    #[serde(default)]
+    pub out_rate: f64,
 }
 
 /// A topic with one page of its partitions.
@@ -109,7 +116,11 @@ impl Admin {
         let scope = self.enter(namespace)?;
         let catalog = scope.catalog();
         let mut selector = Selector::new(query)?;
-        catalog.topics(&scope.ctx).for_each(|topic| selector.offer(Key::named(&topic.name), topic));
+        let busy = if query.sort == Sort::Rate { scope::busy(&scope, Kind::Topic) } else { BTreeMap::new() };
+        let measure = |topic: &Topic| scope::rate_measure(&busy, &topic.name);
+        for topic in catalog.topics(&scope.ctx) {
+            selector.offer(Key { measure: measure(topic), ..Key::named(&topic.name) }, topic);
+        }
         let mut page = selector.finish().map(Arc::clone);
         let mut partitions = 0;
         let first_beyond = page.rows.iter().position(|topic| {
@@ -118,7 +129,8 @@ impl Admin {
         });
         if let Some(count) = first_beyond.map(|at| at.max(1)).filter(|count| *count < page.rows.len()) {
             page.rows.truncate(count);
-            page.next_after = page.rows.last().map(|topic| Key::named(&topic.name).to_cursor());
+            page.next_after =
+                page.rows.last().map(|topic| Key { measure: measure(topic), ..Key::named(&topic.name) }.to_cursor());
         }
         let rows = summaries(&scope, &page.rows).await?;
         Ok(page.with_rows(rows))
@@ -257,7 +269,10 @@ pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Ve
     let mut figures = describe(scope, &placements).await?.into_iter();
     let summary = |topic: &Arc<Topic>| {
         let own: Vec<Described> = figures.by_ref().take(topic.partitions.len()).flatten().collect();
+        let rates = scope::rates(scope, Kind::Topic, &topic.name);
         TopicSummary {
+            in_rate: rates.incoming,
+            out_rate: rates.outgoing,
             name: topic.name.to_string(),
             topic_id: topic.id.to_string(),
             partition_count: topic.partitions.len() as u32,

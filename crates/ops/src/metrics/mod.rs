@@ -270,7 +270,7 @@ impl Metrics {
         self.protocols.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default().clone()
     }
 
-    fn protocols(&self) -> BTreeMap<&'static str, Arc<ProtocolMetrics>> {
+    pub(crate) fn protocols(&self) -> BTreeMap<&'static str, Arc<ProtocolMetrics>> {
         self.protocols.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -32,6 +32,11 @@ pub struct ProtocolMetrics {
     /// Bytes read from and written to sockets.
     pub received: Counter,
     pub sent: Counter,
+    /// Messages that sessions sent to the shards and got from the shards.
+    pub messages_in: Counter,
+    pub messages_out: Counter,
+    /// The time from a publish's command to its reply.
+    pub publish_time: Histogram,
     apis: ApiTable,
 }
 

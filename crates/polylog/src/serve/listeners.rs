@@ -53,8 +53,8 @@ pub fn share(
     open_files_max: u64,
 ) -> Arc<Shared> {
     let settings = &loaded.settings;
-    // HTTP has two addresses.
-    let proxies = loaded.listeners.iter().map(|listener| &listener.proxies).chain([&loaded.http_proxies; 2]);
+    // HTTP has up to three addresses.
+    let proxies = loaded.listeners.iter().map(|listener| &listener.proxies).chain([&loaded.http_proxies; 3]);
     let proxied_count = proxies.filter(|proxies| !proxies.networks.is_empty()).count();
     // A flood of clients must not take the sockets that the log needs.
     let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };

@@ -25,7 +25,8 @@ use node::bucket::tiering::{self, Tiering};
 use node::budget;
 use node::net::listener::local_address;
 use node::net::loops::Loops;
-use node::net::renewal;
+use node::net::renewal::{self, Offered};
+use node::net::tls::Offer;
 use node::process::clock::Clock;
 use node::process::failure::Failure;
 use node::process::notify::Notify;
@@ -41,6 +42,7 @@ use ops::{Health, Metrics};
 use report::Report;
 use s3::Store;
 use secrets::operator_token;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stop::Signals;
@@ -74,9 +76,12 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
         series_max: settings.metrics_group_lag_series_max as usize,
+        public_url: settings.http_public_url.clone(),
+        history_bytes_max: settings.history_bytes_max as usize,
     };
     let server = Server::new(heads::plugs(), &loaded.values, parts.health.clone(), parts.metrics.clone(), about);
     let http = server.listen(settings.http_bind, &loaded.http_proxies, &loaded.values)?;
+    let (https, https_offer) = listen_with_tls(&server, loaded)?.unzip();
 
     let tiering = tiering::Plan::of(settings, &storage)?;
     let (logins, constants) = open_logins(settings, &storage)?;
@@ -112,7 +117,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
 
     let shared = listeners::share(&node, loaded, info, memory, limits, open_files_max);
     listeners::accept(loaded, sockets, &shared)?;
-    runtime.spawn(renewal::run(hangups, protocols.iter().flat_map(|listening| listening.endpoints.clone()).collect()));
+    let offers =
+        protocols.iter().flat_map(|listening| &listening.endpoints).filter_map(|endpoint| Offered::of(endpoint));
+    runtime.spawn(renewal::run(hangups, offers.chain(https_offer).collect()));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {
@@ -122,13 +129,25 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         storage: storage.mode(),
         protocols,
         http,
+        https,
         start_ms: started.elapsed().as_millis() as u64,
     };
     report.announce(settings, ready_fd, &notify)?;
 
     let code = stop::wait(signals, &shared, threads, member, &notify, loaded);
+    // A failed node must leave its directory alone.
+    if !node.failure.happened() {
+        server.save_history();
+    }
     runtime.shutdown_background();
     Ok(code)
+}
+
+fn listen_with_tls(server: &Server, loaded: &Loaded) -> Result<Option<(SocketAddr, Offered)>, String> {
+    let offer = Offer::new(loaded.https.as_ref().map(|(_, files)| files), false)?;
+    let Some(((address, _), offer)) = loaded.https.as_ref().zip(offer) else { return Ok(None) };
+    let bound = server.listen_with_tls(*address, &loaded.http_proxies, offer.clone())?;
+    Ok(Some((bound, Offered { protocol: "http", listener: "tls".into(), offer })))
 }
 
 fn runtime() -> Result<Runtime, String> {

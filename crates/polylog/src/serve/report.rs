@@ -19,6 +19,7 @@ pub struct Report {
     pub storage: StorageMode,
     pub protocols: Vec<Listening>,
     pub http: SocketAddr,
+    pub https: Option<SocketAddr>,
     pub start_ms: u64,
 }
 
@@ -74,6 +75,7 @@ impl Report {
             rows.extend(describe(listening).into_iter().map(|line| (listening.protocol.name, line)));
         }
         rows.push(("http", format!("http://{}/ (v1/node, v1/topics, v1/groups, metrics, readyz)", self.http)));
+        rows.extend(self.https.map(|address| ("https", format!("https://{address}/"))));
         let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         for (name, line) in rows {
             text.push_str(&format!("  {name:width$}  {line}\n"));
@@ -130,6 +132,7 @@ impl Report {
             "shards": self.shards,
             "storage": self.storage.name(),
             "http": self.http,
+            "https": self.https,
             "start_ms": self.start_ms,
         });
         for listening in &self.protocols {

@@ -16,6 +16,7 @@ const QUICK: &[(&str, &str)] = &[
     ("docs *.md LICENSE", ""),
     ("crates/head-kafka", "clippy unit:{name} it:{name} sim:kafka sim:groups conformance:kafka"),
     ("crates/head-* crates/service-*", "clippy unit:{name} it:{name} sim:{*} conformance:{*}"),
+    ("crates/console", "clippy unit:{name} it:admin-http conformance:{name}"),
     ("crates/node crates/polylog", "clippy unit:{name} it"),
     ("crates/model crates/kernel crates/storage crates/cluster crates/contract", "clippy unit:{name} sim"),
     ("crates/sim crates/checker", "clippy unit:{name} sim"),

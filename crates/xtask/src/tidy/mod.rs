@@ -67,13 +67,15 @@ pub fn run(workspace: &Workspace, report: &mut Report) {
     }
 }
 
-/// Reads every text file.
+/// Reads every text file. A picture counts as an empty text, so that links find the picture.
 fn texts(workspace: &Workspace) -> Result<Vec<Text>, String> {
     let mut texts = Vec::new();
     for path in workspace.files()? {
         let bytes = std::fs::read(workspace.root.join(&path)).map_err(|why| format!("{path}: {why}"))?;
         if let Ok(text) = String::from_utf8(bytes) {
             texts.push(Text { path, text });
+        } else if path.ends_with(".png") {
+            texts.push(Text { path, text: String::new() });
         }
     }
     Ok(texts)

@@ -119,6 +119,7 @@ fn summary(id: &str, member_count: u32) -> GroupSummary {
         state: if member_count > 0 { "Stable" } else { "Empty" }.to_owned(),
         group_type: PROTOCOL.to_owned(),
         member_count,
+        lag: None,
     }
 }
 

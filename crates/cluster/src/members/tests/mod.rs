@@ -168,6 +168,19 @@ fn a_drained_node_takes_shards_only_as_the_last_resort() {
 }
 
 #[test]
+fn a_resume_ends_a_drain_but_no_stop() {
+    let mut world = World::balanced(2, 4);
+    assert_eq!(world.tell(0, |members, now| members.drain(now, NodeId(1))), Ok(()));
+    world.within(1_000, |world| world.counts() == [4, 0]);
+    assert_eq!(world.tell(0, |members, now| members.resume(now, NodeId(1))), Ok(()));
+    world.within(10_000, |world| world.counts() == [2, 2]);
+    world.tell(1, |members, now| members.stop(now));
+    assert_eq!(world.tell(0, |members, now| members.resume(now, NodeId(1))), Ok(()));
+    world.within(1_000, |world| world.counts() == [4, 0]);
+    world.rests_for(10_000);
+}
+
+#[test]
 fn an_operators_move_stands_until_a_node_joins() {
     let mut world = World::balanced(3, 6);
     assert_eq!(world.tell(2, |members, now| members.move_shard(now, ShardId(0), NodeId(1))), Ok(()));

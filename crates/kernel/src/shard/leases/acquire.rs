@@ -122,6 +122,13 @@ impl LeaseOps<'_> {
         let backlog = |id| Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0));
         let backlog = ids.iter().copied().filter_map(backlog).sum();
         let acquired = reply.finish(backlog);
+        for leased in &acquired.records {
+            self.journal.count_read(leased.receipt.partition, 1, leased.record.len());
+        }
+        for leased in &acquired.batches {
+            let bytes = leased.batches.iter().map(|batch| batch.len()).sum();
+            self.journal.count_read(leased.partition, leased.record_count(), bytes);
+        }
         if acquire.ends_with_holder {
             self.note_holder(holder, &acquired);
         }

@@ -19,6 +19,7 @@ use crate::state::State;
 use crate::survey::{
     BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed, TopicFlow, Usage,
 };
+use crate::traffic::{Row, Window};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
@@ -77,7 +78,23 @@ impl QueueOps<'_> {
             if let Some(live) = self.queue_uncaptured(id) {
                 *live.flow() += flow;
             }
+            if let Some(row) = self.traffic_of(id) {
+                row.records_in += flow.published;
+                row.records_out += flow.delivered + flow.delivered_no_ack + flow.taken + flow.taken_no_ack;
+            }
         }
+    }
+
+    /// The queue's row in the open window of traffic, with the counted backlog.
+    pub(super) fn traffic_of(&mut self, id: PartitionId) -> Option<&mut Row> {
+        let (state, traffic) = self.journal.state_and_traffic();
+        let live = match id.0 >= VOLATILE_FROM {
+            true => &self.queues.volatile.get(&id)?.live,
+            false => state.partitions.get(id)?.queue.as_deref()?,
+        };
+        let row = traffic.queue(id, live.namespace, &live.queue.name)?;
+        row.backlog = live.counted.ready + live.counted.unsettled;
+        Some(row)
     }
 
     /// Counts records that leave a queue, or the log with this routing id, without reaching a consumer.
@@ -125,6 +142,9 @@ impl QueueOps<'_> {
         let counted = Counted { ready: depth.ready, unsettled: depth.leased + depth.held };
         let before = std::mem::replace(&mut live.counted, counted);
         self.count_change(before, counted);
+        if before.ready + before.unsettled != counted.ready + counted.unsettled {
+            self.traffic_of(id);
+        }
     }
 
     pub(super) fn count_change(&mut self, before: Counted, after: Counted) {
@@ -177,6 +197,12 @@ impl QueueOps<'_> {
                 let system = ctx.as_system();
                 let bindings = seen.filter_map(|binding| self.binding_figures(&system, binding)).collect();
                 Ok(Surveyed { bindings, ..Surveyed::default() })
+            }
+            Survey::Traffic => {
+                let backlog = self.queues.totals.ready + self.queues.totals.unsettled;
+                let window = || Box::new(Window { backlog, ..self.journal.traffic.finished.clone() });
+                // Unchecked: this line is the check, because only the broker itself may see all namespaces.
+                Ok(Surveyed { traffic: (ctx.principal == auth::Principal::System).then(window), ..Surveyed::default() })
             }
             Survey::Usage => {
                 let Footprint { bytes: declared_bytes, queue_count } = self.journal.footprint(ctx.namespace, None);

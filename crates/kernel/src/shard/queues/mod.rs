@@ -543,6 +543,9 @@ impl QueueOps<'_> {
         let depth = self.queue(id).map(|live| live.ledger.depth()).unwrap_or_default();
         if let unsettled @ 1.. = depth.ready + depth.leased + depth.held {
             self.count_drop(id, DropReason::Deleted, unsettled);
+            if let Some(row) = self.traffic_of(id) {
+                row.backlog = 0;
+            }
         }
         self.journal.forget_drops(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };

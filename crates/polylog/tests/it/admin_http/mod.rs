@@ -2,6 +2,9 @@
 //! Tests of `/v1` and of RabbitMQ's management API.
 
 mod admin;
+mod console;
+mod history;
 mod http;
+mod https;
 mod looks;
 pub mod management;

@@ -77,6 +77,8 @@ fn three_nodes_share_the_shards_through_a_move_a_drain_a_restart_and_a_kill() {
     until(json!(["active", "drained", "active"]), || column(&c, "nodes", "state"));
     until(json!([3, 0, 3]), || counts(&c, 3));
     assert!(cli(&c, "shard move 0 --to 1").1.contains("node 1 is draining"));
+    until(json!([0, "resumed: node 1\n"]), || json!(cli(&c, "node resume 1")));
+    until(json!([0, "moved to node 1: shard 0\n"]), || json!(cli(&c, "shard move 0 --to 1")));
 
     assert_eq!(b.terminate(), 0);
     let b = start("b");

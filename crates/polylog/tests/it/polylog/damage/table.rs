@@ -92,7 +92,7 @@ fn kind_of(place: Place, name: &str, bytes: &[u8]) -> Option<Kind> {
             "seg" => Kind::Segment,
             "ckpt" => Kind::Checkpoint,
             "wal" if holds(bytes, &value(RECORD_COUNT - 1)) => Kind::Log,
-            "wal" | "lock" | "operator.token" | "reserve" | "tier.spare" | "tier.complete" => return None,
+            "wal" | "lock" | "history" | "operator.token" | "reserve" | "tier.spare" | "tier.complete" => return None,
             _ => panic!("the table has no row for the file {name}"),
         },
     })

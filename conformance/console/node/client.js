@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+// Drives the console in headless Chromium. The one argument is a JSON object; `run.py` explains its fields.
+'use strict';
+
+const assert = require('node:assert/strict');
+const path = require('node:path');
+const axe = require('axe-core');
+const { chromium } = require('playwright-core');
+
+const given = JSON.parse(process.argv[2]);
+const ROOT = `${given.origin}/console`;
+// A quick run gives only these pages to axe, which costs more than all other checks together.
+const QUICK_AXE = ['login', 'overview', 'queues', 'group', 'queue messages'];
+const faults = [];
+
+async function open(browser, options = {}) {
+  const { theme = 'light', language = 'en', width = 1360, height = 860, javaScriptEnabled = true } = options;
+  const context = await browser.newContext({
+    colorScheme: theme, locale: language, viewport: { width, height }, javaScriptEnabled,
+  });
+  context.setDefaultTimeout(60000);
+  if (given.assets) {
+    await context.route('**/console/assets/*', route =>
+      route.fulfill({ path: path.join(given.assets, path.basename(new URL(route.request().url()).pathname)) }));
+  }
+  const page = await context.newPage();
+  page.on('request', request => request.url().startsWith(given.origin) || faults.push(`foreign: ${request.url()}`));
+  page.on('pageerror', error => faults.push(`${page.url()}: ${error}`));
+  page.on('dialog', dialog => faults.push(`${page.url()}: a name ran as script`) && dialog.dismiss());
+  page.on('console', line => /Content.Security.Policy/i.test(line.text()) && faults.push(line.text()));
+  await page.goto(given.origin);
+  if (options.audits) await audit(page, 'login', options);
+  await page.fill('#user', 'guest');
+  await page.fill('#password', 'guest');
+  await page.keyboard.press('Enter');
+  await page.waitForSelector('#main');
+  return page;
+}
+
+async function audit(page, name, look) {
+  const fail = what => faults.push(`${page.url()}: ${what}`);
+  if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth)) fail('scrolls sideways');
+  if (await page.locator('.failure, #hostile').count()) fail(await page.locator('main').innerText());
+  if (await page.evaluate(() => /[\u202e\u0007]/.test(document.body.innerText))) fail('shows a control character');
+  if (given.screenshots) {
+    const file = [name, look.theme, look.language, look.width].join('-').replace(/[^\w.]+/g, '-');
+    await page.screenshot({ path: path.join(given.screenshots, `${file}.png`), fullPage: true });
+  }
+  if (given.is_quick && !QUICK_AXE.includes(name)) return;
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => axe.run({ resultTypes: ['violations'] }));
+  for (const { id, nodes } of violations) fail(`${id}: ${nodes[0].html.slice(0, 200)} ${nodes[0].failureSummary}`);
+}
+
+// Links that differ only in their object or their order lead to one kind of page. Hostile names make a further kind.
+function kindOf(address) {
+  const { pathname, searchParams } = new URL(address), name = searchParams.get('name') ?? '';
+  const page = pathname.replace(/^\/console\/?/, '') || 'overview', tab = searchParams.get('tab');
+  return [page, tab, name.includes('<') && !tab && 'hostile'].filter(Boolean).join(' ');
+}
+
+// Follows every kind of link. A quick run fetches the forms without drawing them.
+async function pages(browser) {
+  for (const look of given.looks) {
+    const page = await open(browser, { ...look, audits: true });
+    const found = new Map(given.starts.map(start => [kindOf(ROOT + start), ROOT + start]));
+    for (const [kind, address] of found) {
+      if (given.is_quick && kind.startsWith('do/')) {
+        assert.match(await (await page.request.get(address)).text(), /<form[^>]* id="action"/, address);
+        continue;
+      }
+      assert.equal((await page.goto(address)).status(), 200, address);
+      await audit(page, given.prefix + kind, look);
+      for (const link of await page.$$eval('a[href^="/"]', links => links.map(link => link.href))) {
+        if (!found.has(kindOf(link))) found.set(kindOf(link), link);
+      }
+    }
+    assert.deepEqual(given.expected.filter(kind => !found.has(kind)), [], 'no link leads to these pages');
+    await page.context().close();
+  }
+}
+
+async function journeys(browser) {
+  const page = await open(browser), dialog = page.locator('dialog[open]');
+  const act = title => page.getByRole('link', { name: title, exact: true }).first().click();
+  const press = title => dialog.getByRole('button', { name: title, exact: true }).click();
+  const see = (selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+
+  // A form shows its command, explains its error beside the field, and keeps its input.
+  await page.goto(`${ROOT}/topics`);
+  await act('Create topic');
+  await dialog.getByLabel('Name').fill('journey');
+  await dialog.getByLabel('Settings').fill('retention.ms=soon');
+  await see('#equal', 'polylog topic create journey --config retention.ms=soon');
+  await press('Create topic');
+  await see('#note-settings .error', 'retention.ms');
+  await audit(page, 'dialog', { theme: 'light', language: 'en', width: 1360 });
+  await dialog.getByLabel('Settings').fill('retention.ms=3600000');
+  await press('Create topic');
+  await see('.state', 'Records stay for 60 min');
+
+  // A published record appears.
+  await act('Publish');
+  await dialog.getByLabel('Body').fill('first words');
+  await press('Publish');
+  await see('.message', 'first words');
+
+  // The keyboard alone finds the topic, and deletes the topic only with the typed name.
+  await page.goto(ROOT);
+  await page.keyboard.press('/');
+  await page.keyboard.type('journ');
+  await see('#found a', 'journey');
+  await page.keyboard.press('ArrowDown');
+  await page.keyboard.press('Enter');
+  await see('h1', 'journey');
+  await page.getByRole('link', { name: 'Delete' }).press('Enter');
+  await dialog.waitFor();
+  await page.keyboard.type('journe\n');
+  await see('.error', 'differs');
+  await page.keyboard.press('End');
+  await page.keyboard.type('y\n');
+  await see('h1', 'Topics');
+  assert.equal(await page.getByRole('link', { name: 'journey' }).count(), 0);
+
+  // A reset shows its moves first.
+  await page.goto(`${ROOT}/group?name=archive`);
+  await act('Reset offsets');
+  await dialog.getByLabel('Position').fill('latest');
+  await press('Preview');
+  await see('dialog td', 'invoices');
+  await press('Reset offsets');
+  await see('.state', 'no lag');
+
+  // A user for one topic.
+  await page.goto(`${ROOT}/access`);
+  await act('Create user');
+  await dialog.getByLabel('Name').fill('reader');
+  await dialog.getByLabel('Password').fill('a long secret');
+  await press('Create user');
+  await see('h1', 'reader');
+  await act('Add rule');
+  await dialog.getByLabel('Name', { exact: true }).fill('invoices');
+  await see('#equal', 'polylog rule add reader --allow read --topic=invoices');
+  await press('Add rule');
+  await see('tr', /reader.*invoices/s);
+
+  // The language and the theme stay chosen.
+  await page.getByRole('button', { name: 'Use the dark theme' }).click();
+  await page.waitForSelector('html.dark');
+  await page.getByRole('button', { name: '中文' }).click();
+  await see('html.dark h1', '访问控制');
+
+  // Forms work without script, and an open list shows the new queue by itself.
+  await page.goto(`${ROOT}/queues`);
+  const plain = await open(browser, { javaScriptEnabled: false });
+  await plain.goto(`${ROOT}/queues`);
+  await plain.getByRole('link', { name: 'Declare queue' }).click();
+  await plain.getByLabel('Name', { exact: true }).fill('unscripted');
+  await plain.getByRole('button', { name: 'Declare queue' }).click();
+  await plain.locator('h1', { hasText: 'unscripted' }).waitFor();
+  await see('td', 'unscripted');
+}
+
+async function readme(browser) {
+  const page = await open(browser, { width: 1280, height: 920 });
+  await page.screenshot({ path: given.file });
+}
+
+(async () => {
+  const browser = await chromium.launch({ executablePath: given.chromium, args: ['--disable-gpu'] });
+  try {
+    await { pages, journeys, readme }[given.task](browser);
+  } finally {
+    await browser.close();
+    faults.forEach(fault => console.error(fault));
+  }
+  process.exitCode = faults.length ? 1 : 0;
+})();

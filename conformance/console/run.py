@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The conformance suite of the web console. Its client is headless Chromium, which `node/client.js` drives.
+
+CONSOLE_SCREENSHOTS names a folder that gets a picture of every page. CONSOLE_ASSETS names a folder whose style sheet
+and script replace those of the binary. `--only readme` draws the README's picture again.
+"""
+
+import argparse
+import itertools
+import json
+import os
+import subprocess
+import sys
+import urllib.parse
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.dirname(HERE))
+
+from broker import Broker, Served
+from case import Case, Skip, expect, run_all, selected, until
+from shop import HOSTILE, add_hostile_objects, filled_broker
+
+LOOKS = [
+    {"theme": theme, "language": language, "width": width}
+    for theme, language, width in itertools.product(("light", "dark"), ("en", "zh-CN"), (1360, 390))
+]
+LISTS = ["topics", "queues", "routing", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
+DETAILS = ["topic records", "queue hostile", "group members", "connection", "session", "user"]
+# The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
+STARTS = [
+    "",
+    "/topic?name=demo.orders",
+    "/queue?name=demo.payments",
+    "/exchange?name=demo.events",
+    "/group?name=demo-analytics",
+    "/search?q=demo",
+    "/queue?tab=messages&name=" + urllib.parse.quote(HOSTILE, safe=""),
+]
+README_POINTS_MIN = 36
+programs, absent = {}, {}
+
+
+def drive(broker, task, **fields):
+    """Runs one task of `client.js`."""
+    given = {
+        "task": task,
+        "origin": f"http://{broker.http_address}",
+        "chromium": programs["chromium"],
+        "screenshots": os.environ.get("CONSOLE_SCREENSHOTS"),
+        "assets": os.environ.get("CONSOLE_ASSETS"),
+        **fields,
+    }
+    command = ["node", programs["playwright"], json.dumps(given)]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=900)
+    expect(ended.returncode == 0, ended.stderr[-6000:])
+
+
+def full_pages(look, is_quick):
+    with filled_broker() as broker:
+        add_hostile_objects(broker)
+        drive(broker, "pages", looks=[look], starts=STARTS, expected=LISTS + DETAILS, prefix="", is_quick=is_quick)
+
+
+def empty_pages(looks):
+    with Broker() as broker:
+        drive(broker, "pages", looks=looks, starts=[""], expected=LISTS, prefix="empty ", is_quick=False)
+
+
+def journeys():
+    with filled_broker() as broker:
+        drive(broker, "journeys")
+
+
+def readme():
+    def points(broker):
+        return sum(point is not None for point in broker.nodes[0].operate("GET", "history")["series"]["in"])
+
+    with filled_broker() as broker:
+        until(lambda: points(broker) >= README_POINTS_MIN, 400, "three minutes of history")
+        drive(broker, "readme", file=os.path.join(HERE, "..", "..", "docs", "user", "console.png"))
+
+
+def case(name, work, *arguments):
+    def run():
+        if absent:
+            raise Skip("; ".join(absent.values()))
+        work(*arguments)
+
+    return Case(f"console/{name}", "", "", "console", run)
+
+
+def main():
+    arguments = argparse.ArgumentParser(description=__doc__)
+    for name in ("--polylog", "--results", "--scratch"):
+        arguments.add_argument(name, required=True)
+    arguments.add_argument("--with", dest="paths", action="append", default=[], help="client=program")
+    arguments.add_argument("--without", dest="absent", action="append", default=[], help="client=reason")
+    arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
+    arguments.add_argument("--quick", action="store_true", help="one theme, language and width, and no empty broker")
+    arguments.add_argument("--list", action="store_true")
+    given = arguments.parse_args()
+    programs.update(pair.split("=", 1) for pair in given.paths)
+    absent.update(pair.split("=", 1) for pair in given.absent)
+    cases = [case("journeys", journeys)]
+    for look in LOOKS[:1] if given.quick else LOOKS:
+        cases.append(case("every page/{theme} {language} {width}".format(**look), full_pages, look, given.quick))
+    if not given.quick:
+        cases.append(case("every page of an empty broker", empty_pages, [LOOKS[0], LOOKS[-1]]))
+    cases = [case("readme", readme)] if given.only == "readme" else selected(cases, given.only)
+    if given.list:
+        print(*(each.name for each in cases), sep="\n")
+        return
+    os.makedirs(given.scratch, exist_ok=True)
+    Broker.program, Served.scratch = given.polylog, given.scratch
+    run_all(cases, given.results, lanes_max=1)
+
+
+if __name__ == "__main__":
+    main()

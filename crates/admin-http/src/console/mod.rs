@@ -1,0 +1,245 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Serves the crate `console` below `/console`.
+//!
+//! Owns: logging in and out, the check of a form's token, cookies, and the headers that confine a page.
+//! Must not know: the contents of a page.
+//!
+//! Invariants: GET changes nothing. A redirect stays below `/console`. No answer asks for HTTP authentication, because
+//! a browser would open its own dialog.
+
+mod backend;
+mod cookie;
+
+use crate::answer::Refused;
+use crate::listener::Client;
+use crate::login;
+use crate::pages::Pages;
+use crate::v1::table::Endpoint;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::routing::any;
+use backend::Endpoints;
+use console::{Fields, LoginTrouble, Look, Outcome, ROOT, Visit};
+use contract::users::GUEST;
+use cookie::Login;
+use kernel::refusal::Requester;
+use node::Node;
+use node::access::failures::LoginFailure;
+use ops::admin::host::Host;
+use ops::admin::{Admin, AdminError, Result, Right};
+use ops::text::query;
+use secrets::passwords;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOGIN: &str = "/console/login";
+const LOOK_COOKIE: &str = "polylog-look";
+const LOOK_LIFETIME_S: u64 = 365 * 24 * 3600;
+/// Nobody pays for a form before the login, so such a form is small and must arrive soon.
+const OPEN_FORM_BYTES_MAX: usize = 8 * 1024;
+const OPEN_FORM_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A login looks this often, 50 ms apart, whether its imported password hash has been upgraded.
+const UPGRADE_LOOKS_MAX: usize = 40;
+
+const HEADERS: [(&str, &str); 3] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    // `no-referrer` would turn a form's `Origin` into `null`, which the guard refuses.
+    ("referrer-policy", "same-origin"),
+];
+
+pub fn router(endpoints: Vec<&'static Endpoint>) -> Router<Arc<Pages>> {
+    let table: Arc<[_]> = endpoints.into();
+    let serve = any(move |State(pages): State<Arc<Pages>>, request: Request| async move {
+        let (head, body) = request.into_parts();
+        let look = Look::choose(cookies(&head, LOOK_COOKIE).next(), text(&head, "accept-language"));
+        let exchange = Exchange { pages: &pages, table: &table, head: &head, look };
+        let mut response = exchange.answer(body).await.unwrap_or_else(|error| {
+            let page = console::failure_page(look, &error);
+            (status_of(error), Html(page)).into_response()
+        });
+        response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        (HEADERS, response)
+    });
+    Router::new().route(ROOT, serve.clone()).route("/console/", serve.clone()).route("/console/{*page}", serve)
+}
+
+pub fn owns(path: &str) -> bool {
+    path.strip_prefix(ROOT).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+}
+
+pub fn is_login(request: &Request) -> bool {
+    request.method() == Method::POST && request.uri().path() == LOGIN
+}
+
+/// One request to the console.
+struct Exchange<'a> {
+    pages: &'a Pages,
+    table: &'a [&'static Endpoint],
+    head: &'a Parts,
+    look: Look,
+}
+
+impl Exchange<'_> {
+    async fn answer(&self, body: Body) -> Result<Response> {
+        let Exchange { pages, table, head, look } = *self;
+        let (path, is_post) = (head.uri.path(), head.method == Method::POST);
+        if !is_post && !matches!(head.method, Method::GET | Method::HEAD) {
+            return Ok((StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, POST")]).into_response());
+        }
+        if let Some((media_type, text)) = console::asset(path) {
+            // The address of an asset names its contents.
+            return Ok(([("content-type", media_type), ("cache-control", "max-age=31536000")], text).into_response());
+        }
+        if is_post && path == "/console/look" {
+            let form = open_form(body).await?;
+            let chosen = Look::choose(Some(form.get("look")), "").to_string();
+            return Ok(self.redirect_with(form.get("next"), LOOK_COOKIE, &chosen, LOOK_LIFETIME_S));
+        }
+        let Some((node, host)) = pages.node.get().zip(pages.host.get()) else {
+            return Err(AdminError::unavailable(pages.health.phase().to_string()));
+        };
+        let query = Fields::read(head.uri.query().unwrap_or_default())?;
+        if path == LOGIN {
+            return match is_post {
+                true => self.log_in(node, host, &open_form(body).await?).await,
+                false => Ok(self.login_page(node, &query, None).await),
+            };
+        }
+        let name = self.cookie_name();
+        let login = cookies(head, &name).find_map(|cookie| Login::verify(node, cookie));
+        let Some(login) = login.filter(|login| self.may_enter(node, host, &login.user)) else {
+            let here = head.uri.path_and_query().map_or(ROOT, |here| here.as_str());
+            return Ok(Redirect::to(&format!("{LOGIN}?next={}", query::encoded(here))).into_response());
+        };
+        let backend = Endpoints { pages, table, host, head, user: &login.user };
+        let (admin, token) = (backend.admin(), login.form_token(node));
+        // The bytes keep their charge until the answer is ready.
+        let sent = if is_post { Some(crate::body::read(&pages.memory_of(&admin, head), body).await?) } else { None };
+        let form = sent.as_ref().map(|sent| Fields::read(&String::from_utf8_lossy(sent))).transpose()?;
+        if form.as_ref().is_some_and(|form| !passwords::is_same(form.get("token").as_bytes(), token.as_bytes())) {
+            return Err(AdminError::forbidden("the form belongs to another login; open the page again"));
+        }
+        if is_post && path == "/console/logout" {
+            admin.end_login(login.id()).await?;
+            return Ok(self.redirect_with(LOGIN, &name, "", 0));
+        }
+        let visit = Visit {
+            backend: &backend,
+            look,
+            user: &login.user,
+            token: &token,
+            path,
+            query,
+            form,
+            now_ms: node.clock.now().wall_ms,
+            listeners: pages.listeners.get().map_or(&[], Vec::as_slice),
+            cluster_id: &pages.about.cluster_id,
+        };
+        Ok(match pages.turn(&login.user, head).await?.run(console::serve(visit)).await {
+            Outcome::Page { html, error } => (error.map_or(StatusCode::OK, status_of), Html(html)).into_response(),
+            Outcome::Redirect(address) => Redirect::to(&address).into_response(),
+        })
+    }
+
+    async fn log_in(&self, node: &Arc<Node>, host: &Arc<dyn Host>, form: &Fields) -> Result<Response> {
+        let (user, password, peer) = (form.get("user"), form.get("password"), login::peer(self.head));
+        node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
+        let account = || node.catalog.load().access.user(user).cloned();
+        // A cookie would outlive the revocation of an access key, so only the password counts here.
+        let is_key = account().is_some_and(|it| node.logins.keyring.is_access_key(user, &it, password.as_bytes()));
+        let requester = Requester { user: Some(user), vhost: None, address: Some(peer), protocol: Some("http") };
+        let Ok(checked) = login::basic(node, self.head, user, password).await else {
+            LoginFailure::Overloaded.report(requester);
+            return Err(AdminError::unavailable("too many logins are waiting; try again later"));
+        };
+        let Some(user) = checked.filter(|user| !is_key && self.admits(node, user)) else {
+            LoginFailure::Wrong.report(requester);
+            return Ok(self.login_page(node, form, Some(LoginTrouble::Wrong)).await);
+        };
+        if !self.may_enter(node, host, &user) {
+            return Ok(self.login_page(node, form, Some(LoginTrouble::NoTag)).await);
+        }
+        // The first login replaces an imported hash in the background, and the cookie must cover the new hash.
+        for _ in 0..UPGRADE_LOOKS_MAX {
+            if account().is_some_and(|account| node.logins.must_upgrade(&account)) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        // A full disk must not lock the operator out.
+        if let Err(error) = tokio::task::block_in_place(|| node.logins.keyring.save()) {
+            tracing::warn!(%error, "logins to the console end with this process");
+        }
+        let account = account().ok_or_else(|| AdminError::not_found("user", &user))?;
+        let cookie = Login::issue(node, &user, &account);
+        Ok(self.redirect_with(form.get("next"), &self.cookie_name(), &cookie, cookie::LIFETIME_S))
+    }
+
+    async fn login_page(&self, node: &Arc<Node>, given: &Fields, trouble: Option<LoginTrouble>) -> Response {
+        // The node caches a right password, and the queue of logins bounds the cost of a wrong one.
+        let names_guest = self.admits(node, GUEST)
+            && node.catalog.load().access.user(GUEST).is_some()
+            && login::basic(node, self.head, GUEST, GUEST).await.is_ok_and(|user| user.is_some());
+        let status = if trouble.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
+        (status, Html(console::login_page(self.look, given, names_guest, trouble))).into_response()
+    }
+
+    /// A request that a proxy has forwarded is never local.
+    fn admits(&self, node: &Node, user: &str) -> bool {
+        let is_forwarded = ["forwarded", "x-forwarded-for"].iter().any(|name| self.head.headers.contains_key(*name));
+        let peer = if is_forwarded { std::net::Ipv4Addr::UNSPECIFIED.into() } else { login::trusted_peer(self.head) };
+        node.logins.admits(user, peer)
+    }
+
+    fn may_enter(&self, node: &Node, host: &Arc<dyn Host>, user: &Arc<str>) -> bool {
+        self.admits(node, user) && Admin::new(host.clone(), user.clone(), login::peer(self.head)).has(Right::Manage)
+    }
+
+    /// Browsers send a cookie to every port of a host, so the name tells clusters apart.
+    fn cookie_name(&self) -> String {
+        format!("polylog-{}", query::encoded(&self.pages.about.cluster_id))
+    }
+
+    /// Sets a cookie, and leads to `next` if that address belongs to the console.
+    fn redirect_with(&self, next: &str, name: &str, value: &str, lifetime_s: u64) -> Response {
+        let path = next.split('?').next().unwrap_or_default();
+        let is_own = owns(next)
+            && path.bytes().all(|byte| byte.is_ascii_lowercase() || b"/-".contains(&byte))
+            && next.bytes().all(|byte| byte.is_ascii_graphic());
+        // Behind a proxy that ends the TLS, only the browser's `Origin` names the scheme.
+        let is_tls = self.head.extensions.get::<ConnectInfo<Client>>().is_some_and(|client| client.0.is_tls);
+        let secure = if is_tls || text(self.head, "origin").starts_with("https://") { "; Secure" } else { "" };
+        let cookie = format!("{name}={value}; Path={ROOT}; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}");
+        ([(header::SET_COOKIE, cookie)], Redirect::to(if is_own { next } else { ROOT })).into_response()
+    }
+}
+
+async fn open_form(body: Body) -> Result<Fields> {
+    match tokio::time::timeout(OPEN_FORM_WAIT_MAX, axum::body::to_bytes(body, OPEN_FORM_BYTES_MAX)).await {
+        Ok(Ok(bytes)) => Fields::read(&String::from_utf8_lossy(&bytes)),
+        _ => Err(AdminError::invalid(format!("the form is incomplete or exceeds {OPEN_FORM_BYTES_MAX} bytes"))),
+    }
+}
+
+fn status_of(error: AdminError) -> StatusCode {
+    Refused::from(error).status
+}
+
+fn text<'a>(head: &'a Parts, name: &str) -> &'a str {
+    head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Another program on the same host may have set cookies that are not text.
+fn cookies<'a>(head: &'a Parts, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = head.headers.get_all(header::COOKIE).iter();
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(move |pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+}

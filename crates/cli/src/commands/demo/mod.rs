@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog demo` runs a small shop against a broker, so that the console has something to show.
+//!
+//! Owns: the shop's objects, and the way to the broker's listeners. Must not know: the messages (`shop.rs`).
+//! Invariant: every object has a name that starts with `demo`, and a limit on its size.
+//! A second run reuses the objects.
+//!
+//! JSON: `{console, objects: [{kind, name, story}]}`, or `{done: [names]}` after `--remove`.
+
+mod reader;
+mod shop;
+
+use crate::outcome::{CommandError, NOT_FOUND};
+use crate::remote::api::{Api, NodeFlags, parse};
+use crate::terminal::interrupt;
+use clap::Args;
+use ops::api::shapes::NodeAnswer;
+use reader::Reader;
+use serde_json::{Value, json};
+use shop::Shop;
+use std::sync::atomic::Ordering;
+
+const ORDERS: &str = "demo.orders";
+const EVENTS: &str = "demo.events";
+const PAYMENTS: &str = "demo.payments";
+const DEAD_PAYMENTS: &str = "demo.payments.dead";
+const EMAILS: &str = "demo.emails";
+const READINGS: &str = "demo.readings";
+const BILLING: &str = "demo-billing";
+const ANALYTICS: &str = "demo-analytics";
+/// The shop writes about 40 orders a second.
+const ANALYTICS_ORDERS_PER_SECOND: usize = 25;
+
+/// Kind, name and story.
+const OBJECTS: [(&str, &str, &str); 8] = [
+    ("topic", ORDERS, "orders arrive through Kafka"),
+    ("group", BILLING, "keeps up with the orders"),
+    ("group", ANALYTICS, "is too slow, so its lag grows"),
+    ("exchange", EVENTS, "payments and emails arrive through AMQP"),
+    ("queue", PAYMENTS, "its worker rejects some payments"),
+    ("queue", DEAD_PAYMENTS, "holds those dead letters"),
+    ("queue", EMAILS, "has no consumer, so its backlog grows"),
+    ("queue", READINGS, "fridges report through MQTT"),
+];
+
+#[derive(Args, Debug)]
+pub struct Demo {
+    /// Delete the shop's objects, and run nothing
+    #[arg(long)]
+    remove: bool,
+    #[command(flatten)]
+    flags: NodeFlags,
+}
+
+impl Demo {
+    pub fn run(&self) -> Result<(), CommandError> {
+        let (api, _) = self.flags.connect()?;
+        if self.remove {
+            return remove(&api);
+        }
+        interrupt::listen().map_err(|why| CommandError::failed(format!("cannot listen for signals: {why}")))?;
+        let node: NodeAnswer = parse(api.call("node", "GET", "node", None)?)?;
+        let clients = self.flags.clients(&api, node.listeners)?;
+        declare(&api)?;
+        let mut shop = Shop::open(&api, &clients)?;
+        let readers = [
+            Reader::new(clients.kafka()?, BILLING, usize::MAX),
+            Reader::new(clients.kafka()?, ANALYTICS, ANALYTICS_ORDERS_PER_SECOND),
+        ];
+        announce(&api)?;
+        // The first failure stops the other parts too.
+        let stop = |outcome: Result<(), CommandError>| {
+            interrupt::flag().store(true, Ordering::Relaxed);
+            outcome
+        };
+        std::thread::scope(|threads| {
+            let readers = readers.map(|reader| threads.spawn(move || stop(reader.run())));
+            let outcome = stop(shop.run());
+            readers.into_iter().map(|reader| reader.join().expect("a reader does not panic")).fold(outcome, Result::and)
+        })?;
+        tell!("The shop has closed. `polylog demo --remove` deletes its objects.");
+        Ok(())
+    }
+}
+
+fn declare(api: &Api) -> Result<(), CommandError> {
+    let send = |method, path: String, body: Value| api.call(&path, method, &path, Some(&body)).map(drop);
+    if api.find::<Value>(ORDERS, &format!("topics/{ORDERS}"))?.is_none() {
+        let settings = json!({ "retention.ms": "86400000", "retention.bytes": "8388608" });
+        send("PUT", format!("topics/{ORDERS}"), json!({ "partition_count": 3, "settings": settings }))?;
+    }
+    send("PUT", format!("exchanges/{EVENTS}"), json!({ "type": "topic" }))?;
+    let to_dead_letters = json!({
+        "x-max-length": 10_000,
+        "x-dead-letter-exchange": EVENTS,
+        "x-dead-letter-routing-key": "dead.payment",
+    });
+    for (queue, arguments, exchange, key) in [
+        (PAYMENTS, to_dead_letters, EVENTS, "payment.*"),
+        (DEAD_PAYMENTS, json!({ "x-max-length": 1_000 }), EVENTS, "dead.#"),
+        (EMAILS, json!({ "x-max-length": 10_000 }), EVENTS, "email.*"),
+        (READINGS, json!({ "x-max-length": 1_000 }), "amq.topic", "demo.fridges.*"),
+    ] {
+        send("PUT", format!("queues/{queue}"), json!({ "arguments": arguments }))?;
+        send("POST", format!("exchanges/{exchange}/bindings"), json!({ "destination": queue, "key": key }))?;
+    }
+    Ok(())
+}
+
+fn announce(api: &Api) -> Result<(), CommandError> {
+    let console = format!("{}/console", api.address()?);
+    let objects = OBJECTS.map(|(kind, name, story)| json!({ "kind": kind, "name": name, "story": story }));
+    let rows = OBJECTS.map(|(kind, name, story)| format!("  {kind:8}  {name:18}  {story}"));
+    let lines = ["A small shop is open:".to_owned(), String::new()].into_iter().chain(rows);
+    let last = [String::new(), format!("Watch the shop at {console}. Ctrl-C closes the shop.")];
+    api.report(&json!({ "console": console, "objects": objects }), lines.chain(last))
+}
+
+/// Deletes the groups before their topic, because a group without offsets may vanish by itself.
+fn remove(api: &Api) -> Result<(), CommandError> {
+    let mut deleted = Vec::new();
+    for (kind, name, _) in OBJECTS.into_iter().rev() {
+        match api.call(&format!("{kind} {name:?}"), "DELETE", &format!("{kind}s/{name}"), None) {
+            Ok(_) => deleted.push(name.to_owned()),
+            Err(CommandError { exit: NOT_FOUND, .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    api.say("deleted", &deleted)
+}

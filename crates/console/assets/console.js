@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+// Comforts on top of pages that work without script: refresh, dialogs, the jump list, chart tooltips, copying.
+// The server renders and escapes all markup. This file only moves that markup, and writes text through `textContent`.
+'use strict';
+
+const REFRESH_MS = 5000;
+const $ = (selector, root = document) => root.querySelector(selector);
+const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+const on = (type, selector, handle) => document.addEventListener(type, event => {
+  const target = event.target.closest?.(selector);
+  if (target) handle(target, event);
+});
+
+function make(tag, className, text = '') {
+  return Object.assign(document.createElement(tag), { className, textContent: text });
+}
+
+// Browsers offer the clipboard only to HTTPS and localhost.
+function offerCopy(root) {
+  for (const button of all('.copy', root)) button.hidden = !navigator.clipboard;
+}
+
+async function load(address, options) {
+  const answer = await fetch(address, { signal: AbortSignal.timeout(60000), ...options });
+  const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
+  offerCopy(page);
+  return { answer, page };
+}
+
+function debounced(work) {
+  let timer, round = 0;
+  return target => {
+    clearTimeout(timer);
+    const mine = ++round;
+    timer = setTimeout(() => work(target, () => mine === round).catch(() => {}), 150);
+  };
+}
+
+// Refresh. A region keeps its contents while somebody works in the region.
+function isInUse(region) {
+  const selection = getSelection();
+  return $(':focus-visible, details[open], .plot:hover, :active', region)
+    || (!selection.isCollapsed && selection.containsNode(region, true));
+}
+
+async function refresh() {
+  if (!document.hidden && !$('dialog[open]')) {
+    try {
+      const { answer, page } = await load(location.href, { signal: AbortSignal.timeout(3 * REFRESH_MS) });
+      if (answer.redirected) return location.reload();
+      $('#stale').hidden = Boolean($('#body', page));
+      for (const region of all('[data-live]')) {
+        const fresh = page.getElementById(region.id);
+        if (!fresh || isInUse(region) || fresh.innerHTML === region.innerHTML) continue;
+        const scrolls = all('.scroll', region).map(box => [box.scrollLeft, box.scrollTop]);
+        region.replaceChildren(...fresh.childNodes);
+        all('.scroll', region).forEach((box, index) => box.scrollTo(...scrolls[index] ?? [0, 0]));
+      }
+    } catch {
+      $('#stale').hidden = false;
+    }
+  }
+  setTimeout(refresh, REFRESH_MS);
+}
+
+// Dialogs show the form of an action's page.
+function showForm(form) {
+  const dialog = $('dialog') ?? document.body.appendChild(make('dialog', ''));
+  dialog.setAttribute('aria-labelledby', 'action-title');
+  dialog.replaceChildren(form);
+  if (!dialog.open) dialog.showModal();
+  const empty = all('.field > [name]', form).find(field => !field.value);
+  ($('[aria-invalid]', form) ?? empty ?? $('.buttons > *', form)).focus();
+}
+
+// A field named `action` hides the form's property of that name.
+function send(form, step) {
+  const body = new URLSearchParams(new FormData(form));
+  if (step) body.set('step', step);
+  if (step === 'show') body.delete('password');
+  return load(form.getAttribute('action'), { method: 'POST', body });
+}
+
+on('click', 'a[data-dialog]', async (link, event) => {
+  if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  const form = await load(link.href).then(({ page }) => $('#action', page), () => null);
+  if (form) showForm(form); else location.assign(link.href);
+});
+
+on('click', 'dialog [data-close]', (link, event) => {
+  event.preventDefault();
+  $('dialog').close();
+});
+
+on('submit', 'dialog form', async (form, event) => {
+  event.preventDefault();
+  if (form.ariaBusy) return;
+  form.ariaBusy = 'true';
+  try {
+    const { answer, page } = await send(form, event.submitter?.value);
+    if (answer.redirected) location.assign(answer.url);
+    else if ($('#action', page)) showForm($('#action', page));
+    else form.prepend($('.failure', page));
+  } catch {
+    form.prepend(make('p', 'notice bad', $('#stale').textContent));
+  }
+  form.ariaBusy = null;
+});
+
+on('input', 'form#action', debounced(async (form, isLatest) => {
+  const { page } = await send(form, 'show');
+  if (isLatest()) $('#equal', form).replaceChildren(...$('#equal', page).childNodes);
+}));
+
+on('click', '.copy', async button => {
+  await navigator.clipboard.writeText($('code', button.parentNode).textContent);
+  button.classList.add('copied');
+  setTimeout(() => button.classList.remove('copied'), 1500);
+});
+
+// The jump list.
+on('input', '#jump', debounced(async (form, isLatest) => {
+  const query = new URLSearchParams(new FormData(form));
+  const found = query.get('q') && $('.results', (await load(`/console/search?${query}`)).page);
+  if (isLatest()) $('#found').replaceChildren(...found ? [found] : []);
+}));
+
+on('keydown', '#jump', (form, event) => {
+  const stops = all('input[name=q], #found a', form), step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+  if (event.key === 'Escape') document.activeElement.blur();
+  if (!step) return;
+  event.preventDefault();
+  stops.at((stops.indexOf(document.activeElement) + step) % stops.length).focus();
+});
+
+// Safari does not focus a pressed link, so the list would vanish before the click.
+on('mousedown', '#found', (list, event) => event.preventDefault());
+
+document.addEventListener('keydown', event => {
+  const isSlash = event.key === '/' && !event.target.closest('input, textarea, select');
+  if ($('#jump') && (isSlash || (event.key === 'k' && (event.ctrlKey || event.metaKey)))) {
+    event.preventDefault();
+    $('#jump [name=q]').focus();
+  }
+});
+
+// All charts of a page share one crosshair.
+function clearCrosshair() {
+  for (const mark of all('.cross, .tip')) mark.remove();
+}
+
+on('pointerout', '.plot', clearCrosshair);
+on('pointermove', '.plot', (hovered, event) => {
+  clearCrosshair();
+  const box = hovered.getBoundingClientRect(), share = Math.min(1, Math.max(0, (event.clientX - box.left) / box.width));
+  const language = document.documentElement.lang;
+  const number = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
+  for (const plot of all('.plot')) {
+    const { end, step, lines } = JSON.parse(plot.dataset.points);
+    const last = lines[0].values.length - 1, index = Math.round(share * last);
+    const cross = make('div', 'cross'), tip = make('div', share > 0.5 ? 'tip left' : 'tip');
+    tip.append(make('div', 'muted', new Date(end - (last - index) * step).toLocaleString(language)));
+    for (const { title, colour, values } of lines) {
+      const row = make('div', `key ${colour}`, title);
+      row.append(make('b', '', values[index] == null ? '–' : number.format(values[index])));
+      tip.append(row);
+    }
+    cross.style.left = tip.style.left = `${100 * index / last}%`;
+    plot.append(cross, tip);
+  }
+});
+
+offerCopy(document);
+if ($('[data-live]')) setTimeout(refresh, REFRESH_MS);
+if ($('.toast')) {
+  const address = new URL(location);
+  address.searchParams.delete('done');
+  history.replaceState(null, '', address);
+  setTimeout(() => $('.toast').remove(), 6000);
+}

@@ -1,0 +1,303 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The actions on users, permissions, rules, namespaces, policies and quotas.
+
+use super::input::{Input, quoted, typed};
+use super::{ACTION, Action, Control, Field, NAME, Risk};
+use serde_json::{Value, json};
+
+const GLOBAL: Action = Action { is_global: true, ..ACTION };
+const USER: Field = Field::text("user", ("User", "用户")).required();
+const PASSWORD: Field = Field::new("password", ("Password", "密码"), Control::Password).required();
+const TAGS: Field = Field::new("tags", ("Tags", "标签"), Control::Lines).example("management").hint((
+    "One on each line: management, monitoring, policymaker or administrator. Applications need no tag.",
+    "每行一个：management、monitoring、policymaker 或 administrator。应用程序不需要标签。",
+));
+const KEY_NAME: Field = Field::text("key", ("Name of the secret", "密钥名称")).required();
+const EFFECTS: [&str; 3] = ["allow", "deny", "deny_by_default"];
+const RESOURCES: [&str; 5] = ["topic", "group", "mqtt", "transaction", "namespace"];
+const RULE_ACTIONS: [&str; 9] =
+    ["read", "write", "all", "describe", "create", "delete", "alter", "describe_settings", "alter_settings"];
+const TARGETS: [&str; 6] = ["all", "queues", "exchanges", "classic_queues", "quorum_queues", "streams"];
+
+pub static ACTIONS: &[Action] = &[
+    Action {
+        id: "create-user",
+        title: ("Create user", "创建用户"),
+        effect: (
+            "A new user may do nothing until a rule or a permission allows it.",
+            "新用户在获得规则或权限之前不能做任何操作。",
+        ),
+        fields: &[NAME, PASSWORD, TAGS],
+        operation: "save_user",
+        body: |it| Ok(json!({ "password": it.get("password"), "tags": it.lines("tags").collect::<Vec<_>>() })),
+        new_by: Some("user"),
+        command: |it| it.line("user create {name} --tag={tags}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "set-password",
+        title: ("Change password", "修改密码"),
+        effect: ("The user's logins to the console end at once.", "该用户在控制台的登录会立即失效。"),
+        fields: &[PASSWORD],
+        operation: "save_user",
+        body: |it| Ok(json!({ "password": it.get("password") })),
+        command: |it| it.line("user password {name}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "set-tags",
+        title: ("Change tags", "修改标签"),
+        effect: ("Replaces the user's administrative rights.", "替换该用户的管理权限。"),
+        fields: &[TAGS],
+        operation: "save_user",
+        body: |it| Ok(json!({ "tags": it.lines("tags").collect::<Vec<_>>() })),
+        command: |it| it.line("user tag {name} {tags}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "create-key",
+        title: ("Create access key", "创建访问密钥"),
+        effect: (
+            "The key works like a password. It replaces a secret of the same name.",
+            "访问密钥可代替密码，同名密钥会被替换。",
+        ),
+        fields: &[KEY_NAME],
+        operation: "create_key",
+        names: &["name", "key"],
+        command: |it| it.line("user key create {name} {key}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "create-token",
+        title: ("Create token", "创建令牌"),
+        effect: (
+            "The token works for 30 days. It replaces a secret of the same name.",
+            "令牌有效期为 30 天，同名密钥会被替换。",
+        ),
+        fields: &[KEY_NAME],
+        operation: "create_token",
+        names: &["name", "key"],
+        command: |it| it.line("user token {name} {key}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "revoke",
+        title: ("Revoke", "吊销"),
+        effect: ("Nobody can log in with this secret any more.", "此密钥将无法再用于登录。"),
+        risk: Risk::Disrupts,
+        operation: "delete_key",
+        names: &["name", "key"],
+        command: |it| it.line("user key delete {name} {key}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "delete-user",
+        title: ("Delete", "删除"),
+        effect: ("Deletes the user with all permissions and secrets.", "删除该用户及其全部权限和密钥。"),
+        risk: Risk::DestroysData,
+        operation: "delete_user",
+        command: |it| it.line("user delete {name}"),
+        then: "access?tab=users",
+        ..GLOBAL
+    },
+    Action {
+        id: "set-permission",
+        title: ("Set permission", "设置权限"),
+        effect: (
+            "Three regular expressions over the names in this namespace. An empty expression allows nothing.",
+            "三个正则表达式，匹配当前命名空间中的名称。留空表示不允许。",
+        ),
+        fields: &[
+            USER,
+            Field::text("configure", ("May configure", "可配置")).example(".*"),
+            Field::text("write", ("May write", "可写")).example(".*"),
+            Field::text("read", ("May read", "可读")).example(".*"),
+        ],
+        operation: "set_permission",
+        names: &["user"],
+        body: |it| Ok(json!({ "configure": it.get("configure"), "write": it.get("write"), "read": it.get("read") })),
+        command: |it| {
+            let options = ["configure", "write", "read"].map(|name| format!(" --{name}={}", quoted(it.get(name))));
+            Some(it.line("permission set {user} --vhost={ns}")? + &options.concat())
+        },
+        then: "access?tab=permissions",
+        ..ACTION
+    },
+    Action {
+        id: "clear-permission",
+        title: ("Withdraw", "收回"),
+        effect: (
+            "Withdraws the user's permission in this namespace. Rules stay.",
+            "收回该用户在当前命名空间的权限，规则保留。",
+        ),
+        risk: Risk::Disrupts,
+        operation: "clear_permission",
+        names: &["user"],
+        command: |it| it.line("permission clear {user} --vhost={ns}"),
+        then: "access?tab=permissions",
+        ..ACTION
+    },
+    Action {
+        id: "add-rule",
+        title: ("Add rule", "添加规则"),
+        effect: ("The rule applies to every protocol. A denial always wins.", "规则对所有协议生效，拒绝规则总是优先。"),
+        fields: &[
+            USER.hint(("* means all users.", "* 表示所有用户。")),
+            Field::new("effect", ("Effect", "效果"), Control::Choice(&EFFECTS)),
+            Field::new("action", ("Action", "操作"), Control::Choice(&RULE_ACTIONS)),
+            Field::new("resource", ("Kind of object", "对象类型"), Control::Choice(&RESOURCES)),
+            Field::text("name", ("Name", "名称")).example("orders*").hint((
+                "A final * covers a prefix. “topic” includes queues and exchanges.",
+                "以 * 结尾表示前缀。topic 也包括队列和交换机。",
+            )),
+        ],
+        operation: "add_rule",
+        names: &[],
+        body: |it| {
+            let prefix = it.get("name").strip_suffix('*').filter(|_| it.get("resource") != "mqtt");
+            Ok(rule(it, it.optional("name").filter(|_| prefix.is_none()), prefix))
+        },
+        command: |it| rule_line(it, "add", it.get("name")),
+        then: "access?tab=rules",
+        ..ACTION
+    },
+    Action {
+        id: "remove-rule",
+        title: ("Remove", "移除"),
+        effect: ("Removes exactly this rule.", "仅移除这一条规则。"),
+        risk: Risk::Disrupts,
+        operation: "remove_rule",
+        names: &[],
+        body: |it| Ok(rule(it, it.view.query.find("name"), it.view.query.find("prefix"))),
+        command: |it| {
+            rule_line(it, "remove", &it.view.query.find("name").map_or(format!("{}*", it.get("prefix")), str::to_owned))
+        },
+        then: "access?tab=rules",
+        ..ACTION
+    },
+    Action {
+        id: "create-namespace",
+        title: ("Create namespace", "创建命名空间"),
+        effect: (
+            "A namespace, or vhost, separates tenants. You get every permission in it.",
+            "命名空间（vhost）用于隔离租户，你将获得其全部权限。",
+        ),
+        fields: &[NAME],
+        operation: "save_namespace",
+        new_by: Some("namespace"),
+        command: |it| it.line("vhost create {name}"),
+        then: "access?tab=namespaces",
+        ..GLOBAL
+    },
+    Action {
+        id: "delete-namespace",
+        title: ("Delete", "删除"),
+        effect: (
+            "Deletes the namespace with all its topics, queues and messages, for good.",
+            "永久删除该命名空间及其全部主题、队列和消息。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "delete_namespace",
+        command: |it| it.line("vhost delete {name}"),
+        then: "access?tab=namespaces&ns=/",
+        ..GLOBAL
+    },
+    Action {
+        id: "set-policy",
+        title: ("Set policy", "设置策略"),
+        effect: (
+            "The settings apply at once to every object whose name matches.",
+            "配置立即应用于名称匹配的所有对象。",
+        ),
+        fields: &[
+            NAME,
+            Field::text("pattern", ("Pattern of names", "名称模式")).required().example("^logs\\."),
+            Field::new("target", ("Applies to", "适用对象"), Control::Choice(&TARGETS)),
+            Field::text("priority", ("Priority", "优先级")).example("0"),
+            Field::new("settings", ("Settings", "配置"), Control::Lines).required().example("max-length=1000"),
+        ],
+        operation: "set_policy",
+        body: |it| {
+            let (pattern, target, priority) = (it.get("pattern"), it.get("target"), it.number("priority")?);
+            let definition = it.pairs("settings", typed)?;
+            Ok(json!({ "pattern": pattern, "apply_to": target, "priority": priority, "definition": definition }))
+        },
+        command: |it| {
+            it.line("policy set {name} {pattern} {settings} --apply-to={target} --priority={priority} --vhost={ns}")
+        },
+        then: "access?tab=policies",
+        ..ACTION
+    },
+    Action {
+        id: "delete-policy",
+        title: ("Delete", "删除"),
+        effect: ("The matching objects lose the policy's settings.", "匹配的对象将不再使用该策略的配置。"),
+        risk: Risk::Disrupts,
+        operation: "delete_policy",
+        command: |it| it.line("policy clear {name} --vhost={ns}"),
+        then: "access?tab=policies",
+        ..ACTION
+    },
+    Action {
+        id: "set-quota",
+        title: ("Set quota", "设置配额"),
+        effect: (
+            "Name one subject, or a user with a client id. <default> stands for each subject without a quota.",
+            "填写一个对象，或同时填写用户和客户端 ID。<default> 表示所有未单独设置的对象。",
+        ),
+        fields: &[
+            Field::text("user", ("User", "用户")),
+            Field::text("client_id", ("Client id", "客户端 ID")),
+            Field::text("namespace", ("Namespace", "命名空间")),
+            Field::text("address", ("IP address", "IP 地址")),
+            Field::new("limits", ("Limits", "限额"), Control::Lines)
+                .required()
+                .example("in_bytes_per_s=1048576\nconnections_max=50")
+                .hint((
+                    "One MEASURE=NUMBER on each line. An empty value lifts a limit.",
+                    "每行一个“指标=数值”，值留空则取消限额。",
+                )),
+        ],
+        operation: "change_quota",
+        names: &[],
+        body: |it| {
+            let [user, client, namespace, ip] = ["user", "client_id", "namespace", "address"].map(|f| it.optional(f));
+            let limits = it.pairs("limits", typed)?;
+            if limits.values().any(|amount| !amount.is_number() && !amount.is_null()) {
+                return Err(it.fault("limits", ("Each amount is a plain number.", "每个限额都必须是数字。")));
+            }
+            Ok(json!({ "user": user, "client_id": client, "namespace": namespace, "address": ip, "limits": limits }))
+        },
+        command: |it| {
+            let set =
+                "quota set --user={user} --client-id={client_id} --vhost={namespace} --address={address} {limits}";
+            it.line(set).filter(|_| it.lines("limits").all(|line| !line.ends_with('=')))
+        },
+        then: "quotas",
+        ..GLOBAL
+    },
+];
+
+fn rule(input: &Input, name: Option<&str>, prefix: Option<&str>) -> Value {
+    let mut rule = json!({ "name": name, "prefix": prefix });
+    for field in ["user", "effect", "action", "resource", "keys", "source"] {
+        rule[field] = input.optional(field).into();
+    }
+    rule
+}
+
+fn rule_line(input: &Input, verb: &str, name: &str) -> Option<String> {
+    let effect = EFFECTS.iter().find(|effect| **effect == input.get("effect"))?.replace('_', "-");
+    let line = format!("rule {verb} {{user}} --{effect}={{action}} --keys={{keys}} --source={{source}} --vhost={{ns}}");
+    let object = match *RESOURCES.iter().find(|resource| **resource == input.get("resource"))? {
+        "namespace" => " --namespace".to_owned(),
+        resource => format!(" --{resource}={}", quoted(if name.is_empty() { "*" } else { name })),
+    };
+    Some(input.line(&line)? + &object)
+}

@@ -1,0 +1,400 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The actions on topics, queues, exchanges, groups, transactions, clients and nodes.
+
+use super::input::{Fault, Input, quoted, typed};
+use super::{ACTION, Action, Control, Field, NAME, Risk};
+use ops::text::moment::{PositionArg, read_position, write_rfc3339};
+use serde_json::{Value, json};
+
+const PARTITIONS: Field = Field::text("partitions", ("Partitions", "分区数")).example("1");
+const SETTINGS: Field = Field::new("settings", ("Settings", "配置"), Control::Lines).example("retention.ms=604800000");
+const ARGUMENTS: Field = Field::new("arguments", ("Arguments", "参数"), Control::Lines)
+    .hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。"));
+const KEY: Field = Field::text("key", ("Routing key", "路由键"));
+const PAYLOAD: Field = Field::new("payload", ("Body", "消息体"), Control::Lines).example(r#"{"hello": "world"}"#);
+const POSITION: Field = Field::text("position", ("Position", "位置")).required().hint((
+    "earliest, latest, an offset, a time such as 2026-11-25T08:00:00Z, or an age such as 10m.",
+    "earliest、latest、位点、时间（如 2026-11-25T08:00:00Z）或时长（如 10m）。",
+));
+
+const PUBLISH: Action = Action {
+    title: ("Publish", "发送消息"),
+    effect: ("Sends one message. Consumers receive it like any other.", "发送一条消息，消费者会照常收到。"),
+    fields: &[PAYLOAD],
+    operation: "publish",
+    names: &[],
+    body: |it| Ok(json!({ "key": it.get("name"), "payload": payload(it) })),
+    ..ACTION
+};
+
+pub static ACTIONS: &[Action] = &[
+    Action {
+        id: "create-topic",
+        title: ("Create topic", "创建主题"),
+        effect: (
+            "A topic keeps its records in order. Every protocol can use it.",
+            "主题按顺序保存消息，所有协议都可使用。",
+        ),
+        fields: &[
+            NAME,
+            PARTITIONS,
+            SETTINGS.hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。")),
+        ],
+        operation: "create_topic",
+        body: topic_change,
+        command: |it| it.line("topic create {name} --partitions={partitions} --config={settings}"),
+        then: "topic?name",
+        ..ACTION
+    },
+    Action {
+        id: "configure-topic",
+        title: ("Configure", "修改配置"),
+        effect: ("A shorter retention deletes old records at once.", "缩短保留期会立即删除较早的消息。"),
+        fields: &[SETTINGS.required().hint((
+            "One NAME=VALUE on each line. An empty value restores the default. Other settings stay.",
+            "每行一个“名称=值”。值留空则恢复默认，未列出的配置不变。",
+        ))],
+        operation: "alter_topic",
+        body: topic_change,
+        command: |it| {
+            let option = |line: &str| match line.strip_suffix('=') {
+                Some(name) => format!(" --delete-config {}", quoted(name)),
+                None => format!(" --config {}", quoted(line)),
+            };
+            Some(it.line("topic alter {name}")? + &it.lines("settings").map(option).collect::<String>())
+        },
+        then: "topic?name&tab=settings",
+        ..ACTION
+    },
+    Action {
+        id: "grow-topic",
+        title: ("Add partitions", "增加分区"),
+        effect: (
+            "A topic can only grow. Keys may move to other partitions.",
+            "分区只能增加，同一个键可能改写到其他分区。",
+        ),
+        fields: &[Field::text("partitions", ("Partitions in total", "分区总数")).required()],
+        operation: "alter_topic",
+        body: topic_change,
+        command: |it| it.line("topic alter {name} --partitions={partitions}"),
+        then: "topic?name&tab=partitions",
+        ..ACTION
+    },
+    Action {
+        id: "trim-topic",
+        title: ("Trim", "删除旧消息"),
+        effect: ("Deletes the records before a position, in every partition.", "删除每个分区中指定位置之前的消息。"),
+        risk: Risk::DestroysData,
+        fields: &[POSITION],
+        operation: "trim_topic",
+        body: |it| Ok(json!({ "before": it.position("position")? })),
+        has_preview: true,
+        command: |it| it.line("topic trim {name} --before={position}"),
+        then: "topic?name&tab=partitions",
+        ..ACTION
+    },
+    Action {
+        id: "delete-topic",
+        title: ("Delete", "删除"),
+        effect: (
+            "Deletes the topic with its records and committed offsets, for good.",
+            "永久删除该主题及其消息和消费位点。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "delete_topic",
+        command: |it| it.line("topic delete {name}"),
+        then: "topics",
+        ..ACTION
+    },
+    Action {
+        id: "publish-topic",
+        command: |it| piped(it, "produce {name}"),
+        then: "topic?name&tab=records",
+        ..PUBLISH
+    },
+    Action {
+        id: "publish-queue",
+        command: |it| piped(it, "produce --queue={name} --vhost={ns}"),
+        then: "queue?name",
+        ..PUBLISH
+    },
+    Action {
+        id: "publish-exchange",
+        fields: &[KEY, PAYLOAD],
+        body: |it| Ok(json!({ "exchange": it.get("name"), "key": it.get("key"), "payload": payload(it) })),
+        command: |it| piped(it, "produce --exchange={name} --routing-key={key} --vhost={ns}"),
+        then: "exchange?name",
+        ..PUBLISH
+    },
+    Action {
+        id: "create-queue",
+        title: ("Declare queue", "声明队列"),
+        effect: ("A durable queue hands each message to one consumer.", "持久队列把每条消息交给一个消费者。"),
+        fields: &[
+            NAME,
+            Field::new("type", ("Type", "类型"), Control::Choice(&ops::admin::namespaces::QUEUE_TYPES)),
+            ARGUMENTS.example("x-max-length=1000"),
+        ],
+        operation: "declare_queue",
+        body: |it| {
+            let mut arguments = it.pairs("arguments", typed)?;
+            arguments.insert("x-queue-type".to_owned(), it.get("type").into());
+            Ok(json!({ "arguments": arguments }))
+        },
+        new_by: Some("queue"),
+        command: |it| it.line("queue create {name} --type={type} --argument={arguments} --vhost={ns}"),
+        then: "queue?name",
+        ..ACTION
+    },
+    Action {
+        id: "purge-queue",
+        title: ("Purge", "清空"),
+        effect: (
+            "Deletes all ready messages. Consumers keep the messages that they hold.",
+            "删除所有待消费的消息，未确认的消息不受影响。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "purge_queue",
+        command: |it| it.line("queue purge {name} --vhost={ns}"),
+        then: "queue?name",
+        ..ACTION
+    },
+    Action {
+        id: "delete-queue",
+        title: ("Delete", "删除"),
+        effect: ("Deletes the queue with its messages and bindings, for good.", "永久删除该队列及其消息和绑定。"),
+        risk: Risk::DestroysData,
+        operation: "delete_queue",
+        command: |it| it.line("queue delete {name} --vhost={ns}"),
+        then: "queues",
+        ..ACTION
+    },
+    Action {
+        id: "create-exchange",
+        title: ("Declare exchange", "声明交换机"),
+        effect: ("An exchange copies each message to the bindings that match.", "交换机把消息复制到匹配的绑定。"),
+        fields: &[
+            NAME,
+            Field::new("type", ("Type", "类型"), Control::Choice(&["direct", "topic", "fanout", "headers"])),
+            ARGUMENTS.example("alternate-exchange=unrouted"),
+        ],
+        operation: "declare_exchange",
+        body: |it| Ok(json!({ "type": it.get("type"), "arguments": it.pairs("arguments", typed)? })),
+        new_by: Some("exchange"),
+        command: |it| it.line("exchange create {name} --type={type} --argument={arguments} --vhost={ns}"),
+        then: "exchange?name",
+        ..ACTION
+    },
+    Action {
+        id: "delete-exchange",
+        title: ("Delete", "删除"),
+        effect: (
+            "Deletes the exchange with its bindings. Publishes to it then fail.",
+            "删除该交换机及其绑定，之后向它发送会失败。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "delete_exchange",
+        command: |it| it.line("exchange delete {name} --vhost={ns}"),
+        then: "routing",
+        ..ACTION
+    },
+    Action {
+        id: "bind",
+        title: ("Bind", "绑定"),
+        effect: (
+            "The destination gets the exchange's messages that match the key.",
+            "目标将收到交换机中与路由键匹配的消息。",
+        ),
+        fields: &[
+            Field::text("name", ("Exchange", "交换机")).required(),
+            Field::text("destination", ("Destination", "目标")).required(),
+            Field::new("kind", ("Kind of destination", "目标类型"), Control::Choice(&["queue", "exchange"])),
+            KEY.example("orders.#"),
+            ARGUMENTS,
+        ],
+        operation: "bind",
+        body: |it| {
+            let (to, kind, arguments) = (it.get("destination"), it.get("kind"), it.pairs("arguments", typed)?);
+            Ok(json!({ "destination": to, "destination_type": kind, "key": it.get("key"), "arguments": arguments }))
+        },
+        command: |it| binding_line(it, "create", "--routing-key={key} --argument={arguments}"),
+        then: "exchange?name",
+        ..ACTION
+    },
+    Action {
+        id: "unbind",
+        title: ("Unbind", "解除绑定"),
+        effect: ("The destination gets no further messages through this binding.", "目标将不再通过此绑定收到消息。"),
+        risk: Risk::Disrupts,
+        operation: "unbind",
+        names: &["name", "id"],
+        command: |it| binding_line(it, "delete", "--id={id}"),
+        then: "exchange?name",
+        ..ACTION
+    },
+    Action {
+        id: "reset-group",
+        title: ("Reset offsets", "重置位点"),
+        effect: (
+            "The group next reads from this position. Stop its members first.",
+            "消费组将从该位置继续消费，请先停止其成员。",
+        ),
+        risk: Risk::Disrupts,
+        fields: &[
+            POSITION,
+            Field::text("topic", ("Topic", "主题"))
+                .hint(("Empty means all topics of the group.", "留空表示该组的所有主题。")),
+        ],
+        operation: "reset_group",
+        parameters: &["protocol"],
+        body: |it| {
+            let topics = it.optional("topic").map(|topic| json!({ topic: [] }));
+            Ok(json!({ "to": it.position("position")?, "topics": topics }))
+        },
+        has_preview: true,
+        command: |it| {
+            let to = match read_position(it.get("position").trim(), it.view.now_ms as i64) {
+                Ok(PositionArg::Earliest) => "--to-earliest".to_owned(),
+                Ok(PositionArg::Latest) => "--to-latest".to_owned(),
+                Ok(PositionArg::Offset(offset)) => format!("--to-offset {offset}"),
+                Ok(PositionArg::Time(at_ms)) => format!("--to-time {}", write_rfc3339(at_ms)?),
+                Ok(PositionArg::BeforeEnd(_)) | Err(_) => return None,
+            };
+            it.line(&format!("group reset {{name}} --protocol={{protocol}} --topic={{topic}} {to} --execute"))
+        },
+        then: "group?name&protocol",
+        ..ACTION
+    },
+    Action {
+        id: "resend",
+        title: ("Resend dead letters", "重发死信"),
+        effect: ("Sends up to 1,000 dead letters back to this group alone.", "把最多 1,000 条死信重新投递给该消费组。"),
+        operation: "resend",
+        parameters: &["protocol"],
+        command: |it| it.line("group resend {name} --count 1000"),
+        then: "group?name&protocol",
+        ..ACTION
+    },
+    Action {
+        id: "delete-group",
+        title: ("Delete", "删除"),
+        effect: (
+            "Deletes the group's committed offsets. The group must have no members.",
+            "删除该消费组的位点，消费组必须没有成员。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "delete_group",
+        parameters: &["protocol"],
+        command: |it| it.line("group delete {name} --protocol={protocol}"),
+        then: "groups",
+        ..ACTION
+    },
+    Action {
+        id: "abort",
+        title: ("Abort", "中止"),
+        effect: ("Discards the transaction's records, and fences its producer.", "丢弃该事务的消息，并隔离其生产者。"),
+        risk: Risk::DestroysData,
+        operation: "abort_transaction",
+        command: |it| it.line("transaction abort {name} --vhost={ns}"),
+        then: "transactions",
+        ..ACTION
+    },
+    Action {
+        id: "close",
+        title: ("Close", "断开"),
+        effect: (
+            "Closes the connection. Its unsettled messages return to their queues.",
+            "断开连接，未确认的消息会回到队列。",
+        ),
+        risk: Risk::Disrupts,
+        fields: &[Field::text("reason", ("Reason for the client", "告知客户端的原因")).example("closed by an operator")],
+        operation: "close_connection",
+        parameters: &["reason"],
+        is_global: true,
+        command: |it| it.line("connection close {name} --reason={reason}"),
+        then: "clients",
+        ..ACTION
+    },
+    Action {
+        id: "end-session",
+        title: ("End session", "结束会话"),
+        effect: (
+            "Disconnects the client, and deletes its subscriptions and messages.",
+            "断开客户端，并删除其订阅和消息。",
+        ),
+        risk: Risk::DestroysData,
+        operation: "end_mqtt_session",
+        command: |it| it.line("mqtt session end {name} --vhost={ns}"),
+        then: "clients?tab=sessions",
+        ..ACTION
+    },
+    Action {
+        id: "clear-retained",
+        title: ("Clear", "清除"),
+        effect: ("Deletes the retained messages that match this filter.", "删除与该过滤器匹配的保留消息。"),
+        risk: Risk::DestroysData,
+        operation: "delete_mqtt_retained",
+        names: &[],
+        parameters: &["filter"],
+        command: |it| it.line("mqtt retained delete {filter} --vhost={ns}"),
+        then: "clients?tab=retained",
+        ..ACTION
+    },
+    Action {
+        id: "drain",
+        title: ("Drain", "排空"),
+        effect: ("Other nodes take this node's shards.", "其他节点将接管该节点的分片。"),
+        risk: Risk::Disrupts,
+        operation: "drain_node",
+        is_global: true,
+        command: |it| it.line("node drain {name}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
+        id: "resume",
+        title: ("Resume", "恢复"),
+        effect: ("The node takes its share of the shards again.", "该节点将重新承担分片。"),
+        operation: "resume_node",
+        is_global: true,
+        command: |it| it.line("node resume {name}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
+        id: "move-shard",
+        title: ("Move", "迁移"),
+        effect: (
+            "Another node takes this shard. Its clients wait for a moment.",
+            "由另一节点接管该分片，客户端会短暂等待。",
+        ),
+        fields: &[Field::text("node", ("Id of the new node", "目标节点 ID")).required()],
+        operation: "move_shard",
+        body: |it| Ok(json!({ "node": it.number("node")? })),
+        is_global: true,
+        command: |it| it.line("shard move {name} --to={node}"),
+        then: "nodes",
+        ..ACTION
+    },
+];
+
+fn topic_change(input: &Input) -> Result<Value, Fault> {
+    let settings = input.pairs("settings", |value| value.into())?;
+    Ok(json!({ "partition_count": input.number("partitions")?, "settings": settings }))
+}
+
+/// A browser sends every line break as CR LF.
+fn payload(input: &Input) -> String {
+    input.get("payload").replace("\r\n", "\n")
+}
+
+/// The CLI makes one message of each line, so a body of several lines has no equal command.
+fn piped(input: &Input, template: &str) -> Option<String> {
+    let body = Some(payload(input)).filter(|body| !body.contains('\n'))?;
+    Some(format!("printf '%s\\n' {} | {}", quoted(&body), input.line(template)?))
+}
+
+fn binding_line(input: &Input, verb: &str, options: &str) -> Option<String> {
+    let kind = if input.get("kind") == "exchange" { "--to-exchange" } else { "" };
+    input.line(&format!("binding {verb} {{name}} {{destination}} {kind} {options} --vhost={{ns}}"))
+}

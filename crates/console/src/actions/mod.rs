@@ -1,0 +1,339 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Changes. Each action is a row of `data.rs` or `access.rs`, and this file shows and runs every row as one form.
+//!
+//! The form is a page at `do/ID`, which the script shows as a dialog. The page's address names the object.
+//! Invariants: only a POST changes anything. A refused form keeps its input, except passwords.
+
+mod access;
+mod data;
+mod input;
+
+pub use input::quoted;
+
+use crate::Outcome;
+use crate::parts::frame::{self, Screen};
+use crate::parts::table::Table;
+use crate::parts::{self, icon, text};
+use crate::view::View;
+use crate::words::Words;
+use icondata_lu as lu;
+use input::{Fault, Input};
+use maud::{Markup, html};
+use ops::admin::offsets::Moves;
+use ops::admin::{AdminError, ErrorKind, Result};
+use serde_json::Value;
+
+const CONFIRM: &str = "confirm";
+
+pub struct Action {
+    id: &'static str,
+    title: Words,
+    /// One sentence that says what will happen.
+    effect: Words,
+    risk: Risk,
+    fields: &'static [Field],
+    operation: &'static str,
+    /// The fields that fill the operation's path, and the fields that fill its query.
+    names: &'static [&'static str],
+    parameters: &'static [&'static str],
+    body: fn(&Input) -> std::result::Result<Value, Fault>,
+    /// The operation would replace an existing object, so this other operation must first find no object.
+    new_by: Option<&'static str>,
+    /// The operation takes `dry_run`, and answers with moves.
+    has_preview: bool,
+    /// The object belongs to no namespace.
+    is_global: bool,
+    command: fn(&Input) -> Option<String>,
+    /// The page that follows, such as `topic?name`. A field without `=` takes its value from the form.
+    then: &'static str,
+}
+
+/// The defaults of a row.
+const ACTION: Action = Action {
+    id: "",
+    title: ("", ""),
+    effect: ("", ""),
+    risk: Risk::None,
+    fields: &[],
+    operation: "",
+    names: &["name"],
+    parameters: &[],
+    body: |_| Ok(serde_json::json!({})),
+    new_by: None,
+    has_preview: false,
+    is_global: false,
+    command: |_| None,
+    then: "",
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Risk {
+    None,
+    /// Clients notice the change, but no message is lost.
+    Disrupts,
+    /// The viewer must type the object's name.
+    DestroysData,
+}
+
+#[derive(Clone, Copy)]
+struct Field {
+    name: &'static str,
+    label: Words,
+    control: Control,
+    is_required: bool,
+    example: &'static str,
+    hint: Option<Words>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Control {
+    Text,
+    Password,
+    Lines,
+    Choice(&'static [&'static str]),
+}
+
+impl Field {
+    const fn new(name: &'static str, label: Words, control: Control) -> Field {
+        Field { name, label, control, is_required: false, example: "", hint: None }
+    }
+
+    const fn text(name: &'static str, label: Words) -> Field {
+        Field::new(name, label, Control::Text)
+    }
+
+    const fn required(self) -> Field {
+        Field { is_required: true, ..self }
+    }
+
+    const fn example(self, example: &'static str) -> Field {
+        Field { example, ..self }
+    }
+
+    const fn hint(self, hint: Words) -> Field {
+        Field { hint: Some(hint), ..self }
+    }
+}
+
+const NAME: Field = Field::text("name", ("Name", "名称")).required();
+
+fn find(id: &str) -> Option<&'static Action> {
+    data::ACTIONS.iter().chain(access::ACTIONS).find(|action| action.id == id)
+}
+
+/// The link to an action's form. A viewer whose tags do not admit the action gets nothing.
+///
+/// # Panics
+/// No action has this id, which is a bug.
+pub fn button(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
+    link(view, id, fields, false)
+}
+
+/// Like [`button`], for the main action of a page.
+pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
+    link(view, id, fields, true)
+}
+
+fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Markup {
+    let action = find(id).expect("pages name only existing actions");
+    html! { @if view.backend.allows(action.operation) {
+        a.button.primary[is_primary].risky[action.risk == Risk::DestroysData] data-dialog
+            href=(view.link(&format!("do/{id}"), fields)) { (view.t(action.title)) }
+    } }
+}
+
+/// Confirms the action that led to this page.
+pub fn notice(view: &View) -> Markup {
+    html! { @if let Some(action) = find(view.query.get("done")) {
+        @let title = view.t(action.title);
+        p.notice.good.toast role="status" { (icon(lu::LuCircleCheck)) (say!(view, "Done: {title}", "已完成：{title}")) }
+    } }
+}
+
+/// Shows the form of an action, or runs the submitted form.
+pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
+    let action = find(id).ok_or_else(|| AdminError::not_found("action", id))?;
+    if !view.backend.allows(action.operation) {
+        return Err(AdminError::forbidden("your tags do not admit this action"));
+    }
+    let input = Input { view, action };
+    // The script asks for the step `show` to update the command.
+    let (body, error) = match view.form.as_ref().map(|form| form.get("step")) {
+        None | Some("show") => (form(&input, None, html! {}), None),
+        Some(step) => {
+            let is_preview = action.has_preview && step == "preview";
+            match (submit(&input, is_preview).await, is_preview) {
+                (Err(fault), _) => (form(&input, Some(&fault), html! {}), Some(fault.error)),
+                (Ok(answer), true) => (form(&input, None, moves(view, answer)?), None),
+                (Ok(answer), false) => match answer["secret"].as_str() {
+                    Some(secret) => (issued(&input, secret), None),
+                    None => return Ok(Outcome::Redirect(next_page(&input))),
+                },
+            }
+        }
+    };
+    let html = frame::page(view, Screen::new("", view.t(action.title), body).live(false));
+    Ok(Outcome::Page { html, error })
+}
+
+async fn submit(input: &Input<'_>, is_preview: bool) -> std::result::Result<Value, Fault> {
+    let Input { view, action } = *input;
+    if let Some(field) = action.fields.iter().find(|field| field.is_required && input.get(field.name).is_empty()) {
+        return Err(input.fault(field.name, ("Fill in this field.", "请填写此项。")));
+    }
+    let mut body = (action.body)(input)?;
+    if is_preview {
+        body["dry_run"] = true.into();
+    } else if action.risk == Risk::DestroysData && typed_name(view) != name_to_type(input) {
+        return Err(input.fault(CONFIRM, ("The typed name differs.", "输入的名称不一致。")));
+    }
+    let ask = |operation| action.names.iter().fold(view.ask(operation), |ask, name| ask.name(input.get(name)));
+    if let Some(operation) = action.new_by
+        && ask(operation).get::<Value>().await.is_ok()
+    {
+        return Err(input.fault("name", ("This name is taken.", "该名称已存在。")));
+    }
+    let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
+    let ask = given.fold(ask(action.operation), |ask, (name, value)| ask.with(name, value));
+    let answer: Value = ask.body(body).get().await.map_err(|error| Fault { field: blame(input, &error), error })?;
+    if answer["routed"] == false {
+        let why = view.t(("No queue or topic took the message.", "没有队列或主题接收这条消息。"));
+        return Err(Fault { field: None, error: AdminError::conflict(why) });
+    }
+    Ok(answer)
+}
+
+/// Finds the field that the broker's error speaks of: by a key of its lines, by its name, or by its quoted value.
+fn blame(input: &Input, error: &AdminError) -> Option<&'static str> {
+    if !matches!(error.kind, ErrorKind::Invalid | ErrorKind::Conflict | ErrorKind::NotFound) {
+        return None;
+    }
+    let filled = || input.action.fields.iter().filter(|field| !input.get(field.name).is_empty());
+    let has_key = |field: &&Field| {
+        let mut keys = input.lines(field.name).filter_map(|line| line.split('=').next());
+        field.control == Control::Lines && keys.any(|key| error.text.contains(key.trim()))
+    };
+    let has_value = |field: &&Field| error.text.contains(&format!("{:?}", input.get(field.name)));
+    let has_name = |field: &&Field| error.text.contains(field.name.trim_end_matches('s'));
+    let only = filled().next().filter(|_| filled().count() == 1 && error.kind == ErrorKind::Invalid);
+    filled().find(has_key).or(filled().find(has_value)).or(filled().find(has_name)).or(only).map(|field| field.name)
+}
+
+fn typed_name<'a>(view: &'a View) -> &'a str {
+    view.form.as_ref().map_or("", |form| form.get(CONFIRM))
+}
+
+/// The object's name as the form shows it, because nobody can type a control character.
+fn name_to_type(input: &Input) -> String {
+    text::long(input.get(input.action.names.first().or(input.action.parameters.first()).unwrap_or(&"name")))
+}
+
+fn next_page(input: &Input) -> String {
+    let (page, fields) = input.action.then.split_once('?').unwrap_or((input.action.then, ""));
+    let fields = fields.split_terminator('&').map(|field| field.split_once('=').unwrap_or((field, input.get(field))));
+    let fields: Vec<_> = fields.chain([("done", input.action.id)]).collect();
+    input.view.link(page, &fields)
+}
+
+fn form(input: &Input, fault: Option<&Fault>, preview: Markup) -> Markup {
+    let Input { view, action } = *input;
+    let is_field = |name: &&&str| action.fields.iter().any(|field| field.name == **name);
+    let subject = action.names.iter().chain(action.parameters).chain(&["name", "user"]).filter(|name| !is_field(name));
+    let subject = subject.filter_map(|name| input.optional(name)).next();
+    let error_of = |name| fault.filter(|fault| fault.field == name).map(|fault| text::long(&fault.error.text));
+    html! { form #action .card.form method="post" action=(view.here(&[])) {
+        (parts::hidden(&[("token", view.token)]))
+        div {
+            h2 #action-title { (view.t(action.title)) @if let Some(subject) = subject { " " (text::code(subject)) } }
+            p.muted { (view.t(action.effect)) }
+        }
+        @if let Some(error) = error_of(None) { p.notice.bad role="alert" { (icon(lu::LuCircleX)) (error) } }
+        @for field in action.fields { (control(view, field, input.get(field.name), error_of(Some(field.name)))) }
+        (preview)
+        @if action.risk == Risk::DestroysData {
+            @let (name, error) = (name_to_type(input), error_of(Some(CONFIRM)));
+            div.field {
+                label for=(CONFIRM) { (say!(view, "Type “{name}” to confirm", "输入“{name}”以确认")) }
+                input id=(CONFIRM) name=(CONFIRM) value=(typed_name(view)) autocomplete="off"
+                    aria-invalid=[error.as_ref().map(|_| "true")] aria-describedby=[error.as_ref().map(|_| "typed")];
+                @if let Some(error) = error { p #typed .error role="alert" { (error) } }
+            }
+        }
+        div #equal { @if let Some(line) = (action.command)(input) {
+            p.label { (view.t(("The same on the command line", "等价的命令行"))) } (parts::command(view.look, &line))
+        } }
+        div.buttons {
+            a.button data-close href=(cancel_page(input)) { (view.t(("Cancel", "取消"))) }
+            @if action.has_preview { button.button name="step" value="preview" { (view.t(("Preview", "预览"))) } }
+            button.button.primary.danger[action.risk != Risk::None] { (view.t(action.title)) }
+        }
+    } }
+}
+
+/// Without the script, a cancelled form leads to the object's page, or else to the object's list.
+fn cancel_page(input: &Input) -> String {
+    let page = input.action.then.split('?').next().unwrap_or_default();
+    match (input.view.query.find("name"), input.action.then.contains("?name")) {
+        (Some(name), true) => input.view.link(page, &[("name", name), ("protocol", input.get("protocol"))]),
+        _ => input.view.link(section_of(page), &[]),
+    }
+}
+
+/// The list to which the page of one object belongs.
+fn section_of(page: &str) -> &str {
+    match page {
+        "topic" => "topics",
+        "queue" => "queues",
+        "exchange" => "routing",
+        "group" => "groups",
+        "user" => "access",
+        list => list,
+    }
+}
+
+fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Markup {
+    let (id, note) = (format!("field-{}", field.name), format!("note-{}", field.name));
+    let (invalid, example) = (error.as_ref().map(|_| "true"), Some(field.example).filter(|text| !text.is_empty()));
+    html! { div.field {
+        label for=(id) { (view.t(field.label)) }
+        @match field.control {
+            Control::Choice(choices) => select id=(id) name=(field.name) aria-invalid=[invalid]
+                aria-describedby=(note) {
+                @for choice in choices { option selected[*choice == value] { (choice) } }
+            },
+            Control::Lines => textarea id=(id) name=(field.name) rows="3" placeholder=[example] spellcheck="false"
+                required[field.is_required] aria-invalid=[invalid] aria-describedby=(note) { "\n" (value) },
+            Control::Password => input id=(id) name=(field.name) type="password" autocomplete="new-password"
+                required[field.is_required] aria-invalid=[invalid] aria-describedby=(note);,
+            Control::Text => input id=(id) name=(field.name) value=(value) placeholder=[example] autocomplete="off"
+                spellcheck="false" required[field.is_required] aria-invalid=[invalid] aria-describedby=(note);,
+        }
+        div id=(note) {
+            @if let Some(error) = error { p.error role="alert" { (error) } }
+            @if let Some(hint) = field.hint { p.muted.small { (view.t(hint)) } }
+        }
+    } }
+}
+
+fn moves(view: &View, answer: Value) -> Result<Markup> {
+    let Moves { moves } = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
+    let table = Table::new(view, &moves)
+        .text(("Topic", "主题"), |it| text::name(&it.topic))
+        .number(("Partition", "分区"), |it| it.partition)
+        .number(("From", "原位点"), |it| text::maybe(it.from_offset, text::offset))
+        .number(("To", "新位点"), |it| text::offset(it.to_offset));
+    Ok(table.card(
+        ("Preview: nothing has changed yet", "预览：尚未做任何更改"),
+        ("No offset would move.", "没有位点会移动。"),
+    ))
+}
+
+fn issued(input: &Input, secret: &str) -> Markup {
+    let view = input.view;
+    html! { div #action .card.form {
+        h2 #action-title { (view.t(("Copy the secret now", "请立即复制密钥"))) }
+        p.muted { (view.t(("The broker never shows this secret again.", "服务器不会再次显示此密钥。"))) }
+        (parts::command(view.look, secret))
+        div.buttons { a.button.primary href=(next_page(input)) { (view.t(("Done", "完成"))) } }
+    } }
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The web console: HTML pages and forms that present the operations of `/v1`.
+//!
+//! ```text
+//! admin-http (login, token) -> serve -> pages/ or actions/ -> Backend -> an endpoint of /v1 -> ops::admin
+//! ```
+//!
+//! | files | own |
+//! |---|---|
+//! | `view.rs`, `fields.rs`, `words.rs` | one visit: its calls, its addresses, and its language |
+//! | `pages/` | one file for each noun |
+//! | `actions/` | every change as a row of data, and the one form that presents such a row |
+//! | `parts/` | the frame, tables, charts, and the display of names and numbers |
+//! | `assets/` | one style sheet, one script and the icon |
+//!
+//! Invariants:
+//! - Every fact comes from an operation that checks the viewer's rights, so no page checks a right.
+//! - Names and payloads are hostile. They appear only through `parts::text`, and in queries, never in paths.
+//! - Links and forms work without the script.
+//!
+//! Must not know: sockets, cookies, how an operation works.
+
+#[macro_use]
+mod words;
+
+mod actions;
+mod fields;
+mod pages;
+mod parts;
+mod view;
+
+pub use fields::Fields;
+pub use pages::login::{LoginTrouble, failure_page, login_page};
+pub use parts::assets::asset;
+pub use view::{Backend, Outcome, ROOT, Request, Visit};
+pub use words::Look;
+
+use ops::admin::ErrorKind;
+use view::View;
+
+/// Shows a page, or runs the action of a submitted form. The caller has verified the login and the form's token.
+pub async fn serve(visit: Visit<'_>) -> Outcome {
+    let (view, entered) = View::open(visit).await;
+    let shown = match (entered, view.page().strip_prefix("do/")) {
+        (Err(error), _) => Err(error),
+        (Ok(()), Some(action)) => match actions::run(&view, action).await {
+            Ok(outcome) => return outcome,
+            Err(error) => Err(error),
+        },
+        (Ok(()), None) => pages::show(&view).await,
+    };
+    match shown {
+        Ok(screen) => Outcome::Page { html: parts::frame::page(&view, screen), error: None },
+        Err(error) => {
+            let title = match error.kind {
+                ErrorKind::NotFound => view.t(("Not found", "未找到")),
+                _ => view.t(("This page is not available", "此页面不可用")),
+            };
+            let screen = parts::frame::Screen::new("", title, parts::failure(view.look, &error));
+            Outcome::Page { html: parts::frame::page(&view, screen), error: Some(error) }
+        }
+    }
+}

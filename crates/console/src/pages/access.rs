@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Users, rules, permissions, namespaces and policies. A viewer sees the tabs that the viewer's tags admit.
+
+use crate::actions::{button, primary};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, Tone, text};
+use crate::view::View;
+use crate::words::Words;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::limits::Limits;
+use ops::admin::namespaces::Namespace;
+use ops::admin::permissions::Permission;
+use ops::admin::policies::Policy;
+use ops::admin::rules::Rule;
+use ops::admin::users::User;
+
+const NAME: Words = ("Name", "名称");
+const USER: Words = ("User", "用户");
+const LIMITS: Words = ("Limits", "限额");
+/// A tab's id is the operation of its list. The tab's title, sentence and main action follow.
+const TABS: [(&str, Words, Words, &str); 5] = [
+    (
+        "users",
+        ("Users", "用户"),
+        ("One set of users serves every protocol.", "所有协议共用同一批用户。"),
+        "create-user",
+    ),
+    (
+        "rules",
+        ("Rules", "规则"),
+        ("A rule allows or denies one action in this namespace.", "规则在当前命名空间中允许或拒绝某项操作。"),
+        "add-rule",
+    ),
+    (
+        "permissions",
+        ("Permissions", "权限"),
+        ("A permission admits the names that match its expressions.", "权限允许访问与其表达式匹配的名称。"),
+        "set-permission",
+    ),
+    (
+        "namespaces",
+        ("Namespaces", "命名空间"),
+        ("A namespace, or vhost, separates tenants.", "命名空间（vhost）用于隔离租户。"),
+        "create-namespace",
+    ),
+    (
+        "policies",
+        ("Policies", "策略"),
+        ("A policy configures queues and exchanges by name.", "策略按名称配置队列和交换机。"),
+        "set-policy",
+    ),
+];
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let allowed: Vec<_> = TABS.iter().filter(|tab| view.backend.allows(tab.0)).map(|tab| (tab.0, tab.1)).collect();
+    let (tabs, tab) = parts::tabs(view, &allowed);
+    let (_, _, sentence, action) = TABS.into_iter().find(|known| known.0 == tab).unwrap_or(TABS[0]);
+    let create = primary(view, action, &[]);
+    let nothing =
+        parts::nothing(view, lu::LuShieldCheck, ("Nothing here yet", "这里还是空的"), sentence, create.clone());
+    let content = match tab {
+        "rules" => view.ask(tab).page().await.map(|list| rules(view, &list.rows).listing(&list, nothing)),
+        "permissions" => view.ask(tab).page().await.map(|list| permissions(view, &list.rows).listing(&list, nothing)),
+        "namespaces" => view.ask(tab).page().await.map(|list| namespaces(view, &list.rows).listing(&list, nothing)),
+        "policies" => view.ask(tab).page().await.map(|list| policies(view, &list.rows).listing(&list, nothing)),
+        _ => view.ask("users").page().await.map(|list| users(view, &list.rows).listing(&list, nothing)),
+    };
+    let body = html! { (tabs) (parts::or_failure(view, content)) };
+    Ok(Screen::new("access", view.t(("Access", "访问控制")), body).state(view.t(sentence)).buttons(create))
+}
+
+pub async fn user(view: &View<'_>) -> Result<Screen> {
+    let (name, this) = (view.name(), ("name", view.name()));
+    let user: User = view.ask("user").name(name).get().await?;
+    let own: Vec<Rule> = view.ask("rules").with("user", name).with("limit", 1_000).rows().await?;
+    let keys = Table::new(view, &user.keys)
+        .text(NAME, |key| text::name(key))
+        .actions(|key| button(view, "revoke", &[this, ("key", key)]));
+    let issue = html! { div.buttons { (button(view, "create-key", &[this])) (button(view, "create-token", &[this])) } };
+    let keys = html! {
+        @if user.keys.is_empty() { p.nothing { (view.t(("The user has no key and no token.", "该用户没有密钥或令牌。"))) } }
+        @else { (keys) }
+    };
+    let facts = vec![
+        (("Tags", "标签"), tags(&user)),
+        (("Default namespace", "默认命名空间"), text::name(user.namespace.as_deref().unwrap_or("/"))),
+        (LIMITS, limits(&user.limits)),
+    ];
+    let body = html! {
+        div.columns {
+            (parts::facts(view, ("Account", "账户"), facts))
+            (parts::card(view.t(("Keys and tokens", "密钥和令牌")), issue, keys))
+        }
+        (rules(view, &own).card(
+            ("Rules in this namespace", "当前命名空间中的规则"),
+            ("No rule names this user. Add a rule to allow a topic.", "没有针对该用户的规则，添加规则即可授权主题。"),
+        ))
+    };
+    let buttons = html! {
+        (button(view, "delete-user", &[this]))
+        (button(view, "set-tags", &[this, ("tags", &user.tags.join("\n"))]))
+        (button(view, "set-password", &[this])) (primary(view, "add-rule", &[("user", name)]))
+    };
+    Ok(Screen::new("access", name, body).state(view.t(USER)).buttons(buttons))
+}
+
+fn tags(user: &User) -> Markup {
+    html! { @if user.tags.is_empty() { (text::none()) } span.pairs { @for tag in &user.tags { (parts::badge(tag)) } } }
+}
+
+fn limits(limits: &Limits) -> Markup {
+    parts::pairs(limits.iter().map(|(measure, amount)| (measure, amount.to_string())))
+}
+
+fn users<'a>(view: &'a View, rows: &'a [User]) -> Table<'a, User> {
+    Table::new(view, rows)
+        .text(NAME, |it| parts::object(view, "user", &it.name))
+        .text(("Tags", "标签"), tags)
+        .text(LIMITS, |it| limits(&it.limits))
+        .number(("Keys and tokens", "密钥和令牌"), |it| text::count(it.keys.len() as u64))
+}
+
+fn rules<'a>(view: &'a View, rows: &'a [Rule]) -> Table<'a, Rule> {
+    let conditions = |it: &'a Rule| [("keys", &it.keys), ("source", &it.source)];
+    Table::new(view, rows)
+        .text(USER, |it| text::name(&it.user))
+        .text(("Effect", "效果"), |it| match it.effect.as_str() {
+            "allow" => parts::state(Tone::Good, view.t(("Allow", "允许"))),
+            "deny" => parts::state(Tone::Bad, view.t(("Deny", "拒绝"))),
+            _ => parts::state(Tone::Warn, view.t(("Deny by default", "默认拒绝"))),
+        })
+        .text(("Action", "操作"), |it| text::name(&it.action))
+        .text(("Kind of object", "对象类型"), |it| text::name(&it.resource))
+        .text(NAME, |it| {
+            let exact = it.not_expressible.clone().or(it.name.clone());
+            text::code(&exact.unwrap_or_else(|| format!("{}*", it.prefix.as_deref().unwrap_or_default())))
+        })
+        .text(("Only for", "限定条件"), |it| {
+            parts::pairs(conditions(it).into_iter().filter_map(|(name, value)| Some((name, value.clone()?))))
+        })
+        .actions(|it| {
+            let mut fields = vec![("user", &*it.user), ("effect", &it.effect), ("action", &it.action)];
+            let optional = [("name", &it.name), ("prefix", &it.prefix)].into_iter().chain(conditions(it));
+            fields.push(("resource", &it.resource));
+            fields.extend(optional.filter_map(|(name, value)| Some((name, value.as_deref()?))));
+            match it.stored {
+                true => button(view, "remove-rule", &fields),
+                false => html! { span.muted.small { (view.t(("from a permission", "来自权限"))) } },
+            }
+        })
+}
+
+fn permissions<'a>(view: &'a View, rows: &'a [Permission]) -> Table<'a, Permission> {
+    Table::new(view, rows)
+        .text(USER, |it| text::name(&it.user))
+        .text(("May configure", "可配置"), |it| text::code(&it.configure))
+        .text(("May write", "可写"), |it| text::code(&it.write))
+        .text(("May read", "可读"), |it| text::code(&it.read))
+        .actions(|it| {
+            let fields = [("user", &*it.user), ("configure", &it.configure), ("write", &it.write), ("read", &it.read)];
+            html! {
+                @if it.stored {
+                    (button(view, "set-permission", &fields)) (button(view, "clear-permission", &fields[..1]))
+                } @else { span.muted.small { (view.t(("from rules", "来自规则"))) } }
+            }
+        })
+}
+
+fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace> {
+    Table::new(view, rows)
+        .text(NAME, |it| html! { a href=(view.link("", &[("ns", &it.name)])) { (text::name(&it.name)) } })
+        .text(("Description", "描述"), |it| text::name(&it.description))
+        .text(LIMITS, |it| limits(&it.limits))
+        .number(("Shard", "分片"), |it| it.shard)
+        .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
+}
+
+fn policies<'a>(view: &'a View, rows: &'a [Policy]) -> Table<'a, Policy> {
+    Table::new(view, rows)
+        .text(NAME, |it| text::name(&it.name))
+        .text(("Pattern of names", "名称模式"), |it| text::code(&it.pattern))
+        .text(("Applies to", "适用对象"), |it| text::name(&it.apply_to))
+        .text(("Settings", "配置"), |it| parts::arguments(&it.definition))
+        .number(("Priority", "优先级"), |it| it.priority)
+        .actions(|it| button(view, "delete-policy", &[("name", &it.name)]))
+}

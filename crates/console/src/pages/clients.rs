@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Connections of every protocol, and MQTT's sessions, subscriptions and retained messages.
+
+use crate::actions::button;
+use crate::parts::chart::{self, tile};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, Tone, text};
+use crate::view::View;
+use crate::words::Words;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::connections::{Address, Connection};
+use ops::admin::messages::Payload;
+use serde::Deserialize;
+
+const USER: Words = ("User", "用户");
+const QUEUED: Words = ("Queued", "排队中");
+const IN_FLIGHT: Words = ("In flight", "投递中");
+const SUBSCRIPTIONS: Words = ("Subscriptions", "订阅");
+
+// The shapes of `/v1/mqtt` belong to that head's plug. These types name the fields that the pages show.
+#[derive(Deserialize)]
+struct Session {
+    client_id: String,
+    user: Option<String>,
+    connected: bool,
+    connected_at_ms: Option<u64>,
+    disconnected_at_ms: Option<u64>,
+    expires_at_ms: Option<u64>,
+    will_topic: Option<String>,
+    subscriptions: u64,
+    messages: Backlog,
+}
+
+#[derive(Deserialize)]
+struct Backlog {
+    queued: u64,
+    inflight: u64,
+    bytes: u64,
+}
+
+#[derive(Deserialize)]
+struct Subscription {
+    filter: String,
+    qos: u8,
+}
+
+#[derive(Deserialize)]
+struct Retained {
+    topic: String,
+    qos: u8,
+    payload: Payload,
+    published_at_ms: u64,
+}
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let (tabs, tab) = parts::tabs(
+        view,
+        &[
+            ("connections", ("Connections", "连接")),
+            ("sessions", ("MQTT sessions", "MQTT 会话")),
+            ("retained", ("Retained messages", "保留消息")),
+        ],
+    );
+    let offer = html! { a.button href=(view.link("start", &[])) { (view.t(("Connect a client", "接入客户端"))) } };
+    let nothing = |title, sentence| parts::nothing(view, lu::LuPlug, title, sentence, offer.clone());
+    let (content, state) = match tab {
+        "sessions" => {
+            let state = ("A session keeps a client's subscriptions and messages.", "会话保存客户端的订阅和消息。");
+            (sessions(view, nothing(("No MQTT sessions", "没有 MQTT 会话"), state)).await, state)
+        }
+        "retained" => {
+            let state = (
+                "New subscribers get a topic's retained message. Filter with + and #.",
+                "新订阅者会收到保留消息，可用 + 和 # 筛选。",
+            );
+            (retained(view, nothing(("No retained messages", "没有保留消息"), state)).await, state)
+        }
+        _ => {
+            let state = ("The connections of this node, in every protocol.", "本节点上所有协议的连接。");
+            (connections(view, nothing(("No client is connected", "没有客户端连接"), state)).await, state)
+        }
+    };
+    let body = html! { (tabs) (parts::or_failure(view, content)) };
+    Ok(Screen::new("clients", view.t(("Clients", "客户端")), body).state(view.t(state)))
+}
+
+pub async fn connection(view: &View<'_>) -> Result<Screen> {
+    let it: Connection = view.ask("connection").name(view.name()).get().await?;
+    let facts = vec![
+        (USER, text::maybe(it.user.as_deref(), text::name)),
+        (("Login mechanism", "认证方式"), text::name(&it.mechanism)),
+        (("Namespace", "命名空间"), text::name(&it.namespace)),
+        (("From", "来源地址"), text::code(&address(&it.peer))),
+        (("Listener", "监听器"), html! { (text::name(&it.listener)) " " (text::code(&address(&it.local))) }),
+        (("TLS", "TLS"), parts::yes_no(view, it.tls)),
+        (("Connected", "连接时间"), text::moment(view, it.connected_at_ms)),
+        (("Negotiated", "协商参数"), parts::pairs(it.tuning.iter().map(|(name, value)| (name, value.to_string())))),
+        (("Client's description", "客户端自述"), parts::arguments(&it.client_properties)),
+    ];
+    let channels = Table::new(view, &it.channels)
+        .text(("Channel", "通道"), |it| it.number)
+        .text(("Confirms", "发布确认"), |it| parts::yes_no(view, it.confirming))
+        .number(("Consumers", "消费者"), |it| text::count(it.consumers))
+        .number(("Prefetch", "预取"), |it| text::count(it.prefetch))
+        .number(("Unacknowledged", "未确认"), |it| text::count(it.unacknowledged))
+        .number(("Unconfirmed", "待发布确认"), |it| text::count(it.unconfirmed));
+    let body = html! {
+        (parts::facts(view, ("Connection", "连接"), facts))
+        @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
+    };
+    let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
+    Ok(Screen::new("clients", &title(&it), body).state(state).buttons(button(view, "close", &[("name", view.name())])))
+}
+
+pub async fn session(view: &View<'_>) -> Result<Screen> {
+    let it: Session = view.ask("mqtt_session").name(view.name()).get().await?;
+    let filters: Vec<Subscription> = view.ask("mqtt_subscriptions").with("client_id", view.name()).rows().await?;
+    let tiles = chart::tiles([
+        tile(view, QUEUED, text::count(it.messages.queued), &[]),
+        tile(view, IN_FLIGHT, text::count(it.messages.inflight), &[]),
+        tile(view, ("Size", "大小"), text::bytes(it.messages.bytes), &[]),
+        tile(view, SUBSCRIPTIONS, text::count(it.subscriptions), &[]),
+    ]);
+    let moment = |at_ms| text::maybe(at_ms, |at_ms| text::moment(view, at_ms));
+    let facts = vec![
+        (USER, text::maybe(it.user.as_deref(), text::name)),
+        (("Connected", "连接时间"), moment(it.connected_at_ms)),
+        (("Disconnected", "断开时间"), moment(it.disconnected_at_ms)),
+        (("Expires", "过期时间"), moment(it.expires_at_ms)),
+        (("Topic of the will", "遗嘱主题"), text::maybe(it.will_topic.as_deref(), text::code)),
+    ];
+    let filters = Table::new(view, &filters)
+        .text(("Filter", "过滤器"), |it| text::code(&it.filter))
+        .number(("QoS", "QoS"), |it| it.qos)
+        .card(SUBSCRIPTIONS, ("The session has no subscription.", "该会话没有订阅。"));
+    let body = html! { (tiles) div.columns { (parts::facts(view, ("Session", "会话"), facts)) (filters) } };
+    let (state, end) = (presence(view, &it), button(view, "end-session", &[("name", view.name())]));
+    Ok(Screen::new("clients", &it.client_id, body).state(html! { (parts::protocol("mqtt")) (state) }).buttons(end))
+}
+
+async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+    let list = view.ask("connections").page::<Connection>().await?;
+    let page = |it: &Connection| view.link("connection", &[("name", &it.id.to_string())]);
+    Ok(Table::new(view, &list.rows)
+        .text(("Client", "客户端"), |it| html! { a href=(page(it)) { (text::name(&title(it))) } })
+        .text(("Protocol", "协议"), |it| parts::protocol(&it.protocol))
+        .text(("State", "状态"), |it| flow_state(view, it))
+        .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
+        .text(
+            ("Address", "地址"),
+            |it| html! { (text::code(&address(&it.peer))) @if it.tls { " " (parts::badge("TLS")) } },
+        )
+        .number(("Connected", "连接时间"), |it| text::moment(view, it.connected_at_ms))
+        .listing(&list, nothing))
+}
+
+async fn sessions(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+    let list = view.ask("mqtt_sessions").page::<Session>().await?;
+    Ok(Table::new(view, &list.rows)
+        .text(("Client id", "客户端 ID"), |it| parts::object(view, "session", &it.client_id))
+        .text(("State", "状态"), |it| presence(view, it))
+        .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
+        .number(SUBSCRIPTIONS, |it| text::count(it.subscriptions))
+        .number(QUEUED, |it| text::count(it.messages.queued))
+        .number(IN_FLIGHT, |it| text::count(it.messages.inflight))
+        .listing(&list, nothing))
+}
+
+async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+    let list = view.ask("mqtt_retained").passing("q", "filter").page::<Retained>().await?;
+    Ok(Table::new(view, &list.rows)
+        .text(("Topic", "主题"), |it| text::name(&it.topic))
+        .text(("Body", "消息体"), |it| text::code(&it.payload.data))
+        .number(("Size", "大小"), |it| text::bytes(it.payload.bytes))
+        .number(("QoS", "QoS"), |it| it.qos)
+        .number(("Published", "发布时间"), |it| text::moment(view, it.published_at_ms))
+        .actions(|it| button(view, "clear-retained", &[("filter", &it.topic)]))
+        .listing(&list, nothing))
+}
+
+fn address(Address { host, port }: &Address) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn title(connection: &Connection) -> String {
+    if connection.client_name.is_empty() { address(&connection.peer) } else { connection.client_name.clone() }
+}
+
+fn flow_state(view: &View, connection: &Connection) -> Markup {
+    match connection.blocked {
+        true => parts::state(Tone::Warn, view.t(("Blocked", "已阻塞"))),
+        false => parts::state(Tone::Good, view.t(("Open", "正常"))),
+    }
+}
+
+fn presence(view: &View, session: &Session) -> Markup {
+    match session.connected {
+        true => parts::state(Tone::Good, view.t(("Online", "在线"))),
+        false => parts::state(Tone::Idle, view.t(("Offline", "离线"))),
+    }
+}

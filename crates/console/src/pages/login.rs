@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The pages without a frame: the login, and a failure before any login.
+
+use crate::parts::frame::{document, logo, look_buttons};
+use crate::parts::{PROTOCOLS, failure, hidden, protocol};
+use crate::{Fields, Look, ROOT};
+use maud::html;
+use ops::admin::AdminError;
+use ops::text::query::encoded;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginTrouble {
+    Wrong,
+    /// The password is right, but the user has no administrative tag.
+    NoTag,
+}
+
+/// The login form. `given` holds the fields `user` and `next` of the previous attempt or of the address.
+pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option<LoginTrouble>) -> String {
+    let (title, next) = (look.t(("Log in", "登录")), given.get("next"));
+    let error = trouble.map(|trouble| match trouble {
+        LoginTrouble::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
+        LoginTrouble::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),
+    });
+    let body = html! { main.gate {
+        (look_buttons(look, &format!("{ROOT}/login?next={}", encoded(next))))
+        form.card.form method="post" action="/console/login" {
+            div.welcome { (logo()) h1 { (look.t(("Log in to Polylog", "登录 Polylog"))) } }
+            (hidden(&[("next", next)]))
+            div.field {
+                label for="user" { (look.t(("User", "用户名"))) }
+                input #user name="user" value=(given.get("user")) required autocomplete="username"
+                    autocapitalize="none" autofocus[error.is_none()];
+            }
+            div.field {
+                label for="password" { (look.t(("Password", "密码"))) }
+                input #password name="password" type="password" required autocomplete="current-password"
+                    autofocus[error.is_some()] aria-invalid=[error.map(|_| "true")]
+                    aria-describedby=[error.map(|_| "error")];
+                @if let Some(error) = error { p #error .error role="alert" { (look.t(error)) } }
+            }
+            button.button.primary { (title) }
+            @if names_guest {
+                p.hint { (look.t((
+                    "This broker still has its first user. Log in as “guest” with the password “guest”.",
+                    "此服务器仍保留初始用户，可用用户名 guest、密码 guest 登录。",
+                ))) }
+            }
+        }
+        p.pairs { @for (name, _) in PROTOCOLS { (protocol(name)) } }
+    } };
+    document(look, title, body)
+}
+
+pub fn failure_page(look: Look, error: &AdminError) -> String {
+    let body = html! { main.gate {
+        div.welcome { (logo()) h1 { "Polylog" } }
+        (failure(look, error))
+        a.button href=(ROOT) { (look.t(("Open the console", "打开控制台"))) }
+    } };
+    document(look, look.t(("This page is not available", "此页面不可用")), body)
+}

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The pages, one file for each noun. This file maps a path to its page.
+
+mod access;
+mod clients;
+mod groups;
+pub mod login;
+mod messages;
+mod nodes;
+mod overview;
+mod queues;
+mod quotas;
+mod routing;
+mod search;
+mod start;
+mod topics;
+mod transactions;
+
+use crate::parts::frame::Screen;
+use crate::view::View;
+use ops::admin::{AdminError, ErrorKind, Result};
+
+pub async fn show(view: &View<'_>) -> Result<Screen> {
+    match view.page() {
+        "" => overview::show(view).await,
+        "start" => Ok(start::show(view).await),
+        "search" => Ok(search::show(view).await),
+        "topics" => topics::list(view).await,
+        "topic" => topics::one(view).await,
+        "queues" => queues::list(view).await,
+        "queue" => queues::one(view).await,
+        // A binding leads to a queue, or to a topic if no queue has the name.
+        "destination" => match queues::one(view).await {
+            Err(error) if error.kind == ErrorKind::NotFound => topics::one(view).await,
+            shown => shown,
+        },
+        "routing" => routing::list(view).await,
+        "exchange" => routing::one(view).await,
+        "groups" => groups::list(view).await,
+        "group" => groups::one(view).await,
+        "transactions" => transactions::list(view).await,
+        "clients" => clients::list(view).await,
+        "connection" => clients::connection(view).await,
+        "session" => clients::session(view).await,
+        "nodes" => nodes::show(view).await,
+        "access" => access::list(view).await,
+        "user" => access::user(view).await,
+        "quotas" => quotas::list(view).await,
+        other => Err(AdminError::not_found("page", other)),
+    }
+}

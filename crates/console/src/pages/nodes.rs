@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The nodes and shards of the cluster, the answering node's resources, and the verdict on their health.
+
+use crate::actions::button;
+use crate::parts::chart::{self, series, tile};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, Tone, text};
+use crate::view::View;
+use crate::words::Words;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::cluster::{ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::history::History;
+use ops::api::shapes::{BucketShape, NodeAnswer, PhaseWord};
+
+/// Less free space is a warning, as in `polylog status`.
+const DISK_FREE_PERCENT_MIN: u64 = 5;
+const ROWS_MAX: usize = 1_000;
+
+pub struct Facts {
+    own: NodeAnswer,
+    nodes: Vec<ClusterNode>,
+    shards: Vec<ClusterShard>,
+}
+
+impl Facts {
+    pub async fn ask(view: &View<'_>) -> Result<Facts> {
+        Ok(Facts {
+            own: view.ask("node").get().await?,
+            nodes: view.ask("nodes").with("limit", ROWS_MAX).rows().await?,
+            shards: view.ask("shards").with("limit", ROWS_MAX).rows().await?,
+        })
+    }
+
+    /// Everything that is wrong, the worst first.
+    pub fn findings(&self, view: &View) -> Vec<(Tone, String)> {
+        let (mut found, storage) = (Vec::new(), &self.own.storage);
+        if !matches!(self.own.phase, PhaseWord::Ready) {
+            found.push((Tone::Bad, self.own.phase_text.clone()));
+        }
+        if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_deref()).map(text::long) {
+            found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
+        }
+        if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
+            && free < all / 100 * DISK_FREE_PERCENT_MIN
+        {
+            let free = ops::text::bytes(free);
+            found.push((Tone::Warn, say!(view, "The disk has only {free} free.", "磁盘仅剩 {free}。")));
+        }
+        for (id, (tone, word)) in self.nodes.iter().map(|node| (node.id, node_state(node))) {
+            let word = view.t(word);
+            found.push((tone, say!(view, "Node {id}: {word}", "节点 {id}：{word}")));
+        }
+        for (id, (tone, word)) in self.shards.iter().map(|shard| (shard.id, shard_state(shard))) {
+            let word = view.t(word);
+            found.push((tone, say!(view, "Shard {id}: {word}", "分片 {id}：{word}")));
+        }
+        found.retain(|(tone, _)| matches!(tone, Tone::Bad | Tone::Warn));
+        found.sort_by_key(|(tone, _)| *tone);
+        found
+    }
+}
+
+pub fn verdict(view: &View, findings: &[(Tone, String)]) -> Markup {
+    match findings.first() {
+        None => parts::state(Tone::Good, view.t(("The broker is well", "运行正常"))),
+        Some((Tone::Bad, _)) => parts::state(Tone::Bad, view.t(("The broker has a problem", "存在故障"))),
+        Some(_) => parts::state(Tone::Warn, view.t(("The broker needs a look", "需要关注"))),
+    }
+}
+
+pub async fn show(view: &View<'_>) -> Result<Screen> {
+    let facts = Facts::ask(view).await?;
+    let history: History = view.ask("history").get().await?;
+    let (own, is_cluster) = (&facts.own, facts.nodes.len() > 1);
+    let tiles = chart::tiles([
+        tile(view, ("Connections", "连接数"), text::count(own.connections), series(&history, "connections")),
+        tile(view, ("Memory", "内存"), text::maybe(own.memory.resident_bytes, text::bytes), &[]),
+        tile(view, ("Data on disk", "磁盘数据"), text::maybe(own.storage.used_bytes, text::bytes), &[]),
+        tile(view, ("Uptime", "运行时长"), text::duration(view, own.uptime_ms), &[]),
+    ]);
+    let badge = |(tone, word)| parts::state(tone, view.t(word));
+    let action = |id, number: u32| html! { @if is_cluster { (button(view, id, &[("name", &number.to_string())])) } };
+    let nodes = Table::new(view, &facts.nodes)
+        .text(
+            ("Node", "节点"),
+            |it| html! { b { (it.id) } @if it.is_local { " " (parts::badge(view.t(("this node", "本节点")))) } },
+        )
+        .text(("State", "状态"), |it| badge(node_state(it)))
+        .text(("Zone", "可用区"), |it| text::maybe(it.zone.as_deref(), text::name))
+        .text(("Address", "地址"), |it| text::maybe(it.address.as_deref(), text::code))
+        .text(("Version", "版本"), |it| text::name(&it.version))
+        .text(("Shards", "分片"), |it| text::names(&it.shards))
+        .actions(|it| match it.state {
+            NodeWord::Active => action("drain", it.id),
+            NodeWord::Draining | NodeWord::Drained => action("resume", it.id),
+            _ => html! {},
+        });
+    let local = |id| own.storage.shards.iter().find(|shard| shard.shard == id);
+    let shards = Table::new(view, &facts.shards)
+        .text(("Shard", "分片"), |it| html! { b { (it.id) } })
+        .text(("State", "状态"), |it| badge(shard_state(it)))
+        .text(("Node", "节点"), |it| text::names(it.node))
+        .number(("Partitions", "分区"), |it| text::maybe(local(it.id), |it| text::count(it.partitions)))
+        .number(("In memory", "内存中"), |it| text::maybe(local(it.id), |it| text::bytes(it.tail_bytes)))
+        .number(("In segments", "段文件"), |it| text::maybe(local(it.id), |it| text::bytes(it.segment_bytes)))
+        .actions(|it| action("move-shard", it.id));
+    let listeners = Table::new(view, &own.listeners)
+        .text(
+            ("Protocol", "协议"),
+            |it| html! { (parts::protocol(&it.protocol)) @if it.tls { " " (parts::badge("TLS")) } },
+        )
+        .text(("Name", "名称"), |it| text::name(&it.name))
+        .text(("Bound to", "绑定地址"), |it| text::code(&it.address))
+        .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
+    let body = html! {
+        (tiles)
+        (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
+        (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))
+        div.columns { (storage(view, own)) (memory(view, own)) }
+        (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
+    };
+    let id = own.node_id;
+    let state = html! {
+        (verdict(view, &facts.findings(view))) (say!(view, "The figures describe node {id}.", "以下指标来自节点 {id}。"))
+    };
+    Ok(Screen::new("nodes", view.t(("Nodes", "节点")), body).state(state))
+}
+
+fn storage(view: &View, own: &NodeAnswer) -> Markup {
+    let storage = &own.storage;
+    let disk = storage.disk_bytes.zip(storage.disk_free_bytes);
+    let mut facts = vec![
+        (("Mode", "模式"), parts::badge(&storage.mode)),
+        (("Directory", "数据目录"), text::maybe(storage.data_dir.as_deref(), text::code)),
+        (("Disk", "磁盘容量"), text::maybe(storage.disk_bytes, text::bytes)),
+        (("Free", "可用空间"), text::maybe(storage.disk_free_bytes, text::bytes)),
+        (("Used", "已用"), text::maybe(disk, |(all, free)| parts::bar(all.saturating_sub(free), all))),
+    ];
+    if let Some(BucketShape { url, failures, monthly_request_cents, monthly_storage_cents, .. }) = &storage.bucket {
+        let dollars = format!("${:.2}", (monthly_request_cents + monthly_storage_cents) as f64 / 100.0);
+        facts.push((("Bucket", "对象存储"), text::code(url)));
+        facts.push((("Failed requests", "失败的请求"), text::count(*failures)));
+        facts.push((("Estimated cost a month", "预计每月费用"), html! { (dollars) }));
+    }
+    parts::facts(view, ("Storage", "存储"), facts)
+}
+
+fn memory(view: &View, NodeAnswer { memory, .. }: &NodeAnswer) -> Markup {
+    let facts = vec![
+        (("Recent records", "近期消息"), text::bytes(memory.tail_bytes)),
+        (("Waiting for a shard", "等待分片处理"), text::bytes(memory.mailbox_bytes)),
+        (("Incoming requests", "传入的请求"), text::bytes(memory.input_bytes)),
+        (("Unsent answers", "未发送的响应"), text::bytes(memory.output_bytes)),
+        (("Reads for consumers", "消费者的读取"), text::bytes(memory.fetch_bytes)),
+    ];
+    parts::facts(view, ("Memory", "内存"), facts)
+}
+
+fn node_state(node: &ClusterNode) -> (Tone, Words) {
+    match node.state {
+        NodeWord::Active | NodeWord::Draining if !node.reachable => (Tone::Warn, ("Not reachable", "无法连通")),
+        NodeWord::Active => (Tone::Good, ("Active", "活跃")),
+        NodeWord::Draining => (Tone::Idle, ("Draining", "排空中")),
+        NodeWord::Drained => (Tone::Idle, ("Drained", "已排空")),
+        NodeWord::CutOff => (Tone::Warn, ("Cut off from the bucket", "无法写入对象存储")),
+        NodeWord::Isolated => (Tone::Warn, ("Isolated", "与集群隔离")),
+        NodeWord::Dead => (Tone::Warn, ("Silent", "失联")),
+        NodeWord::Left => (Tone::Idle, ("Stopped", "已停止")),
+    }
+}
+
+fn shard_state(shard: &ClusterShard) -> (Tone, Words) {
+    match shard.state {
+        ShardWord::Serving => (Tone::Good, ("Serving", "服务中")),
+        ShardWord::Opening | ShardWord::Releasing => (Tone::Warn, ("Moving", "迁移中")),
+        ShardWord::Unowned => (Tone::Bad, ("No owner", "无人负责")),
+        ShardWord::Failed => (Tone::Bad, ("Failed to open", "打开失败")),
+    }
+}

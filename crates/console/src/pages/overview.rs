@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The first page: whether the broker is well, how much flows, and which objects need a look.
+
+use super::{groups, nodes, start};
+use crate::parts::chart::{self, IN, Line, OUT, recent, series, tile_to};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, PROTOCOLS, Tone, text};
+use crate::view::{Ask, View};
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::groups::GroupSummary;
+use ops::admin::history::{Busiest, BusyKind, History};
+use ops::admin::queues::{Queue, Totals};
+use ops::admin::topics::TopicSummary;
+
+const TOP_ROWS: usize = 6;
+/// A namespace with at most this many topics and queues, and this many messages, still shows how to connect a client.
+const YOUNG_MESSAGES_MAX: u64 = 20;
+const YOUNG_OBJECTS_MAX: u64 = 4;
+
+pub async fn show(view: &View<'_>) -> Result<Screen> {
+    let totals = view.ask("totals").get::<Totals>().await;
+    let objects = totals.as_ref().ok().map(|totals| totals.topics + totals.queues);
+    let sees_node = view.backend.allows("node");
+    let findings = if sees_node { nodes::Facts::ask(view).await?.findings(view) } else { Vec::new() };
+    let notices = html! { @for (tone, finding) in &findings {
+        @let (class, picture) = tone.parts();
+        p class={ "notice " (class) } { (parts::icon(picture)) a href=(view.link("nodes", &[])) { (finding) } }
+    } };
+    let state = html! {
+        @if sees_node { (nodes::verdict(view, &findings)) }
+        @if let Ok(Totals { topics, queues, consumers, .. }) = &totals {
+            @let [topics, queues, consumers] = [topics, queues, consumers].map(|count| text::grouped(*count));
+            (say!(
+                view,
+                "Topics: {topics} · queues: {queues} · queue consumers: {consumers}",
+                "{topics} 个主题 · {queues} 个队列 · {consumers} 个队列消费者"
+            ))
+        }
+    };
+    let lessons = match &totals {
+        Ok(totals) if is_young(view, totals).await => start::lessons(view).await,
+        _ => html! {},
+    };
+    let figures = match (objects, sees_node) {
+        (Some(0), _) => html! {},
+        (_, true) => parts::or_failure(view, traffic(view).await),
+        (_, false) => totals.as_ref().map_or_else(|_| html! {}, |totals| counts(view, totals)),
+    };
+    let tops = if objects == Some(0) {
+        html! {}
+    } else {
+        parts::or_failure(view, tops(view).await)
+    };
+    let body = html! { (notices) (lessons) (figures) (tops) };
+    Ok(Screen::new("", view.t(("Overview", "概览")), body).state(state))
+}
+
+async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
+    if totals.topics + totals.queues > YOUNG_OBJECTS_MAX {
+        return false;
+    }
+    let topics = view.ask("topics").rows::<TopicSummary>().await.unwrap_or_default();
+    let records: u64 = topics.iter().map(|topic| topic.records).sum();
+    records + totals.ready.max(totals.traffic.published) <= YOUNG_MESSAGES_MAX
+}
+
+/// The figures of the answering node, over all namespaces.
+async fn traffic(view: &View<'_>) -> Result<Markup> {
+    let (now, past): (History, History) = (view.ask("history").get().await?, chart::history(view).get().await?);
+    let mut protocols = Vec::new();
+    for (name, title) in PROTOCOLS {
+        if let Ok(history) = chart::history(view).with("protocol", name).get::<History>().await {
+            protocols.push((name, title, history));
+        }
+    }
+    let lines = protocols.iter().map(|(colour, title, it)| Line { title, colour, points: series(it, "in") });
+    let lines: Vec<_> = lines.collect();
+    let tile = |page, order, label, name, figure: fn(&[Option<f64>]) -> Markup| {
+        tile_to(view, &view.link(page, &[("sort", order)]), label, figure(series(&now, name)), series(&past, name))
+    };
+    let rate = |points: &[Option<f64>]| text::maybe(recent(points), text::rate);
+    let level = |points: &[Option<f64>]| text::maybe(points.iter().flatten().last(), |it| text::count(*it as u64));
+    let tiles = chart::tiles([
+        tile("topics", "rate", IN, "in", rate),
+        tile("topics", "rate", OUT, "out", rate),
+        tile("queues", "ready", ("Backlog in queues", "队列堆积"), "backlog", level),
+        tile("groups", "lag", ("Lag of groups", "消费组堆积"), "lag", level),
+    ]);
+    Ok(html! { (tiles) div.columns {
+        (chart::chart(view, ("Publishes per second, by protocol", "各协议每秒写入"), &past, &lines))
+        (chart::single(view, ("Publish latency, p99 in ms", "写入延迟 p99（毫秒）"), &past, "publish_p99_ms"))
+    } })
+}
+
+/// The figures for a viewer who may not see the node.
+fn counts(view: &View, totals: &Totals) -> Markup {
+    let tile = |page, label, count: u64| tile_to(view, &view.link(page, &[]), label, text::count(count), &[]);
+    chart::tiles([
+        tile("topics", ("Topics", "主题"), totals.topics),
+        tile("queues", ("Queues", "队列"), totals.queues),
+        tile("queues", ("Ready", "待消费"), totals.ready),
+        tile("queues", ("Unacknowledged", "未确认"), totals.unacknowledged),
+    ])
+}
+
+async fn tops(view: &View<'_>) -> Result<Markup> {
+    let top =
+        |list, order| -> Ask { view.ask(list).with("sort", order).with("descending", true).with("limit", TOP_ROWS) };
+    let busiest: Busiest = view.ask("busiest").with("limit", TOP_ROWS).get().await?;
+    let mut lagging: Vec<GroupSummary> = top("groups", "lag").rows().await?;
+    let mut deepest: Vec<Queue> = top("queues", "ready").rows().await?;
+    lagging.retain(|group| group.lag > Some(0));
+    deepest.retain(|queue| queue.ready > 0);
+    let page = |kind| if kind == BusyKind::Topic { "topic" } else { "queue" };
+    let busiest = Table::new(view, &busiest.objects)
+        .text(("Name", "名称"), |it| parts::object(view, page(it.kind), &it.name))
+        .number(IN, |it| text::rate(it.in_rate))
+        .number(OUT, |it| text::rate(it.out_rate));
+    let lagging = Table::new(view, &lagging)
+        .text(("Group", "消费组"), |it| groups::link(view, it))
+        .text(("Protocol", "协议"), |it| parts::protocol(&it.protocol))
+        .number(("Lag", "堆积"), |it| text::maybe(it.lag, text::count));
+    let deepest = Table::new(view, &deepest)
+        .text(("Queue", "队列"), |it| parts::object(view, "queue", &it.name))
+        .number(("Consumers", "消费者"), |it| match it.consumers {
+            Some(0) if it.out_rate == 0.0 => parts::state(Tone::Warn, view.t(("None", "无"))),
+            count => text::maybe(count, text::count),
+        })
+        .number(("Ready", "待消费"), |it| text::count(it.ready));
+    Ok(html! { div.columns {
+        (busiest.card(("Busiest", "最繁忙"), ("No message flows at the moment.", "当前没有消息流动。")))
+        (lagging.card(("Furthest behind", "堆积最多的消费组"), ("Every group has caught up.", "所有消费组都已追平。")))
+        (deepest.card(("Longest queues", "最长的队列"), ("No message waits in a queue.", "队列中没有等待的消息。")))
+    } })
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The list of queues, and one queue with its traffic, consumers, messages and settings.
+
+use super::{messages, routing};
+use crate::actions::{button, primary};
+use crate::parts::chart::{self, IN, OUT, series, tile};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, Tone, text};
+use crate::view::View;
+use crate::words::Words;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::connections::Consumer;
+use ops::admin::history::History;
+use ops::admin::queues::Queue;
+
+const READY: Words = ("Ready", "待消费");
+const UNACKNOWLEDGED: Words = ("Unacknowledged", "未确认");
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let list = view.ask("queues").page::<Queue>().await?;
+    let create = primary(view, "create-queue", &[]);
+    let sentence = (
+        "A queue hands each message to one consumer, and forgets the message after the acknowledgement.",
+        "队列把每条消息交给一个消费者，确认后即删除。",
+    );
+    let offer = html! { (create) (parts::command(view.look, "polylog queue create tasks")) };
+    let body = Table::new(view, &list.rows)
+        .text(("Name", "名称"), |it| parts::object(view, "queue", &it.name))
+        .text(("State", "状态"), |it| state(view, it))
+        .number(READY, |it| text::count(it.ready))
+        .sorts("ready")
+        .number(UNACKNOWLEDGED, |it| text::count(it.unacknowledged))
+        .sorts("unacknowledged")
+        .number(("Consumers", "消费者"), |it| text::maybe(it.consumers, text::count))
+        .sorts("consumers")
+        .number(IN, |it| text::rate(it.in_rate))
+        .sorts("rate")
+        .number(OUT, |it| text::rate(it.out_rate))
+        .listing(&list, parts::nothing(view, lu::LuInbox, ("No queues yet", "还没有队列"), sentence, offer));
+    let state = view.t(("Messages that wait for one consumer each.", "每条消息等待一个消费者处理。"));
+    Ok(Screen::new("queues", view.t(("Queues", "队列")), body).state(state).buttons(create))
+}
+
+pub async fn one(view: &View<'_>) -> Result<Screen> {
+    let (name, this) = (view.name(), [("name", view.name())]);
+    let queue: Queue = view.ask("queue").name(name).get().await?;
+    let history: History = chart::history(view).with("queue", name).get().await?;
+    let tiles = chart::tiles([
+        tile(view, READY, text::count(queue.ready), series(&history, "backlog")),
+        tile(view, UNACKNOWLEDGED, text::count(queue.unacknowledged), &[]),
+        tile(view, IN, text::rate(queue.in_rate), series(&history, "in")),
+        tile(view, OUT, text::rate(queue.out_rate), series(&history, "out")),
+    ]);
+    let (tabs, tab) = parts::tabs(
+        view,
+        &[
+            ("traffic", ("Traffic", "流量")),
+            ("consumers", ("Consumers", "消费者")),
+            ("messages", ("Messages", "消息")),
+            ("settings", ("Settings", "配置")),
+        ],
+    );
+    let is_stream = queue.r#type == "stream";
+    let content = match tab {
+        "consumers" => consumers(view, &view.ask("consumers").with("queue", name).rows().await?),
+        "messages" if is_stream => {
+            let address = view.link("topic", &[("name", name), ("tab", "records")]);
+            let offer = html! { a.button href=(address) { (view.t(("Read the records", "查看消息"))) } };
+            html! { div.card { (parts::empty(lu::LuLayers, view.t(("A stream is a topic", "流就是主题")), offer)) } }
+        }
+        "messages" => parts::or_failure(view, messages::peek(view, name).await),
+        "settings" => settings(view, &queue),
+        _ => html! {
+            div.columns {
+                (chart::traffic(view, &history))
+                @if !is_stream { (chart::single(view, ("Backlog", "堆积"), &history, "backlog")) }
+            }
+        },
+    };
+    let flow = if tab == "traffic" {
+        parts::or_failure(view, flow(view, &queue).await)
+    } else {
+        html! {}
+    };
+    let size = ops::text::bytes(queue.bytes);
+    let sentence = html! { (state(view, &queue)) (say!(view, "The messages take {size}.", "消息共占用 {size}。")) };
+    let buttons = html! {
+        (button(view, "delete-queue", &this))
+        @if !is_stream { (button(view, "purge-queue", &this)) }
+        (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
+    };
+    let body = html! { (tiles) (tabs) (content) (flow) };
+    Ok(Screen::new("queues", name, body).state(sentence).buttons(buttons).live(tab != "messages"))
+}
+
+fn state(view: &View, queue: &Queue) -> Markup {
+    let (tone, word) = match (queue.consumers, queue.ready) {
+        _ if queue.r#type == "stream" => (Tone::Idle, ("Stream", "流")),
+        // A client that polls is no consumer, but takes messages all the same.
+        _ if queue.out_rate > 0.0 => (Tone::Good, ("Consumed", "消费中")),
+        (Some(0), 0) => (Tone::Idle, ("Idle", "空闲")),
+        (Some(0), _) => (Tone::Warn, ("No consumer", "无消费者")),
+        _ => (Tone::Good, ("Consumed", "消费中")),
+    };
+    parts::state(tone, view.t(word))
+}
+
+async fn flow(view: &View<'_>, queue: &Queue) -> Result<Markup> {
+    let sources = routing::sources(view, "to_queue", &queue.name).await?;
+    let consumers: Vec<Consumer> = view.ask("consumers").with("queue", &queue.name).rows().await?;
+    let readers = consumers.iter().map(|it| {
+        let count = it.unacknowledged;
+        parts::node(lu::LuPlug, client(view, it), say!(view, "holds {count}", "持有 {count} 条"))
+    });
+    let centre = parts::node(lu::LuInbox, html! { b { (text::name(&queue.name)) } }, view.t(("Queue", "队列")));
+    let direct = ("Publishers name the queue directly", "生产者直接发送到队列");
+    let unread =
+        if queue.out_rate > 0.0 { ("Clients poll", "客户端主动拉取") } else { ("No consumer", "无消费者") };
+    Ok(parts::flow(view, (sources, direct), centre, (readers.collect(), unread)))
+}
+
+fn client(view: &View, consumer: &Consumer) -> Markup {
+    let Some(client) = &consumer.client else { return text::name(&consumer.tag) };
+    let address = view.link("connection", &[("name", &client.connection_id.to_string())]);
+    html! { a href=(address) { (text::name(&consumer.tag)) } }
+}
+
+fn consumers(view: &View, consumers: &[Consumer]) -> Markup {
+    Table::new(view, consumers)
+        .text(("Consumer", "消费者"), |it| client(view, it))
+        .text(("State", "状态"), |it| match it.active {
+            true => parts::state(Tone::Good, view.t(("Active", "活跃"))),
+            false => parts::state(Tone::Idle, view.t(("Standby", "待命"))),
+        })
+        .text(("Address", "地址"), |it| text::maybe(it.client.as_ref(), |client| text::code(&client.peer.host)))
+        .text(("Acknowledges", "需要确认"), |it| parts::yes_no(view, it.acknowledges))
+        .number(("Prefetch", "预取"), |it| text::maybe(it.prefetch, text::count))
+        .number(UNACKNOWLEDGED, |it| text::count(it.unacknowledged))
+        .card(("Consumers", "消费者"), ("Nobody consumes from this queue.", "该队列没有消费者。"))
+}
+
+fn settings(view: &View, queue: &Queue) -> Markup {
+    let policies = &queue.policies;
+    let dropped = queue.dropped.iter().map(|(reason, count)| (reason, text::grouped(*count)));
+    let facts = vec![
+        (("Type", "类型"), parts::badge(&queue.r#type)),
+        (("Survives a restart", "持久化"), parts::yes_no(view, queue.durable)),
+        (("Ends with its last consumer", "自动删除"), parts::yes_no(view, queue.auto_delete)),
+        (("Exclusive", "独占"), parts::yes_no(view, queue.owner.is_some())),
+        (("Arguments", "参数"), parts::arguments(&queue.arguments)),
+        (("Policies", "策略"), text::names(policies.regular.iter().chain(&policies.operator))),
+        (("Set by policies", "策略配置"), parts::arguments(&policies.definition)),
+        (("Dropped since the start", "启动以来丢弃"), parts::pairs(dropped)),
+    ];
+    parts::facts(view, ("Settings", "配置"), facts)
+}

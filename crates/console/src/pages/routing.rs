@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The list of exchanges, one exchange with its bindings, and bindings as the boxes of a diagram.
+
+use crate::actions::{button, primary};
+use crate::parts::chart::{self, tile};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, text};
+use crate::view::View;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::bindings::{Binding, DestinationKind};
+use ops::admin::exchanges::Exchange;
+use ops::admin::{ErrorKind, Result};
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let list = view.ask("exchanges").page::<Exchange>().await?;
+    let create = primary(view, "create-exchange", &[]);
+    let sentence = ("An exchange copies messages to queues and topics.", "交换机把消息复制到队列和主题。");
+    let body = Table::new(view, &list.rows)
+        .text(("Exchange", "交换机"), |it| link(view, &it.name))
+        .text(("Type", "类型"), |it| parts::badge(&it.r#type))
+        .text(("Survives a restart", "持久化"), |it| parts::yes_no(view, it.durable))
+        .text(("Policy", "策略"), |it| text::maybe(it.policy.as_deref(), text::name))
+        .number(("Received", "已接收"), |it| text::count(it.received))
+        .number(("Routed", "已路由"), |it| text::count(it.routed))
+        .listing(
+            &list,
+            parts::nothing(view, lu::LuRoute, ("No exchanges yet", "还没有交换机"), sentence, create.clone()),
+        );
+    Ok(Screen::new("routing", view.t(("Routing", "路由")), body).state(view.t(sentence)).buttons(create))
+}
+
+pub async fn one(view: &View<'_>) -> Result<Screen> {
+    let (name, this) = (view.name(), [("name", view.name())]);
+    let exchange: Exchange = view.ask("exchange").name(name).get().await?;
+    let ask = view.ask("bindings").with("source", name).passing("after", "after");
+    let bindings = ask.list::<Binding>().await?;
+    // Nothing can be bound to the default exchange.
+    let from = if name.is_empty() { Vec::new() } else { sources(view, "to_exchange", name).await? };
+    let tiles = chart::tiles([
+        tile(view, ("Received since the start", "启动以来接收"), text::count(exchange.received), &[]),
+        tile(view, ("Copies routed", "已路由的副本"), text::count(exchange.routed), &[]),
+    ]);
+    let centre = parts::node(lu::LuRoute, html! { b { (text::name(title(view, name))) } }, &exchange.r#type);
+    let (direct, unbound) = (("Publishers name the exchange", "生产者直接发送"), ("No binding", "没有绑定"));
+    let flow = parts::flow(view, (from, direct), centre, (destinations(view, &bindings.rows), unbound));
+    let table = Table::new(view, &bindings.rows)
+        .text(("Destination", "目标"), |it| destination(view, it))
+        .text(("Routing key", "路由键"), |it| text::code(&it.key))
+        .text(("Arguments", "参数"), |it| parts::arguments(&it.arguments))
+        .actions(|it| {
+            let kind = if it.destination_type == DestinationKind::Queue { "queue" } else { "exchange" };
+            let fields = [this[0], ("id", &it.id), ("destination", &it.destination), ("kind", kind)];
+            html! { @if !name.is_empty() { (button(view, "unbind", &fields)) } }
+        })
+        .card(("Bindings", "绑定"), ("This exchange has no binding.", "该交换机没有绑定。"));
+    let body = html! { (tiles) (flow) (table) @if let Some(after) = &bindings.next_after {
+        div { a.button href=(view.here(&[("after", after)])) { (view.t(("Next page", "下一页"))) } }
+    } };
+    let state = html! {
+        (parts::badge(&exchange.r#type)) @if !exchange.arguments.is_empty() { (parts::arguments(&exchange.arguments)) }
+    };
+    let buttons = html! {
+        @if !name.is_empty() && !name.starts_with("amq.") { (button(view, "delete-exchange", &this)) }
+        @if !exchange.internal { (button(view, "publish-exchange", &this)) }
+        @if !name.is_empty() { (primary(view, "bind", &this)) }
+    };
+    Ok(Screen::new("routing", title(view, name), body).state(state).buttons(buttons))
+}
+
+/// The exchanges that feed an object. `end` is `to_queue` or `to_exchange`.
+pub async fn sources(view: &View<'_>, end: &'static str, name: &str) -> Result<Vec<Markup>> {
+    let bindings: Vec<Binding> = view.ask("bindings").with(end, name).rows().await?;
+    let named = bindings.iter().filter(|it| !it.source.is_empty());
+    Ok(named.map(|it| parts::node(lu::LuRoute, link(view, &it.source), key(view, it))).collect())
+}
+
+/// The bindings of the exchange that shares a topic's name. Most topics have no such exchange.
+pub async fn bindings_from(view: &View<'_>, source: &str) -> Result<Vec<Binding>> {
+    match view.ask("bindings").with("source", source).rows().await {
+        Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Forbidden) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+pub fn destinations(view: &View, bindings: &[Binding]) -> Vec<Markup> {
+    let picture = |it: &Binding| if it.destination_type == DestinationKind::Queue { lu::LuInbox } else { lu::LuRoute };
+    bindings.iter().map(|it| parts::node(picture(it), destination(view, it), key(view, it))).collect()
+}
+
+fn key(view: &View, binding: &Binding) -> Markup {
+    html! { @if binding.key.is_empty() { (view.t(("without a key", "无路由键"))) } @else { (text::code(&binding.key)) } }
+}
+
+fn destination(view: &View, binding: &Binding) -> Markup {
+    let page = if binding.destination_type == DestinationKind::Queue { "destination" } else { "exchange" };
+    parts::object(view, page, &binding.destination)
+}
+
+fn title<'a>(view: &View, name: &'a str) -> &'a str {
+    if name.is_empty() { view.t(("(default exchange)", "（默认交换机）")) } else { name }
+}
+
+fn link(view: &View, name: &str) -> Markup {
+    html! { a href=(view.link("exchange", &[("name", name)])) { (text::name(title(view, name))) } }
+}

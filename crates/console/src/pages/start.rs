@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One publish to copy for each protocol, with this broker's address. A protocol's first message ticks its card.
+
+use crate::actions::quoted;
+use crate::parts::chart::series;
+use crate::parts::frame::Screen;
+use crate::parts::{self, PROTOCOLS, Tone};
+use crate::view::View;
+use crate::words::Words;
+use maud::{Markup, html};
+use ops::admin::history::History;
+
+/// The fine steps show a first message soonest, and the coarse steps remember the message for a week.
+const RANGES_MS: [u64; 2] = [900_000, 604_800_000];
+
+pub async fn show(view: &View<'_>) -> Screen {
+    let state = view.t(("Four protocols reach the same topics and queues.", "四种协议访问同一批主题和队列。"));
+    Screen::new("", view.t(("Connect a client", "接入客户端")), lessons(view).await).state(state)
+}
+
+pub async fn lessons(view: &View<'_>) -> Markup {
+    let mut cards = Vec::new();
+    for (name, _) in PROTOCOLS {
+        let listeners = view.listeners.iter().filter(|listener| listener.protocol == name);
+        let Some(listener) = listeners.min_by_key(|listener| listener.tls) else { continue };
+        let (host, port) = listener.advertised.rsplit_once(':').unwrap_or_default();
+        let (sentence, line) = lesson(name, &quoted(&listener.advertised), &quoted(host), port);
+        let tick = match has_message(view, name).await {
+            Some(true) => parts::state(Tone::Good, view.t(("Message received", "已收到消息"))),
+            Some(false) => parts::state(Tone::Idle, view.t(("Waiting for a message", "等待第一条消息"))),
+            None => html! {},
+        };
+        cards.push(html! { section.card {
+            header { h2 { (parts::protocol(name)) " " code.muted { (listener.advertised) } } (tick) }
+            div.inside {
+                p.muted {
+                    (view.t(sentence))
+                    @if listener.tls { " " (view.t(("Add your client's options for TLS.", "请加上客户端的 TLS 选项。"))) }
+                }
+                (parts::command(view.look, &line))
+            }
+        } });
+    }
+    let title = ("Send your first message", "发送第一条消息");
+    let sentence = (
+        "Copy a command into a terminal on the broker's machine. Or watch a small shop at work:",
+        "把任一命令复制到服务器本机的终端中运行，或者启动一个示例商店：",
+    );
+    html! {
+        section.card.welcoming {
+            (parts::nothing(view, icondata_lu::LuRocket, title, sentence, parts::command(view.look, "polylog demo")))
+        }
+        div.lessons { @for card in cards { (card) } }
+    }
+}
+
+fn lesson(protocol: &str, address: &str, host: &str, port: &str) -> (Words, String) {
+    match protocol {
+        "kafka" => (
+            ("Creates the topic “greetings”, and writes one record.", "创建主题 greetings，并写入一条消息。"),
+            format!("echo hello | polylog produce greetings --create --server {address}"),
+        ),
+        "amqp" => (
+            (
+                "Declares the queue “tasks” and publishes to it. Needs amqp-tools.",
+                "声明队列 tasks 并发送消息，需要 amqp-tools。",
+            ),
+            format!(
+                "amqp-declare-queue -u amqp://{address} -d -q tasks && \
+                 amqp-publish -u amqp://{address} -r tasks -b hello"
+            ),
+        ),
+        "rocketmq" => (
+            (
+                "Sends to the topic “greetings” with RocketMQ's own tool.",
+                "用 RocketMQ 自带的工具向主题 greetings 发送消息。",
+            ),
+            format!("mqadmin sendMessage -n {address} -t greetings -p hello"),
+        ),
+        _ => (
+            ("Leaves a retained message. Needs mosquitto-clients.", "发布一条保留消息，需要 mosquitto-clients。"),
+            format!("mosquitto_pub -h {host} -p {port} -q 1 -r -t home/greetings -m hello"),
+        ),
+    }
+}
+
+/// `None` if the viewer may not see the traffic of protocols.
+async fn has_message(view: &View<'_>, protocol: &str) -> Option<bool> {
+    if !view.backend.allows("node") {
+        return None;
+    }
+    for range_ms in RANGES_MS {
+        let history: History =
+            view.ask("history").with("protocol", protocol).with("range_ms", range_ms).get().await.ok()?;
+        if series(&history, "in").iter().flatten().any(|rate| *rate > 0.0) {
+            return Some(true);
+        }
+    }
+    Some(false)
+}

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The list of topics, and one topic with its traffic, readers, partitions, records and settings.
+
+use super::{groups, messages, routing};
+use crate::actions::{button, primary};
+use crate::parts::chart::{self, IN, OUT, series, tile};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, text};
+use crate::view::View;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::groups::{GroupAnswer, GroupSummary};
+use ops::admin::history::History;
+use ops::admin::topics::{TopicAnswer, TopicSummary};
+
+/// The diagram looks for readers among this many groups, those with the most lag first.
+const GROUPS_MAX: usize = 24;
+const PARTITIONS_MAX: usize = 1_000;
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let list = view.ask("topics").page::<TopicSummary>().await?;
+    let create = primary(view, "create-topic", &[]);
+    let sentence = (
+        "A topic is a log that any number of groups read, each at its own pace.",
+        "主题是一份日志，任意多个消费组可按各自的进度读取。",
+    );
+    let offer = html! { (create) (parts::command(view.look, "polylog topic create orders --partitions 3")) };
+    let body = Table::new(view, &list.rows)
+        .text(("Name", "名称"), |it| parts::object(view, "topic", &it.name))
+        .number(("Partitions", "分区"), |it| text::count(it.partition_count))
+        .number(IN, |it| text::rate(it.in_rate))
+        .sorts("rate")
+        .number(OUT, |it| text::rate(it.out_rate))
+        .number(("Records", "消息数"), |it| text::count(it.records))
+        .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
+        .listing(&list, parts::nothing(view, lu::LuLayers, ("No topics yet", "还没有主题"), sentence, offer));
+    let state = view.t(("Logs that keep their records after a read.", "消息被读取后仍会保留的日志。"));
+    Ok(Screen::new("topics", view.t(("Topics", "主题")), body).state(state).buttons(create))
+}
+
+pub async fn one(view: &View<'_>) -> Result<Screen> {
+    let (name, this) = (view.name(), [("name", view.name())]);
+    let ask = view.ask("topic").name(name).with("limit", PARTITIONS_MAX).passing("after", "after");
+    let topic: TopicAnswer = ask.get().await?;
+    let summary = view.ask("topics").with("matches", exactly(name)).rows::<TopicSummary>().await?.pop();
+    let history: History = chart::history(view).with("topic", name).get().await?;
+    let figure = |show: fn(&TopicSummary) -> Markup| text::maybe(summary.as_ref(), show);
+    let tiles = chart::tiles([
+        tile(view, IN, figure(|it| text::rate(it.in_rate)), series(&history, "in")),
+        tile(view, OUT, figure(|it| text::rate(it.out_rate)), series(&history, "out")),
+        tile(view, ("Records", "消息数"), figure(|it| text::count(it.records)), &[]),
+        tile(view, ("Size", "大小"), figure(|it| text::bytes(it.stored_bytes)), &[]),
+    ]);
+    let (tabs, tab) = parts::tabs(
+        view,
+        &[
+            ("traffic", ("Traffic", "流量")),
+            ("partitions", ("Partitions", "分区")),
+            ("records", ("Records", "消息")),
+            ("settings", ("Settings", "配置")),
+        ],
+    );
+    let content = match tab {
+        "partitions" => partitions(view, &topic),
+        "records" => parts::or_failure(view, messages::records(view, &topic).await),
+        "settings" => settings(view, &topic),
+        _ => html! { (chart::traffic(view, &history)) (parts::or_failure(view, flow(view, &topic).await)) },
+    };
+    let (count, kept) = (topic.partition_count, topic.settings.retention_ms.map(|ms| text::duration(view, ms)));
+    let state = match kept {
+        Some(kept) => say!(view, "Partitions: {count}. Records stay for {kept}.", "{count} 个分区，消息保留 {kept}。"),
+        None => say!(view, "Partitions: {count}. Records do not expire.", "{count} 个分区，消息不会过期。"),
+    };
+    let buttons = html! {
+        (button(view, "delete-topic", &this)) (button(view, "configure-topic", &this))
+        (primary(view, "publish-topic", &this))
+    };
+    let body = html! { (tiles) (tabs) (content) };
+    Ok(Screen::new("topics", name, body).state(state).buttons(buttons).live(tab != "records"))
+}
+
+/// The regular expression that matches only this name.
+fn exactly(name: &str) -> String {
+    let letters = name.chars().map(|letter| match letter.is_alphanumeric() {
+        true => letter.to_string(),
+        false => format!("\\x{{{:x}}}", u32::from(letter)),
+    });
+    format!("^{}$", letters.collect::<String>())
+}
+
+async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
+    let mut writers = routing::sources(view, "to_queue", &topic.name).await?;
+    for recording in view.ask("mqtt_recordings").with("matches", exactly(&topic.name)).rows::<Recording>().await? {
+        writers.push(parts::node(lu::LuPlug, text::code(&recording.filter), view.t(("MQTT recording", "MQTT 录制"))));
+    }
+    let mut readers = Vec::new();
+    let ask = view.ask("groups").with("sort", "lag").with("descending", true).with("limit", GROUPS_MAX);
+    let listed = ask.list::<GroupSummary>().await?;
+    for summary in &listed.rows {
+        let ask = view.ask("group").name(&summary.group_id).with("protocol", &summary.protocol);
+        // A group may vanish between the list and this call.
+        let Ok(group) = ask.get::<GroupAnswer>().await else { continue };
+        let lags: Vec<_> = group.offsets.iter().filter(|it| it.topic == topic.name).map(|it| it.lag).collect();
+        if !lags.is_empty() || group.members.iter().any(|member| member.assigned.contains_key(&topic.name)) {
+            let lag = text::grouped(lags.into_iter().flatten().sum());
+            let note = html! { (parts::protocol(&group.protocol)) " " (say!(view, "lag {lag}", "堆积 {lag}")) };
+            readers.push(parts::node(lu::LuUsers, groups::link(view, summary), note));
+        }
+    }
+    readers.extend(routing::destinations(view, &routing::bindings_from(view, &topic.name).await?));
+    if listed.next_after.is_some() {
+        let more = html! { a href=(view.link("groups", &[])) { (view.t(("Further groups", "其他消费组"))) } };
+        readers.push(parts::node(lu::LuUsers, more, view.t(("may read this topic too", "也可能读取该主题"))));
+    }
+    let centre = parts::node(lu::LuLayers, html! { b { (text::name(&topic.name)) } }, view.t(("Topic", "主题")));
+    let (direct, unread) =
+        (("Producers write directly", "生产者直接写入"), ("No group reads this topic", "没有消费组读取"));
+    Ok(parts::flow(view, (writers, direct), centre, (readers, unread)))
+}
+
+#[derive(serde::Deserialize)]
+struct Recording {
+    filter: String,
+}
+
+fn partitions(view: &View, topic: &TopicAnswer) -> Markup {
+    let largest = topic.partitions.iter().map(|it| it.stored_bytes).max().unwrap_or(0);
+    let records = |number: u32| {
+        view.link("topic", &[("name", &topic.name), ("tab", "records"), ("partition", &number.to_string())])
+    };
+    let table = Table::new(view, &topic.partitions)
+        .text(("Partition", "分区"), |it| html! { a href=(records(it.partition)) { (it.partition) } })
+        .number(("Shard", "分片"), |it| it.shard)
+        .number(("First offset", "起始位点"), |it| text::offset(it.start_offset))
+        .number(("End offset", "末尾位点"), |it| text::offset(it.end_offset))
+        .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
+        .text(("Against the largest", "相对最大分区"), |it| parts::bar(it.stored_bytes, largest));
+    let (this, count) = (("name", topic.name.as_str()), topic.partition_count.to_string());
+    let buttons = html! { div.buttons {
+        (button(view, "trim-topic", &[this])) (button(view, "grow-topic", &[this, ("partitions", &count)]))
+    } };
+    let body = html! { (table) @if let Some(after) = topic.next_after {
+        div.pager { a.button href=(view.here(&[("after", &after.to_string())])) { (view.t(("Next page", "下一页"))) } }
+    } };
+    parts::card(view.t(("Partitions", "分区")), buttons, body)
+}
+
+fn settings(view: &View, topic: &TopicAnswer) -> Markup {
+    let (settings, unlimited) = (&topic.settings, html! { (view.t(("No limit", "不限"))) });
+    let age = settings.retention_ms.map_or(unlimited.clone(), |ms| html! { (text::duration(view, ms)) });
+    let facts = vec![
+        (("Retention by age", "保留时长"), age),
+        (("Retention per partition", "每个分区的保留大小"), settings.retention_bytes.map_or(unlimited, text::bytes)),
+        (("Largest batch", "批次大小上限"), text::bytes(settings.batch_bytes_max.into())),
+        (("Set explicitly", "显式配置"), parts::pairs(settings.set.clone())),
+        (("Topic id", "主题 ID"), text::code(&topic.topic_id)),
+    ];
+    parts::facts(view, ("Settings", "配置"), facts)
+}

@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The document around every page: the sidebar, the top bar, and the page's heading.
+
+use super::{Icon, assets, hidden, icon, text};
+use crate::actions;
+use crate::view::View;
+use crate::words::{Look, Theme, Words};
+use icondata_lu as lu;
+use maud::{DOCTYPE, Markup, Render, html};
+
+/// A page of the sidebar: its path, title and icon, and the operation that the viewer needs.
+pub type Section = (&'static str, Words, Icon, &'static str);
+
+pub static SECTIONS: [(Words, &[Section]); 3] = [
+    (
+        ("Data", "数据"),
+        &[
+            ("", ("Overview", "概览"), lu::LuLayoutDashboard, "totals"),
+            ("topics", ("Topics", "主题"), lu::LuLayers, "topics"),
+            ("queues", ("Queues", "队列"), lu::LuInbox, "queues"),
+            ("routing", ("Routing", "路由"), lu::LuRoute, "exchanges"),
+        ],
+    ),
+    (
+        ("Operate", "运维"),
+        &[
+            ("groups", ("Groups", "消费组"), lu::LuUsers, "groups"),
+            ("transactions", ("Transactions", "事务"), lu::LuArrowLeftRight, "transactions"),
+            ("clients", ("Clients", "客户端"), lu::LuPlug, "connections"),
+            ("nodes", ("Nodes", "节点"), lu::LuServer, "nodes"),
+        ],
+    ),
+    (
+        ("Administer", "管理"),
+        &[
+            ("access", ("Access", "访问控制"), lu::LuShieldCheck, "policies"),
+            ("quotas", ("Quotas", "配额"), lu::LuGauge, "quotas"),
+        ],
+    ),
+];
+
+/// The contents of one page.
+pub struct Screen {
+    /// The path of the sidebar's entry.
+    section: &'static str,
+    title: String,
+    state: Markup,
+    buttons: Markup,
+    body: Markup,
+    is_live: bool,
+}
+
+impl Screen {
+    pub fn new(section: &'static str, title: &str, body: Markup) -> Screen {
+        Screen { section, title: text::visible(title, 96), state: html! {}, buttons: html! {}, body, is_live: true }
+    }
+
+    /// The sentence below the title.
+    pub fn state(self, state: impl Render) -> Screen {
+        Screen { state: state.render(), ..self }
+    }
+
+    pub fn buttons(self, buttons: Markup) -> Screen {
+        Screen { buttons, ..self }
+    }
+
+    /// The script does not refresh a page that is not live.
+    pub fn live(self, is_live: bool) -> Screen {
+        Screen { is_live, ..self }
+    }
+}
+
+pub fn document(look: Look, title: &str, body: Markup) -> String {
+    let page = html! { (DOCTYPE) html lang=(look.t(("en", "zh-CN"))) class=(look.theme.name()) {
+        head {
+            meta charset="utf-8";
+            meta name="viewport" content="width=device-width, initial-scale=1";
+            title { (title) " · Polylog" }
+            link rel="icon" href=(assets::address("icon.svg"));
+            link rel="stylesheet" href=(assets::address("console.css"));
+            script defer src=(assets::address("console.js")) {}
+        }
+        body { (body) }
+    } };
+    page.into_string()
+}
+
+pub fn logo() -> Markup {
+    html! { img src=(assets::address("icon.svg")) alt="" width="28" height="28"; }
+}
+
+/// The buttons for language and theme, which return to the address `next`.
+pub fn look_buttons(look: Look, next: &str) -> Markup {
+    let (picture, theme, label) = match look.theme {
+        Theme::System => (lu::LuSunMoon, Theme::Dark, ("Use the dark theme", "使用深色外观")),
+        Theme::Dark => (lu::LuMoon, Theme::Light, ("Use the light theme", "使用浅色外观")),
+        Theme::Light => (lu::LuSun, Theme::System, ("Use the system's theme", "跟随系统外观")),
+    };
+    let other = Look { is_chinese: !look.is_chinese, ..look };
+    html! { form.looks method="post" action="/console/look" {
+        (hidden(&[("next", next)]))
+        button.tool name="look" value=(other.to_string()) lang=(other.t(("en", "zh-CN"))) { (other.t(("EN", "中文"))) }
+        button.tool name="look" value=(Look { theme, ..look }.to_string()) aria-label=(look.t(label))
+            title=(look.t(label)) { (icon(picture)) }
+    } }
+}
+
+pub fn page(view: &View, screen: Screen) -> String {
+    let section = SECTIONS.iter().flat_map(|group| group.1).find(|section| section.0 == screen.section);
+    let parent = section.filter(|section| section.0 != view.page());
+    let (jump, leave) = (view.t(("Jump to…", "跳转到…")), view.t(("Log out", "退出登录")));
+    let live = screen.is_live && view.form.is_none();
+    let body = html! {
+        a.skip href="#main" { (view.t(("Skip to the content", "跳到正文"))) }
+        (sidebar(view, screen.section))
+        header.top {
+            button.tool.menu type="button" popovertarget="side" aria-label=(view.t(("Menu", "菜单"))) {
+                (icon(lu::LuMenu))
+            }
+            nav.crumbs aria-label=(view.t(("Breadcrumbs", "当前位置"))) {
+                @if let Some(parent) = parent {
+                    a href=(view.link(parent.0, &[])) { (view.t(parent.1)) } (icon(lu::LuChevronRight))
+                }
+                bdi { (screen.title) }
+            }
+            form #jump role="search" action="/console/search" {
+                (hidden(&[("ns", &view.namespace)]))
+                label.search {
+                    (icon(lu::LuSearch))
+                    input type="search" name="q" placeholder=(jump) aria-label=(jump) autocomplete="off";
+                    kbd aria-hidden="true" { "/" }
+                }
+                div #found {}
+            }
+            (look_buttons(view.look, &view.here(&[])))
+            form.account method="post" action="/console/logout" {
+                (hidden(&[("token", view.token)]))
+                span { (text::name(view.user)) }
+                button.tool aria-label=(leave) title=(leave) { (icon(lu::LuLogOut)) }
+            }
+        }
+        main #main {
+            p #stale .notice.bad role="status" hidden {
+                (icon(lu::LuCloudOff))
+                (view.t(("The broker does not answer. These figures are old.", "服务器没有响应，以下数据已过时。")))
+            }
+            (actions::notice(view))
+            div.heading {
+                div { h1 { bdi { (screen.title) } } div #state .state data-live[live] { (screen.state) } }
+                div.buttons { (screen.buttons) }
+            }
+            div #body .stack data-live[live] { (screen.body) }
+        }
+    };
+    document(view.look, &screen.title, body)
+}
+
+fn sidebar(view: &View, current: &str) -> Markup {
+    html! { aside #side popover {
+        a.brand href=(view.link("", &[])) {
+            (logo()) span { strong { "Polylog" } small title=(view.t(("Cluster id", "集群 ID"))) { (view.cluster_id) } }
+        }
+        details.picker {
+            summary {
+                span { small { (view.t(("Namespace", "命名空间"))) } (text::name(&view.namespace)) }
+                (icon(lu::LuChevronsUpDown))
+            }
+            div { @for name in &view.namespaces {
+                a href=(view.link(current, &[("ns", name)]))
+                    aria-current=[(*name == view.namespace).then_some("true")] { (text::name(name)) }
+            } }
+        }
+        nav aria-label=(view.t(("Pages", "页面"))) { @for (title, sections) in &SECTIONS {
+            p { (view.t(*title)) }
+            @for (path, title, picture, _) in sections.iter().filter(|section| view.backend.allows(section.3)) {
+                a href=(view.link(path, &[])) aria-current=[(*path == current).then_some("page")] {
+                    (icon(picture)) (view.t(*title))
+                }
+            }
+        } }
+        a.start href=(view.link("start", &[])) { (icon(lu::LuRocket)) (view.t(("Connect a client", "接入客户端"))) }
+    } }
+}

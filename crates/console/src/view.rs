@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One visit to a page: who looks, at which namespace, and how the page asks the broker and links to other pages.
+
+use crate::fields::Fields;
+use crate::words::{Look, Words};
+use ops::admin::host::Pending;
+use ops::admin::namespaces::Namespace;
+use ops::admin::users::User;
+use ops::admin::{AdminError, ErrorKind, Result};
+use ops::api::shapes::ListenerShape;
+use ops::text::query::encoded;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::ops::Deref;
+
+/// Every address of the console starts with this path.
+pub const ROOT: &str = "/console";
+pub const DEFAULT_NAMESPACE: &str = "/";
+/// A list shows this many rows, and links to the next rows.
+const PAGE_ROWS: usize = 50;
+
+/// One call of an operation of `/v1`.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The operation's id in the OpenAPI document.
+    pub operation: &'static str,
+    /// The parameters of the path, in their order.
+    pub names: Vec<String>,
+    /// The parameters of the query. The first value of a name counts.
+    pub parameters: Vec<(&'static str, String)>,
+    pub body: Value,
+}
+
+/// The operations of `/v1`, with the viewer's current rights.
+pub trait Backend: Sync {
+    /// True if the viewer's tags admit the operation. The operation may still refuse an object.
+    fn allows(&self, operation: &str) -> bool;
+
+    fn call(&self, request: Request) -> Pending<'_, Result<Value>>;
+}
+
+/// A request of a user who is logged in.
+pub struct Visit<'a> {
+    pub backend: &'a dyn Backend,
+    pub look: Look,
+    pub user: &'a str,
+    /// Every form sends this value back in the field `token`.
+    pub token: &'a str,
+    pub path: &'a str,
+    pub query: Fields,
+    /// The submitted form of a POST.
+    pub form: Option<Fields>,
+    /// Milliseconds since 1970.
+    pub now_ms: u64,
+    pub listeners: &'a [ListenerShape],
+    pub cluster_id: &'a str,
+}
+
+/// The answer to a visit.
+pub enum Outcome {
+    /// A whole document. The `error` selects the status.
+    Page { html: String, error: Option<AdminError> },
+    /// A change succeeded. The address lies below [`ROOT`].
+    Redirect(String),
+}
+
+pub struct View<'a> {
+    visit: Visit<'a>,
+    pub namespace: String,
+    /// The first namespaces that the viewer may see.
+    pub namespaces: Vec<String>,
+}
+
+impl<'a> Deref for View<'a> {
+    type Target = Visit<'a>;
+
+    fn deref(&self) -> &Visit<'a> {
+        &self.visit
+    }
+}
+
+/// One page of a list.
+pub struct List<T> {
+    pub rows: Vec<T>,
+    /// The number of objects before the filter, if the operation counts objects.
+    pub total: Option<u64>,
+    pub next_after: Option<String>,
+}
+
+/// A call in the making.
+pub struct Ask<'a> {
+    view: &'a View<'a>,
+    pub request: Request,
+}
+
+impl<'a> View<'a> {
+    /// Chooses the namespace. A foreign namespace and a missing namespace give the same error.
+    pub async fn open(visit: Visit<'a>) -> (View<'a>, Result<()>) {
+        let mut view = View { visit, namespace: DEFAULT_NAMESPACE.to_owned(), namespaces: Vec::new() };
+        let listed = view.ask("namespaces").rows::<Namespace>().await;
+        view.namespaces = listed.into_iter().flatten().map(|namespace| namespace.name).collect();
+        let Some(wanted) = view.query.find("ns").map(str::to_owned) else {
+            let own = view.ask("whoami").get::<User>().await.ok().and_then(|user| user.namespace);
+            let usual = view.namespaces.iter().find(|name| *name == DEFAULT_NAMESPACE).or(view.namespaces.first());
+            view.namespace = own.or(usual.cloned()).unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+            return (view, Ok(()));
+        };
+        if !view.namespaces.contains(&wanted) && wanted != DEFAULT_NAMESPACE {
+            if view.ask("namespace").name(&wanted).get::<Namespace>().await.is_err() {
+                view.namespace = view.namespaces.first().cloned().unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+                return (view, Err(AdminError::new(ErrorKind::NotFound, "you have no namespace of this name")));
+            }
+            view.namespaces.push(wanted.clone());
+        }
+        view.namespace = wanted;
+        (view, Ok(()))
+    }
+
+    pub fn t(&self, words: Words) -> &'static str {
+        self.look.t(words)
+    }
+
+    /// The path below the root, without slashes at its ends.
+    pub fn page(&self) -> &'a str {
+        self.visit.path.strip_prefix(ROOT).unwrap_or_default().trim_matches('/')
+    }
+
+    /// The name of the object that the page shows.
+    pub fn name(&self) -> &str {
+        self.query.get("name")
+    }
+
+    pub fn ask(&self, operation: &'static str) -> Ask<'_> {
+        let parameters = vec![("namespace", self.namespace.clone())];
+        let body = Value::Object(Default::default());
+        Ask { view: self, request: Request { operation, names: Vec::new(), parameters, body } }
+    }
+
+    /// The address of a page in the current namespace.
+    pub fn link(&self, page: &str, fields: &[(&str, &str)]) -> String {
+        let is_implied = self.namespace == DEFAULT_NAMESPACE && self.query.find("ns").is_none();
+        let namespace = [("ns", self.namespace.as_str())];
+        let is_given = fields.iter().any(|(name, _)| *name == "ns");
+        let all = fields.iter().chain(if is_implied || is_given { &[][..] } else { &namespace[..] });
+        let pairs: Vec<_> = all.map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+        let (slash, mark) = (if page.is_empty() { "" } else { "/" }, if pairs.is_empty() { "" } else { "?" });
+        format!("{ROOT}{slash}{page}{mark}{}", pairs.join("&"))
+    }
+
+    /// The fields of this page's address, without the named fields and without the notice of a finished action.
+    pub fn fields_without(&self, names: &[&str]) -> Vec<(&str, &str)> {
+        let fields = self.query.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        fields.filter(|(name, _)| *name != "done" && !names.contains(name)).collect()
+    }
+
+    /// This page's address with other values. A list starts again at its first row, unless `after` is given.
+    pub fn here(&self, changes: &[(&str, &str)]) -> String {
+        let changed: Vec<_> = changes.iter().map(|(name, _)| *name).chain(["after"]).collect();
+        self.link(self.page(), &[&self.fields_without(&changed)[..], changes].concat())
+    }
+}
+
+impl Ask<'_> {
+    pub fn name(mut self, name: &str) -> Self {
+        self.request.names.push(name.to_owned());
+        self
+    }
+
+    pub fn with(mut self, parameter: &'static str, value: impl ToString) -> Self {
+        self.request.parameters.insert(0, (parameter, value.to_string()));
+        self
+    }
+
+    /// Passes a field of the page's address on, if the field has a value.
+    pub fn passing(self, field: &str, parameter: &'static str) -> Self {
+        match self.view.query.get(field) {
+            "" => self,
+            value => self.with(parameter, value),
+        }
+    }
+
+    pub fn body(mut self, body: Value) -> Self {
+        self.request.body = body;
+        self
+    }
+
+    pub async fn get<T: DeserializeOwned>(self) -> Result<T> {
+        parse(self.view.backend.call(self.request).await?)
+    }
+
+    pub async fn list<T: DeserializeOwned>(self) -> Result<List<T>> {
+        let mut page = self.view.backend.call(self.request).await?;
+        // Each list names its rows after its noun.
+        let rows = page.as_object_mut().and_then(|page| page.values_mut().find(|value| value.is_array()));
+        let rows = parse(rows.ok_or_else(AdminError::wrong_reply)?.take())?;
+        Ok(List { rows, total: page["total"].as_u64(), next_after: page["next_after"].as_str().map(str::to_owned) })
+    }
+
+    /// The first rows of a list: 100, unless the call has a `limit`.
+    pub async fn rows<T: DeserializeOwned>(self) -> Result<Vec<T>> {
+        Ok(self.list().await?.rows)
+    }
+
+    /// The rows that the page's address selects with its filter, order and cursor.
+    pub async fn page<T: DeserializeOwned>(self) -> Result<List<T>> {
+        let is_sorted = !self.view.query.get("sort").is_empty();
+        let ask = self.passing("q", "contains").passing("after", "after").passing("sort", "sort");
+        ask.with("descending", is_sorted).with("limit", PAGE_ROWS).list().await
+    }
+}
+
+fn parse<T: DeserializeOwned>(value: Value) -> Result<T> {
+    serde_json::from_value(value).map_err(|error| AdminError::unavailable(format!("unexpected answer: {error}")))
+}

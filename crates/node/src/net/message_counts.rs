@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Counts the messages that a session publishes and receives, and times its publishes.
+//!
+//! Must not know: any protocol.
+//!
+//! A session times one publish at a time, which needs no memory for each publish. That time also counts for the
+//! messages that the session sends meanwhile, so a stall weighs as much as the messages that meet the stall.
+
+use crate::net::mailbox::ConnectionMail;
+use crate::process::clock::Clock;
+use kernel::{Command, Ctx, Reply};
+use model::batch::{Batch, Header};
+use model::{Now, Ticket};
+use ops::metrics::ProtocolMetrics;
+
+/// The publish that a session is timing, if `message_count` is above 0.
+#[derive(Default)]
+pub struct MessageCounts {
+    ticket: Ticket,
+    since_us: u64,
+    message_count: u64,
+}
+
+impl MessageCounts {
+    pub fn note_command(
+        &mut self,
+        metrics: &ProtocolMetrics,
+        clock: &Clock,
+        ctx: &Ctx,
+        ticket: Ticket,
+        command: &Command,
+    ) {
+        let records = |batch: &Batch| batch.header().record_count.max(0) as u64;
+        let count = match command {
+            Command::Publish(publish) => records(&publish.batch),
+            Command::PublishIf { publish, .. } => records(&publish.batch),
+            Command::Route(route) => records(&route.batch),
+            Command::Atomic(atomic) if atomic.brings_records(&ctx.principal) => {
+                atomic.routes.iter().map(|route| records(&route.batch)).sum()
+            }
+            Command::PublishVia { .. } => 1,
+            _ => return,
+        };
+        metrics.messages_in.add(count);
+        if self.message_count == 0 {
+            (self.ticket, self.since_us) = (ticket, clock.mono_us());
+        }
+        self.message_count += count;
+    }
+
+    pub fn note_mail(&mut self, metrics: &ProtocolMetrics, now: Now, mail: &ConnectionMail) {
+        let count = match mail {
+            ConnectionMail::Records(records) => records.len() as u64,
+            ConnectionMail::Reply(_, Reply::Taken(Ok(Some(_)))) => 1,
+            ConnectionMail::Reply(_, Reply::Read(Ok(read))) => read.pieces.iter().map(|piece| records_in(piece)).sum(),
+            ConnectionMail::Reply(_, Reply::Acquired(Ok(got))) => {
+                got.records.len() as u64 + got.batches.iter().map(|leased| leased.record_count()).sum::<u64>()
+            }
+            ConnectionMail::Reply(ticket, _) if *ticket == self.ticket && self.message_count > 0 => {
+                let took_us = now.mono_us.saturating_sub(self.since_us);
+                return metrics.publish_time.add_many_us(took_us, std::mem::take(&mut self.message_count));
+            }
+            _ => return,
+        };
+        metrics.messages_out.add(count);
+    }
+}
+
+fn records_in(mut batches: &[u8]) -> u64 {
+    let mut count = 0;
+    while let Some(header) = Header::read(batches) {
+        count += if header.control() { 0 } else { header.record_count.max(0) as u64 };
+        batches = batches.get(header.bytes.max(1)..).unwrap_or_default();
+    }
+    count
+}

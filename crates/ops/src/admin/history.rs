@@ -1,0 +1,170 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Charts and present rates.
+//!
+//! Owns: the shapes, and the rights check of each series. Must not know: how the series are sampled or stored.
+
+use super::groups::{self, GroupName};
+use super::scope::busy;
+use super::{Admin, AdminError, Result, Right, queues, topics};
+use crate::history::{Key, Kind, RANGE_MS_MAX, Series};
+use kernel::auth::{Action, Resource};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The owner of some series.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// The clients of the answering node, with the backlog and the lag of the whole cluster. Needs [`Right::Monitor`].
+    Node,
+    /// One protocol's clients of the answering node. Needs [`Right::Monitor`].
+    Protocol(String),
+    Topic {
+        namespace: String,
+        name: String,
+    },
+    /// A queue, or a stream. A stream has the series of a topic.
+    Queue {
+        namespace: String,
+        name: String,
+    },
+    /// An empty `protocol` selects the only protocol that has a group of this name.
+    Group {
+        namespace: String,
+        name: String,
+        protocol: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryQuery {
+    pub subject: Subject,
+    /// Up to 15 minutes come in steps of 5 s, up to 25 hours in minutes, and up to 8 days in half hours.
+    pub range_ms: u64,
+}
+
+/// The recent past of a node, a protocol, a topic, a queue or a group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct History {
+    /// The time that one point covers.
+    pub step_ms: u64,
+    /// The end of the last point, in Unix milliseconds. A point of a minute or more may still be filling.
+    pub end_ms: u64,
+    /// Points by series, oldest first; null is a gap. `in`, `out`, `bytes_in` and `bytes_out` are means per second.
+    /// `backlog`, `lag` and `connections` are the last levels. `publish_p99_ms` is that of the worst five seconds.
+    pub series: BTreeMap<String, Vec<Option<f64>>>,
+}
+
+/// The topics and queues with the most traffic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Busiest {
+    /// The busiest object comes first. An object without traffic is absent.
+    pub objects: Vec<BusyObject>,
+}
+
+/// A topic or a queue with its traffic of the last 15 seconds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BusyObject {
+    /// The kind of the object.
+    pub kind: BusyKind,
+    /// The namespace.
+    pub namespace: String,
+    /// The name. The object may have been deleted meanwhile.
+    pub name: String,
+    /// Arriving messages per second.
+    pub in_rate: f64,
+    /// Delivered messages per second.
+    pub out_rate: f64,
+}
+
+/// The kind of a busy object. A stream is a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BusyKind {
+    /// A topic or a stream.
+    Topic,
+    /// A queue.
+    Queue,
+}
+
+impl Admin {
+    /// Returns the series of a subject. Viewing an object shields its series from eviction for an hour.
+    ///
+    /// A group that reads a topic which the caller may not see shows only gaps.
+    ///
+    /// # Errors
+    /// `NotFound` for an object that is missing or hidden from the caller. `Invalid` for a range of 0 or over 8 days.
+    pub async fn history(&self, query: &HistoryQuery) -> Result<History> {
+        self.require(Right::Manage)?;
+        if !(1..=RANGE_MS_MAX).contains(&query.range_ms) {
+            return Err(AdminError::invalid(format!("range_ms must be between 1 and {RANGE_MS_MAX}")));
+        }
+        let (mut level, mut is_hidden) = (None, false);
+        let key = match &query.subject {
+            Subject::Node => self.require(Right::Monitor).map(|_| Key::node())?,
+            Subject::Protocol(name) => {
+                self.require(Right::Monitor)?;
+                if !self.host.protocols().contains(&name.as_str()) {
+                    return Err(AdminError::not_found("protocol", name));
+                }
+                Key::protocol(name)
+            }
+            Subject::Topic { namespace, name } => {
+                let topic = topics::find(&self.enter(namespace)?, name)?;
+                Key::new(Kind::Topic, topic.namespace, topic.name.clone())
+            }
+            Subject::Queue { namespace, name } => {
+                let scope = self.enter(namespace)?;
+                let depth = queues::figures(&scope, name).await?.map(|figures| figures.depth);
+                level = depth.map(|depth| (Series::Backlog, depth.ready + depth.leased + depth.held));
+                let kind = level.map(|_| Kind::Queue).or_else(|| queues::stream(&scope, name).map(|_| Kind::Topic));
+                Key::new(kind.ok_or_else(|| AdminError::not_found("queue", name))?, scope.ctx.namespace, name.as_str())
+            }
+            Subject::Group { namespace, name, protocol } => {
+                let scope = self.enter(namespace)?;
+                let group = GroupName { id: name, protocol: Some(protocol.as_str()).filter(|text| !text.is_empty()) };
+                let (protocol, lag) = groups::whole_lag(&scope, group).await?;
+                (level, is_hidden) = (lag.map(|lag| (Series::Lag, lag)), lag.is_none());
+                Key::new(Kind::Group { protocol: protocol.into() }, scope.ctx.namespace, name.as_str())
+            }
+        };
+        let mut recorder = self.host.history().lock();
+        recorder.pin(&key, level);
+        let (step_ms, end_ms, series) = recorder.read(&key, self.host.now().wall_ms, query.range_ms);
+        let named = series.into_iter().map(|(series, points)| {
+            (series.word().to_owned(), if is_hidden { vec![None; points.len()] } else { points })
+        });
+        Ok(History { step_ms, end_ms, series: named.collect() })
+    }
+
+    /// Returns up to `limit` visible objects, by the sum of both rates. This method asks no shard.
+    ///
+    /// # Errors
+    /// As for [`Admin::enter`].
+    pub fn busiest(&self, namespace: Option<&str>, limit: usize) -> Result<Busiest> {
+        let mut objects = Vec::new();
+        for scope in self.enter_each(namespace)? {
+            for (kind, recorded) in [(BusyKind::Topic, Kind::Topic), (BusyKind::Queue, Kind::Queue)] {
+                for (name, rates) in busy(&scope, recorded) {
+                    let resource = match kind {
+                        BusyKind::Topic => Resource::Topic { namespace: scope.ctx.namespace, name: &name },
+                        BusyKind::Queue => Resource::Queue { namespace: scope.ctx.namespace, name: &name },
+                    };
+                    if scope.ctx.allows(resource, Action::Describe) {
+                        let (namespace, name) = (scope.name.to_string(), name.to_string());
+                        objects.push(BusyObject {
+                            kind,
+                            namespace,
+                            name,
+                            in_rate: rates.incoming,
+                            out_rate: rates.outgoing,
+                        });
+                    }
+                }
+            }
+        }
+        objects.sort_by(|one, other| (other.in_rate + other.out_rate).total_cmp(&(one.in_rate + one.out_rate)));
+        objects.truncate(limit);
+        Ok(Busiest { objects })
+    }
+}

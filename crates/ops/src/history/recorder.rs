@@ -1,0 +1,501 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps the series of all objects within one bound on memory.
+//!
+//! Owns: the difference between zero and a gap, eviction, and the saved form. Must not know: where figures come from.
+//!
+//! An idle object stores nothing. Three series of the recorder itself tell in which steps silence meant "no traffic".
+//!
+//! The saved form is `MAGIC`, the CRC-32 of the rest (little-endian), and then the cluster's id and [`Past`] in Borsh.
+
+use super::rings::{Fold, RANGE_MS_MAX, Rings, STEP_MS, Tier};
+use borsh::{BorshDeserialize, BorshSerialize};
+use model::NamespaceId;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The last byte is the version. A node starts a new history in place of another version.
+const MAGIC: &[u8; 8] = b"PLHIST\0\x01";
+/// An entry of a half-full B-tree, and the allocator's share of the entry's names.
+const TRACK_BYTES: usize = 2 * size_of::<(Key, Track)>() + 64;
+/// A series with the allocator's share of its three rings.
+const SERIES_BYTES: usize = size_of::<(Series, Rings)>() + 3 * 16;
+const HOUR_STEPS: u64 = 3_600_000 / STEP_MS;
+/// Eviction takes an object last for this long after somebody has viewed the object.
+const PINNED_STEPS: u64 = HOUR_STEPS;
+/// A present rate is the mean of this many steps, which steadies a client that sends every few seconds.
+const RATE_STEPS: u64 = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub enum Kind {
+    Node,
+    Protocol,
+    Topic,
+    Queue,
+    Group { protocol: Arc<str> },
+}
+
+/// Names an object. The node and the protocols have the default namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Key {
+    pub kind: Kind,
+    pub namespace: NamespaceId,
+    pub name: Arc<str>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Series {
+    In,
+    Out,
+    BytesIn,
+    BytesOut,
+    Backlog,
+    Lag,
+    Connections,
+    PublishP99,
+}
+
+/// Messages per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Rates {
+    pub incoming: f64,
+    pub outgoing: f64,
+}
+
+/// How much of the cluster a sample has seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Coverage {
+    /// Only this node's own counters.
+    Local,
+    /// Every shard answered, but a shard may have left objects out.
+    Shards,
+    Complete,
+}
+
+pub struct Recorder {
+    bytes_max: usize,
+    bytes: usize,
+    past: Past,
+}
+
+#[derive(Default, PartialEq, BorshSerialize, BorshDeserialize)]
+struct Past {
+    /// The step of the latest sample.
+    step: u64,
+    /// Counts the samples that reached each [`Coverage`].
+    samples: [Rings; 3],
+    /// Before this step, an object without a track may have had traffic.
+    known_from: u64,
+    tracks: BTreeMap<Key, Track>,
+}
+
+/// The series of one object.
+#[derive(Default, PartialEq, BorshSerialize, BorshDeserialize)]
+struct Track {
+    series: Vec<(Series, Rings)>,
+    known_from: u64,
+    written_step: u64,
+    /// The object's messages and changes until `written_step`. Each counts half after an hour.
+    activity: f32,
+    pinned_until_step: u64,
+}
+
+impl Kind {
+    /// The series that an object of this kind has.
+    fn series(&self) -> &'static [Series] {
+        use Series::*;
+        match self {
+            Kind::Node => &[In, Out, BytesIn, BytesOut, Connections, PublishP99, Backlog, Lag],
+            Kind::Protocol => &[In, Out, BytesIn, BytesOut, Connections, PublishP99],
+            Kind::Topic => &[In, Out, BytesIn, BytesOut],
+            Kind::Queue => &[In, Out, Backlog],
+            Kind::Group { .. } => &[Lag],
+        }
+    }
+
+    fn is_local(&self) -> bool {
+        matches!(self, Kind::Node | Kind::Protocol)
+    }
+}
+
+impl Key {
+    pub fn new(kind: Kind, namespace: NamespaceId, name: impl Into<Arc<str>>) -> Key {
+        Key { kind, namespace, name: name.into() }
+    }
+
+    pub fn node() -> Key {
+        Key::new(Kind::Node, NamespaceId::DEFAULT, "")
+    }
+
+    pub fn protocol(name: &str) -> Key {
+        Key::new(Kind::Protocol, NamespaceId::DEFAULT, name)
+    }
+}
+
+impl Series {
+    pub fn word(self) -> &'static str {
+        match self {
+            Series::In => "in",
+            Series::Out => "out",
+            Series::BytesIn => "bytes_in",
+            Series::BytesOut => "bytes_out",
+            Series::Backlog => "backlog",
+            Series::Lag => "lag",
+            Series::Connections => "connections",
+            Series::PublishP99 => "publish_p99_ms",
+        }
+    }
+
+    fn fold(self) -> Fold {
+        match self {
+            Series::In | Series::Out | Series::BytesIn | Series::BytesOut => Fold::Sum,
+            Series::Backlog | Series::Lag | Series::Connections => Fold::Last,
+            Series::PublishP99 => Fold::Largest,
+        }
+    }
+}
+
+impl Track {
+    fn rings(&self, series: Series) -> Option<&Rings> {
+        self.series.iter().find(|(known, _)| *known == series).map(|(_, rings)| rings)
+    }
+
+    fn activity_at(&self, step: u64) -> f32 {
+        self.activity * (-(step.saturating_sub(self.written_step) as f32) / HOUR_STEPS as f32).exp2()
+    }
+
+    fn bytes(&self, key: &Key) -> usize {
+        TRACK_BYTES
+            + key.name.len()
+            + self.series.iter().map(|(_, rings)| SERIES_BYTES + rings.heap_bytes()).sum::<usize>()
+    }
+
+    fn write(&mut self, step: u64, series: Series, value: f32) {
+        let at = self.series.iter().position(|(known, _)| *known == series).unwrap_or_else(|| {
+            self.series.reserve_exact(1);
+            self.series.push((series, Rings::default()));
+            self.series.len() - 1
+        });
+        self.series[at].1.write(step, value, series.fold());
+        self.activity = self.activity_at(step) + if matches!(series, Series::In | Series::Out) { value } else { 1.0 };
+        self.written_step = step;
+    }
+}
+
+impl Recorder {
+    /// At `bytes_max`, the quietest objects lose their series. The node and the protocols never do.
+    pub fn new(bytes_max: usize) -> Recorder {
+        Recorder { bytes_max, bytes: 0, past: Past::default() }
+    }
+
+    /// The memory of all series.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Begins the sample of `step`. Later figures belong to this step.
+    pub(super) fn begin(&mut self, step: u64, coverage: Coverage) {
+        let is_new_hour = step / HOUR_STEPS != self.past.step / HOUR_STEPS;
+        self.past.step = step;
+        self.past.known_from = self.past.known_from.min(step);
+        self.past.samples[..=coverage as usize].iter_mut().for_each(|samples| samples.write(step, 1.0, Fold::Sum));
+        if is_new_hour {
+            // A level that stands still is no news, but stays true.
+            let is_current = |track: &Track| {
+                let has_level =
+                    |(series, rings): &(Series, Rings)| series.fold() == Fold::Last && rings.newest() > Some(0.0);
+                track.written_step + RANGE_MS_MAX / STEP_MS > step || track.series.iter().any(has_level)
+            };
+            self.past.tracks.retain(|key, track| key.kind.is_local() || is_current(track));
+            self.count_bytes();
+        }
+    }
+
+    /// Records counts of the present step, and present levels. A count of 0 and an unchanged level store nothing.
+    pub(super) fn record(&mut self, key: &Key, figures: &[(Series, f32)]) {
+        let step = self.past.step;
+        self.change(key, |track| {
+            for &(series, value) in figures {
+                let is_news = match series.fold() {
+                    Fold::Sum => value > 0.0,
+                    Fold::Last => track.rings(series).and_then(Rings::newest) != Some(value),
+                    Fold::Largest => true,
+                };
+                if is_news {
+                    track.write(step, series, value);
+                }
+            }
+        });
+    }
+
+    /// Records a group's lag. Groups without lag get a series only while half of the memory is free.
+    pub(super) fn record_lag(&mut self, key: &Key, lag: u64) {
+        if lag > 0 || self.bytes < self.bytes_max / 2 || self.past.tracks.contains_key(key) {
+            self.record(key, &[(Series::Lag, lag as f32)]);
+        }
+    }
+
+    /// Shields an object that somebody views from eviction. An object without a known level starts with `level`.
+    pub(crate) fn pin(&mut self, key: &Key, level: Option<(Series, u64)>) {
+        let step = self.past.step;
+        self.change(key, |track| {
+            track.pinned_until_step = step + PINNED_STEPS;
+            if let Some((series, value)) = level {
+                // The samples follow a busy object. An idle level may have changed while this node was away.
+                let known = track.rings(series).and_then(Rings::newest);
+                if known.is_none() || (known != Some(value as f32) && track.written_step + RATE_STEPS < step) {
+                    track.write(step, series, value as f32);
+                }
+            }
+        });
+    }
+
+    fn change(&mut self, key: &Key, change: impl FnOnce(&mut Track)) {
+        let Past { step, known_from, tracks, .. } = &mut self.past;
+        let mut old_bytes = 0;
+        let track = match tracks.get_mut(key) {
+            Some(track) => {
+                old_bytes = track.bytes(key);
+                track
+            }
+            None => {
+                let known_from = if key.kind.is_local() { 0 } else { *known_from };
+                tracks.entry(key.clone()).or_insert(Track { known_from, written_step: *step, ..Track::default() })
+            }
+        };
+        change(track);
+        self.bytes = self.bytes + track.bytes(key) - old_bytes;
+        if self.bytes > self.bytes_max {
+            self.evict();
+        }
+    }
+
+    /// Frees an eighth of the bound at once, so that one sort serves many new objects.
+    fn evict(&mut self) {
+        let step = self.past.step;
+        // The bits of floats without a sign have the order of the floats.
+        let rank = |track: &Track| (track.pinned_until_step > step, track.activity_at(step).to_bits());
+        let objects = self.past.tracks.iter().filter(|(key, _)| !key.kind.is_local());
+        let mut ranked: Vec<_> = objects.map(|(key, track)| (rank(track), key.clone())).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        for (_, key) in ranked {
+            if self.bytes <= self.bytes_max - self.bytes_max / 8 {
+                break;
+            }
+            self.bytes -= self.past.tracks.remove(&key).map_or(0, |track| track.bytes(&key));
+        }
+        self.past.known_from = step + 1;
+    }
+
+    fn count_bytes(&mut self) {
+        self.bytes = self.past.tracks.iter().map(|(key, track)| track.bytes(key)).sum();
+    }
+
+    /// The newest step that has a sample or should have one. A sample may be under way for the step after.
+    fn newest_step(&self, now_ms: u64) -> u64 {
+        let finished = (now_ms / STEP_MS).saturating_sub(1);
+        if self.past.step + 1 == finished { self.past.step } else { finished }
+    }
+
+    /// Returns the length of a point, the end of the last point, and each series with its oldest point first.
+    pub(crate) fn read(&self, key: &Key, now_ms: u64, range_ms: u64) -> (u64, u64, Vec<(Series, Vec<Option<f64>>)>) {
+        let tier = Tier::covering(range_ms);
+        let (point_ms, last) = (tier.steps * STEP_MS, self.newest_step(now_ms) / tier.steps);
+        let slots = (last + 1).saturating_sub(range_ms.min(RANGE_MS_MAX).div_ceil(point_ms))..=last;
+        let points = |&series: &Series| (series, self.points(key, series, tier, slots.clone()));
+        (point_ms, (last + 1) * point_ms, key.kind.series().iter().map(points).collect())
+    }
+
+    fn points(&self, key: &Key, series: Series, tier: Tier, slots: RangeInclusive<u64>) -> Vec<Option<f64>> {
+        let track = self.past.tracks.get(key);
+        let rings = track.and_then(|track| track.rings(series));
+        let known_from = track.map_or(self.past.known_from, |track| track.known_from);
+        // The samples that could have seen the object, and the samples that cannot have missed the object.
+        let (could, must) = match (&key.kind, series) {
+            (Kind::Topic | Kind::Queue, _) => (Coverage::Shards, Coverage::Complete),
+            (_, Series::Backlog | Series::Lag) => (Coverage::Shards, Coverage::Shards),
+            _ => (Coverage::Local, Coverage::Local),
+        };
+        let samples = |coverage: Coverage, slot| self.past.samples[coverage as usize].get(tier, slot);
+        let mut level = rings.and_then(|rings| rings.before(tier, *slots.start()));
+        let point = |slot: u64| {
+            let value = rings.and_then(|rings| rings.get(tier, slot));
+            let silence_counts = samples(must, slot).is_some() && slot * tier.steps >= known_from;
+            match series.fold() {
+                Fold::Sum => Some(per_second(value.or(silence_counts.then_some(0.0))?, samples(could, slot)?)),
+                Fold::Last => {
+                    level = value.or(level);
+                    value.or(level.filter(|_| silence_counts)).map(f64::from)
+                }
+                Fold::Largest => value.map(|value| (f64::from(value) * 1e3).round() / 1e3),
+            }
+        };
+        slots.map(point).collect()
+    }
+
+    /// The present rates of a topic or a queue.
+    pub(crate) fn rates(&self, key: &Key) -> Rates {
+        self.past.tracks.get(key).map(|track| self.rates_of(track)).unwrap_or_default()
+    }
+
+    /// The objects of one kind and namespace that have traffic at present.
+    pub(crate) fn busy(&self, kind: Kind, namespace: NamespaceId) -> BTreeMap<Arc<str>, Rates> {
+        let from = Key::new(kind, namespace, "");
+        let tracks =
+            self.past.tracks.range(&from..).take_while(|(key, _)| key.kind == from.kind && key.namespace == namespace);
+        let recent = tracks.filter(|(_, track)| track.written_step + RATE_STEPS > self.past.step);
+        let rates = recent.map(|(key, track)| (key.name.clone(), self.rates_of(track)));
+        rates.filter(|(_, rates)| *rates != Rates::default()).collect()
+    }
+
+    fn rates_of(&self, track: &Track) -> Rates {
+        let steps = (self.past.step + 1).saturating_sub(RATE_STEPS)..=self.past.step;
+        let sum =
+            |rings: &Rings| steps.clone().filter_map(|step| rings.get(Tier::covering(0), step)).fold(0.0, |a, b| a + b);
+        let sample_count = sum(&self.past.samples[Coverage::Shards as usize]).max(1.0);
+        let rate = |series| per_second(track.rings(series).map_or(0.0, sum), sample_count);
+        Rates { incoming: rate(Series::In), outgoing: rate(Series::Out) }
+    }
+
+    /// Returns the saved form, which is smaller than [`Recorder::bytes`] plus 25 KB.
+    pub fn save(&self, cluster_id: &str) -> Vec<u8> {
+        let mut saved = [&MAGIC[..], &[0; 4]].concat();
+        (cluster_id, &self.past).serialize(&mut saved).expect("no value is NaN, and a vector takes every write");
+        let checksum = crc32fast::hash(&saved[MAGIC.len() + 4..]);
+        saved[MAGIC.len()..][..4].copy_from_slice(&checksum.to_le_bytes());
+        saved
+    }
+
+    /// Replaces all series by the result of [`Recorder::save`].
+    ///
+    /// # Errors
+    /// The reason why the bytes are of no use. The recorder stays as it was.
+    pub fn load(&mut self, cluster_id: &str, saved: &[u8]) -> Result<(), &'static str> {
+        const DAMAGED: &str = "the file is damaged";
+        let rest = saved.strip_prefix(MAGIC).ok_or("the file is damaged, or has another version")?;
+        let (checksum, body) = rest.split_first_chunk().ok_or(DAMAGED)?;
+        if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
+            return Err(DAMAGED);
+        }
+        let (owner, past): (String, Past) = borsh::from_slice(body).map_err(|_| DAMAGED)?;
+        if owner != cluster_id {
+            return Err("the file belongs to another cluster");
+        }
+        self.past = past;
+        self.count_bytes();
+        if self.bytes > self.bytes_max {
+            self.evict();
+        }
+        Ok(())
+    }
+}
+
+fn per_second(count: f32, sample_count: f32) -> f64 {
+    f64::from(count) * 1e3 / (f64::from(sample_count) * STEP_MS as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// The start of an hour.
+    const START: u64 = 500_000 * HOUR_STEPS;
+
+    fn queue(number: usize) -> Key {
+        Key::new(Kind::Queue, NamespaceId::DEFAULT, format!("q{number}"))
+    }
+
+    fn shown(recorder: &Recorder, key: &Key, wanted: Series, range_ms: u64) -> Vec<Option<f64>> {
+        let (.., series) = recorder.read(key, (recorder.past.step + 1) * STEP_MS, range_ms);
+        series.into_iter().find(|(series, _)| *series == wanted).unwrap().1
+    }
+
+    #[test]
+    fn silence_is_zero_only_in_a_complete_sample_and_a_level_stays() {
+        use Coverage::{Complete, Local, Shards};
+        let mut recorder = Recorder::new(usize::MAX);
+        for (step, coverage, count) in [
+            (0, Complete, 0),
+            (1, Complete, 10),
+            (2, Complete, 0),
+            (4, Local, 0),
+            (5, Shards, 0),
+            (6, Shards, 20),
+            (7, Complete, 0),
+        ] {
+            recorder.begin(START + step, coverage);
+            if count > 0 {
+                recorder.record(&queue(0), &[(Series::In, count as f32), (Series::Backlog, count as f32)]);
+            }
+        }
+        let [incoming, backlog] =
+            [Series::In, Series::Backlog].map(|series| shown(&recorder, &queue(0), series, 40_000));
+        assert_eq!(incoming, [Some(0.0), Some(2.0), Some(0.0), None, None, None, Some(4.0), Some(0.0)]);
+        assert_eq!(backlog, [None, Some(10.0), Some(10.0), None, None, None, Some(20.0), Some(20.0)]);
+        // Six samples of this minute have seen the shards.
+        assert_eq!(shown(&recorder, &queue(0), Series::In, 3_600_000)[58..], [None, Some(1.0)]);
+        assert_eq!(recorder.busy(Kind::Queue, NamespaceId::DEFAULT)["q0"].incoming, 20.0 / 15.0);
+    }
+
+    #[test]
+    fn at_the_bound_the_quietest_object_goes_unless_somebody_views_the_object() {
+        let mut recorder = Recorder::new(20_000);
+        recorder.begin(START, Coverage::Complete);
+        recorder.pin(&queue(0), Some((Series::Backlog, 7)));
+        for number in 1..200 {
+            recorder.record(&queue(number), &[(Series::In, if number == 2 { 500.0 } else { number as f32 })]);
+        }
+        assert_eq!(shown(&recorder, &queue(0), Series::Backlog, 1), [Some(7.0)]);
+        assert_eq!([1, 2].map(|number| shown(&recorder, &queue(number), Series::In, 1)[0]), [None, Some(100.0)]);
+    }
+
+    #[test]
+    fn an_idle_node_stores_nothing_new_and_an_old_object_goes() {
+        let mut recorder = Recorder::new(usize::MAX);
+        let idle = |recorder: &mut Recorder, step| {
+            recorder.begin(step, Coverage::Complete);
+            recorder.record(&Key::node(), &[(Series::In, 0.0), (Series::Connections, 3.0)]);
+            recorder.bytes()
+        };
+        let bytes = idle(&mut recorder, START);
+        recorder.record(&queue(0), &[(Series::In, 1.0), (Series::Backlog, 0.0)]);
+        assert!(idle(&mut recorder, START + HOUR_STEPS) > bytes);
+        assert_eq!(idle(&mut recorder, START + RANGE_MS_MAX / STEP_MS), bytes);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_point_is_true_or_a_gap_within_the_bound_and_after_a_restart(
+            samples in prop::collection::vec((1..3u64, prop::collection::btree_map(0..30usize, 1..99u8, 0..8)), 1..60),
+            bytes_max in prop_oneof![Just(usize::MAX), 3_000..30_000usize],
+            flipped in any::<prop::sample::Index>(),
+        ) {
+            let (mut recorder, mut plain, mut step) = (Recorder::new(bytes_max), BTreeMap::new(), START);
+            for (pause, counts) in samples {
+                step += pause;
+                recorder.begin(step, Coverage::Complete);
+                for (&number, &count) in &counts {
+                    recorder.record(&queue(number), &[(Series::In, count.into())]);
+                    prop_assert!(recorder.bytes() <= bytes_max);
+                }
+                plain.insert(step, counts);
+            }
+            let (mut saved, mut restarted, bytes) = (recorder.save("c"), Recorder::new(usize::MAX), recorder.bytes());
+            recorder.count_bytes();
+            prop_assert_eq!(recorder.bytes(), bytes);
+            prop_assert!(restarted.load("other", &saved).is_err());
+            restarted.load("c", &saved).unwrap();
+            *flipped.get_mut(&mut saved) ^= 1;
+            prop_assert!(restarted.load("c", &saved).is_err() && restarted.past == recorder.past);
+            for number in 0..30 {
+                for (step, point) in (step - 179..).zip(shown(&restarted, &queue(number), Series::In, 900_000)) {
+                    let truth = plain.get(&step).map(|counts| f64::from(*counts.get(&number).unwrap_or(&0)) / 5.0);
+                    prop_assert!(point == truth || (point.is_none() && bytes_max != usize::MAX), "{point:?} {truth:?}");
+                }
+            }
+        }
+    }
+}

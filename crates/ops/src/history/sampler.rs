@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Takes the samples: one survey of each shard, the node's own counters, and the lag of the groups.
+//!
+//! Owns: the source of each series. Must not know: when a sample is due.
+//! Invariant: the work of [`Sampler::sample`] follows the number of objects with traffic, never the number of objects.
+
+use super::recorder::{Coverage, Key, Kind, Series};
+use super::rings::STEP_MS;
+use crate::Metrics;
+use crate::admin::groups::{count_lags, visible_groups};
+use crate::admin::host::Host;
+use crate::admin::{AdminError, Result, Scope};
+use crate::histogram::Counts;
+use crate::metrics::ProtocolMetrics;
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use kernel::survey::{Survey, Surveyed};
+use kernel::traffic::Window;
+use kernel::{Command, Reply};
+use model::ShardId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const COUNTED: [Series; 4] = [Series::In, Series::Out, Series::BytesIn, Series::BytesOut];
+/// Operators are no clients, so their requests stay out of the node's sums.
+const ADMINISTRATION: &str = "http";
+
+/// Remembers the counters of the previous sample.
+#[derive(Default)]
+pub struct Sampler {
+    step: Option<u64>,
+    readings: BTreeMap<&'static str, Reading>,
+}
+
+/// The counters of one protocol, or their growth.
+#[derive(Clone, Copy, Default)]
+struct Reading {
+    counts: [u64; COUNTED.len()],
+    publish_times: Counts,
+    connections: u64,
+}
+
+impl Sampler {
+    /// Samples the step that has just ended. Returns true if a topic had traffic, so that a lag may have changed.
+    pub async fn sample(&mut self, host: &Arc<dyn Host>, metrics: &Metrics) -> bool {
+        let step = (host.now().wall_ms / STEP_MS).saturating_sub(1);
+        let previous = self.step.replace(step);
+        if previous == Some(step) {
+            return false;
+        }
+        let mut grown = Vec::new();
+        for (name, protocol) in metrics.protocols().into_iter().filter(|(name, _)| *name != ADMINISTRATION) {
+            let now = Reading::of(&protocol);
+            grown.push((Key::protocol(name), now.since(self.readings.insert(name, now).unwrap_or_default())));
+        }
+        grown.push((Key::node(), grown.iter().fold(Reading::default(), |sum, (_, reading)| sum.plus(reading))));
+        // A shard that does not answer leaves a gap, because a topic may span all shards.
+        let windows = windows(host).await.ok();
+        let coverage = match &windows {
+            None => Coverage::Local,
+            Some(windows) if windows.iter().all(|window| window.is_complete) => Coverage::Complete,
+            Some(_) => Coverage::Shards,
+        };
+        let mut recorder = host.history().lock();
+        recorder.begin(step, coverage);
+        // After a missed sample, the counters have grown for several steps.
+        let step_count = previous.map_or(1, |previous| step.saturating_sub(previous).max(1));
+        grown.iter().for_each(|(key, reading)| recorder.record(key, &reading.figures(step_count)));
+        let Some(windows) = windows else { return false };
+        let backlog: u64 = windows.iter().map(|window| window.backlog).sum();
+        recorder.record(&Key::node(), &[(Series::Backlog, backlog as f32)]);
+        for row in windows.iter().flat_map(|window| &window.topics) {
+            let counts = [row.records_in, row.records_out, row.bytes_in, row.bytes_out];
+            let figures = [0, 1, 2, 3].map(|at| (COUNTED[at], counts[at] as f32));
+            recorder.record(&Key::new(Kind::Topic, row.namespace, row.name.clone()), &figures);
+        }
+        for row in windows.iter().flat_map(|window| &window.queues) {
+            let figures =
+                [(Series::In, row.records_in), (Series::Out, row.records_out), (Series::Backlog, row.backlog)];
+            let key = Key::new(Kind::Queue, row.namespace, row.name.clone());
+            recorder.record(&key, &figures.map(|(series, value)| (series, value as f32)));
+        }
+        windows.iter().any(|window| !window.topics.is_empty())
+    }
+}
+
+/// Records the lag of every group, and the sum. The work follows the number of namespaces and committed offsets.
+///
+/// # Errors
+/// The first error of a namespace. The other namespaces have their lags, and the sum stays as it was.
+pub async fn sample_lags(host: &Arc<dyn Host>) -> Result<()> {
+    let (mut sum, mut first_error) = (0, None);
+    for (name, _) in host.catalog().access.namespaces() {
+        match sample_lags_in(host, name).await {
+            Ok(lag) => sum += lag,
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    first_error.map_or(Ok(()), Err)?;
+    host.history().lock().record(&Key::node(), &[(Series::Lag, sum as f32)]);
+    Ok(())
+}
+
+/// Returns the sum of the namespace's lags.
+async fn sample_lags_in(host: &Arc<dyn Host>, namespace: &str) -> Result<u64> {
+    let scope = Scope::system(host, namespace)?;
+    let mut groups = visible_groups(&scope, None).await?;
+    count_lags(&scope, &mut groups).await?;
+    let mut recorder = host.history().lock();
+    for (lag, group) in groups.iter().filter_map(|group| group.lag.zip(Some(group))) {
+        let kind = Kind::Group { protocol: group.protocol.as_str().into() };
+        recorder.record_lag(&Key::new(kind, scope.ctx.namespace, group.group_id.as_str()), lag);
+    }
+    Ok(groups.iter().filter_map(|group| group.lag).sum())
+}
+
+async fn windows(host: &Arc<dyn Host>) -> Result<Vec<Window>> {
+    let surveys = (0..host.catalog().shard_count()).map(|shard| (ShardId(shard), Command::Survey(Survey::Traffic)));
+    let window = |reply| match reply {
+        Reply::Surveyed(Ok(Surveyed { traffic: Some(window), .. })) => Ok(*window),
+        _ => Err(AdminError::wrong_reply()),
+    };
+    Scope::system(host, DEFAULT_NAMESPACE)?.ask_shards(surveys.collect()).await?.into_iter().map(window).collect()
+}
+
+impl Reading {
+    fn of(protocol: &ProtocolMetrics) -> Reading {
+        let counters = [&protocol.messages_in, &protocol.messages_out, &protocol.received, &protocol.sent];
+        let (publish_times, connections) = (protocol.publish_time.counts(), protocol.connections());
+        Reading { counts: counters.map(|counter| counter.get()), publish_times, connections }
+    }
+
+    fn since(self, earlier: Reading) -> Reading {
+        let counts = std::array::from_fn(|at| self.counts[at] - earlier.counts[at]);
+        Reading { counts, publish_times: self.publish_times.since(&earlier.publish_times), ..self }
+    }
+
+    fn plus(self, other: &Reading) -> Reading {
+        Reading {
+            counts: std::array::from_fn(|at| self.counts[at] + other.counts[at]),
+            publish_times: self.publish_times.plus(&other.publish_times),
+            connections: self.connections + other.connections,
+        }
+    }
+
+    fn figures(&self, step_count: u64) -> Vec<(Series, f32)> {
+        let counts = COUNTED.into_iter().zip(self.counts.map(|count| count as f32 / step_count as f32));
+        let p99 = self.publish_times.quantile_us(0.99).map(|us| (Series::PublishP99, us as f32 / 1e3));
+        counts.chain([(Series::Connections, self.connections as f32)]).chain(p99).collect()
+    }
+}

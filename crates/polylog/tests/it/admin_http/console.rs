@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The console without a browser: logins, forgery, hostile names and rights. `conformance/console` has the browser.
+
+use super::admin::Broker;
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir};
+use ops::text::query::encoded;
+use serde_json::json;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const LISTS: [&str; 12] = [
+    "",
+    "topics",
+    "queues",
+    "routing",
+    "groups",
+    "transactions",
+    "clients",
+    "nodes",
+    "access",
+    "quotas",
+    "start",
+    "search?q=e",
+];
+const EVERYTHING: &str = r#"{"configure":".*","write":".*","read":".*"}"#;
+
+struct Answer {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Answer {
+    fn header(&self, name: &str) -> &str {
+        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
+    }
+
+    fn asks_for_login(&self) -> bool {
+        self.status == 303 && self.header("location").starts_with("/console/login")
+    }
+}
+
+/// Sends a GET, or a POST of `form`. Each line of `headers` ends with CR LF.
+fn send(node: &Node, path: &str, headers: &str, form: Option<&str>) -> Answer {
+    let mut stream = TcpStream::connect(node.http).unwrap();
+    let (method, body) = form.map_or(("GET", ""), |form| ("POST", form));
+    let fixed = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+    write!(stream, "{method} {path} HTTP/1.1\r\n{headers}{fixed}\r\n\r\n{body}").unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    Answer { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
+}
+
+fn try_login(node: &Node, headers: &str, form: &str) -> Answer {
+    send(node, "/console/login", headers, Some(form))
+}
+
+struct Browser {
+    cookie: String,
+    token: String,
+}
+
+impl Browser {
+    /// A user's password is the user's name.
+    fn log_in(node: &Node, user: &str) -> Browser {
+        let answer = try_login(node, "", &format!("user={user}&password={user}"));
+        let cookie = format!("Cookie: {}\r\n", answer.header("set-cookie").split(';').next().unwrap());
+        let page = send(node, "/console", &cookie, None).body;
+        let token = page.split(r#"name="token" value=""#).nth(1).unwrap().split('"').next().unwrap().to_owned();
+        Browser { cookie, token }
+    }
+
+    fn get(&self, node: &Node, page: &str) -> Answer {
+        send(node, &format!("/console/{page}"), &self.cookie, None)
+    }
+
+    fn post(&self, node: &Node, page: &str, form: &str) -> Answer {
+        send(node, &format!("/console/{page}"), &self.cookie, Some(&format!("token={}&{form}", self.token)))
+    }
+}
+
+#[test]
+fn only_a_right_password_opens_the_console() {
+    let broker = Broker::start();
+    let node = &broker.node;
+    assert_eq!(send(node, "/", "Accept: text/html\r\n", None).header("location"), "/console");
+    for page in LISTS.iter().chain(&["do/create-topic", "logout", "unknown"]) {
+        for form in [None, Some("name=x")] {
+            assert!(send(node, &format!("/console/{page}"), "", form).asks_for_login(), "{page}");
+        }
+    }
+    let page = send(node, "/console/login", "", None);
+    assert!(page.body.contains("guest") && page.header("content-security-policy").starts_with("default-src 'none'"));
+    assert_eq!((page.header("cache-control"), page.header("x-content-type-options")), ("no-store", "nosniff"));
+    assert!(send(node, "/console/login", "Accept-Language: zh-CN,en\r\n", None).body.contains("登录"));
+
+    broker.add_user("app", "none", EVERYTHING);
+    let key = broker.ok("PUT /v1/users/guest/keys/k {}");
+    let with_key = format!("user=guest&password={}", encoded(key["secret"].as_str().unwrap()));
+    let (guest, proxy) = ("user=guest&password=guest", "X-Forwarded-For: 192.0.2.1\r\n");
+    for (headers, form) in
+        [("", "user=guest&password=no"), ("", "user=app&password=app"), ("", &with_key), (proxy, guest)]
+    {
+        let refused = try_login(node, headers, form);
+        assert_eq!((refused.status, refused.header("set-cookie"), refused.header("www-authenticate")), (401, "", ""));
+    }
+    assert!(!send(node, "/console/login", proxy, None).body.contains("guest"));
+
+    for next in ["//evil.example", "https://evil.example/console", "/console/../v1", "/console/%2e%2e/v1", "/consoles"]
+    {
+        assert_eq!(try_login(node, "", &format!("{guest}&next={}", encoded(next))).header("location"), "/console");
+    }
+    let answer = try_login(node, "Origin: https://localhost\r\n", &format!("{guest}&next=/console/queues?q=a"));
+    assert_eq!(answer.header("location"), "/console/queues?q=a");
+    assert!(answer.header("set-cookie").ends_with("; Path=/console; Max-Age=43200; HttpOnly; SameSite=Lax; Secure"));
+    let browser = Browser::log_in(node, "guest");
+    assert!(LISTS.iter().all(|page| browser.get(node, page).status == 200));
+    assert_eq!(send(node, "/v1/topics", &browser.cookie, None).status, 401);
+    assert!(send(node, "/console", &format!("{proxy}{}", browser.cookie), None).asks_for_login());
+}
+
+#[test]
+fn the_public_url_admits_a_proxys_forms_but_not_guest() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_HTTP_PUBLIC_URL", "https://mq.internal")]);
+    let broker = Broker { node, dir };
+    broker.add_user("ann", "management", EVERYTHING);
+    for (origin, user, status) in [("mq", "ann", 303), ("mq", "guest", 401), ("other", "ann", 403)] {
+        let (origin, form) = (format!("Origin: https://{origin}.internal\r\n"), format!("user={user}&password={user}"));
+        assert_eq!(try_login(&broker.node, &origin, &form).status, status, "{origin} {user}");
+    }
+}
+
+#[test]
+fn a_login_survives_a_kill_and_ends_with_a_logout_a_password_a_tag_or_its_user() {
+    let mut broker = Broker::start();
+    broker.add_user("ann", "management", EVERYTHING);
+    let [left, kept] = ["ann"; 2].map(|user| Browser::log_in(&broker.node, user));
+    assert!(left.post(&broker.node, "logout", "").asks_for_login());
+    broker.node.kill();
+    broker.node = Node::start(&broker.dir.data());
+    let node = &broker.node;
+    assert!(left.get(node, "topics").asks_for_login());
+    assert_eq!(kept.get(node, "topics").status, 200);
+
+    // The name of another user, and a later expiry.
+    for (part, forged) in [("=YW5u.", "=Z3Vlc3Q."), (".1", ".2")] {
+        assert!(kept.cookie.contains(part));
+        assert!(send(node, "/console", &kept.cookie.replace(part, forged), None).asks_for_login());
+    }
+    for change in
+        [r#"PUT /v1/users/ann {"password":"new"}"#, r#"PUT /v1/users/ann {"tags":[]}"#, "DELETE /v1/users/ann"]
+    {
+        broker.add_user("ann", "management", EVERYTHING);
+        let browser = Browser::log_in(node, "ann");
+        broker.ok(change);
+        assert!(browser.get(node, "topics").asks_for_login(), "{change}");
+    }
+}
+
+#[test]
+fn a_change_needs_a_post_from_this_origin_with_this_logins_token_and_the_typed_name() {
+    let broker = Broker::start();
+    let node = &broker.node;
+    broker.ok("PUT /v1/queues/q {}");
+    let [browser, other] = ["guest"; 2].map(|user| Browser::log_in(node, user));
+    let (page, own) = ("do/delete-queue?name=q", format!("confirm=q&token={}", browser.token));
+    let foreign = format!("confirm=q&token={}", other.token);
+    let attempts = [
+        ("", "confirm=q"),
+        ("", &foreign),
+        ("Origin: http://evil.example\r\n", &own),
+        ("Sec-Fetch-Site: same-site\r\n", &own),
+    ];
+    for (headers, form) in attempts {
+        let headers = format!("{headers}{}", browser.cookie);
+        assert_eq!(send(node, &format!("/console/{page}"), &headers, Some(form)).status, 403, "{headers} {form}");
+    }
+    assert_eq!(try_login(node, "Origin: http://evil.example\r\n", "user=guest&password=guest").status, 403);
+    assert!(browser.get(node, &format!("{page}&{own}")).body.contains("polylog queue delete q"));
+    assert_eq!(browser.post(node, page, "confirm=p").status, 400);
+    assert_eq!(browser.post(node, page, "confirm=q").status, 303);
+    assert_eq!(broker.status("guest", "GET /v1/queues/q"), 404);
+
+    let refused = browser.post(node, "do/create-topic", "name=kept&partitions=many").body;
+    assert!(refused.contains(r#"value="kept""#) && refused.contains(r#"<div id="note-partitions"><p class="error""#));
+}
+
+#[test]
+fn hostile_names_and_payloads_stay_text() {
+    let broker = Broker::start();
+    let name = "<x-evil a='\"'>\u{202e}/../&";
+    let query = format!("name={}", encoded(name));
+    broker.ok(&format!("PUT /v1/queues/{} {{}}", encoded(name)));
+    let message = json!({ "key": name, "payload": name.repeat(4000), "properties": { "headers": { name: name } } });
+    broker.ok(&format!("POST /v1/messages {message}"));
+    let browser = Browser::log_in(&broker.node, "guest");
+    let pages = ["", "queues?", "queue?", "queue?tab=messages&", "do/purge-queue?", "topic?"];
+    for page in pages.map(|page| if page.is_empty() { String::new() } else { format!("{page}{query}") }) {
+        let body = browser.get(&broker.node, &page).body;
+        assert!(body.contains("&lt;x-evil") && !body.contains("<x-evil"), "{page}");
+        // Hidden fields carry the exact name.
+        assert!(!body.replace("\u{202e}/../&amp;\">", "").contains('\u{202e}'), "{page}");
+        assert!(body.len() < 150_000, "{page}");
+    }
+}
+
+#[test]
+fn a_tenant_learns_no_foreign_name_and_loses_a_right_at_once() {
+    let broker = Broker::start();
+    let node = &broker.node;
+    for object in ["namespaces/secret-space", "topics/secret-topic", "queues/secret-queue", "queues/ann-queue"] {
+        broker.ok(&format!("PUT /v1/{object} {{}}"));
+    }
+    broker.ok(r#"POST /v1/messages {"key":"secret-queue","payload":"x"}"#);
+    broker.add_user("secret-user", "management", EVERYTHING);
+    broker.add_user("ann", "management", r#"{"configure":"^ann-","write":"^ann-","read":"^ann-"}"#);
+    let ann = Browser::log_in(node, "ann");
+    for page in LISTS.iter().chain(&["access?tab=namespaces", "access?tab=users", "queue?name=ann-queue"]) {
+        let answer = ann.get(node, page);
+        assert_eq!(answer.status, if matches!(*page, "nodes" | "quotas") { 403 } else { 200 }, "{page}");
+        assert!(!answer.body.contains("secret-"), "{page}");
+    }
+    for (page, existing) in [("queues?ns=", "secret-space"), ("topic?name=", "secret-topic")] {
+        let shown = |name| ann.get(node, &format!("{page}{name}")).body.replace(name, "");
+        assert_eq!(shown(existing), shown("missing"));
+    }
+    assert_eq!(ann.post(node, "do/create-user", "name=eve&password=eve&tags=administrator").status, 403);
+    assert!(ann.post(node, "do/purge-queue?name=secret-queue", "confirm=secret-queue").status >= 400);
+    assert_eq!(broker.ok("GET /v1/queues/secret-queue")["ready"], 1);
+    assert!(ann.get(node, "queues").body.contains("ann-queue"));
+    broker.ok("DELETE /v1/permissions/ann");
+    assert!(!ann.get(node, "queues").body.contains("ann-queue"));
+}
+
+#[test]
+fn every_form_of_a_single_node_reaches_its_operation() {
+    let broker = Broker::start();
+    let (node, browser) = (&broker.node, Browser::log_in(&broker.node, "guest"));
+    let mut producer = Client::connect(node.kafka);
+    producer.make_topic("paid");
+    producer.open_transaction("till", "paid", &[b"x"]);
+    assert!(browser.get(node, "transactions").body.contains("do/abort?name=till"));
+    // The action, its form, and a page that then contains a text, or lacks the text behind `!`.
+    let steps = "
+        abort?name=till | confirm=till | transactions | !till
+        create-topic | name=t&partitions=2 | topic?name=t | Partitions: 2
+        grow-topic?name=t | partitions=3 | topic?name=t | Partitions: 3
+        configure-topic?name=t | settings=retention.ms%3D7200000 | topic?name=t | stay for 2 h
+        publish-topic?name=t | payload=early | topic?name=t&tab=records | early
+        trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early
+        reset-group?name=g&protocol=kafka | position=earliest&topic=t | topic?name=t | name=g
+        delete-group?name=g&protocol=kafka | confirm=g | groups | !name=g
+        delete-topic?name=t | confirm=t | topics | !name=t
+        create-queue | name=q&type=quorum&arguments=x-max-length%3D77 | queue?name=q&tab=settings | >77<
+        create-exchange | name=e&type=topic | routing | name=e
+        bind | name=e&destination=q&kind=queue&key=a.%23 | exchange?name=e | a.#
+        publish-exchange?name=e | key=a.b&payload=routed | queue?name=q&tab=messages | routed
+        purge-queue?name=q | confirm=q | queue?name=q&tab=messages | !routed
+        publish-queue?name=q | payload=straight | queue?name=q&tab=messages | straight
+        delete-exchange?name=e | confirm=e | routing | !name=e
+        set-policy | name=brief&pattern=q&target=all&settings=max-length%3D5 | queue?name=q&tab=settings | brief
+        delete-policy?name=brief | - | access?tab=policies | !brief
+        create-user | name=bob&password=bob | access | bob
+        set-tags?name=bob | tags=policymaker | user?name=bob | >policymaker<
+        set-password?name=bob | password=other | user?name=bob | bob
+        add-rule | user=bob&effect=deny&action=read&resource=topic&name=pre* | user?name=bob | prefix=pre
+        remove-rule?user=bob&effect=deny&action=read&resource=topic&prefix=pre | - | user?name=bob | !prefix=pre
+        set-permission | user=bob&read=only | access?tab=permissions | read=only
+        clear-permission?user=bob | - | access?tab=permissions | !bob
+        set-quota | user=bob&limits=connections_max%3D5 | quotas | bob
+        delete-user?name=bob | confirm=bob | access | !bob
+        create-namespace | name=shop | access?tab=namespaces | ns=shop
+        delete-namespace?name=shop | confirm=shop | access?tab=namespaces | !ns=shop";
+    for step in steps.lines().skip(1) {
+        let [action, form, page, text] = step.trim().split(" | ").collect::<Vec<_>>()[..] else { panic!("{step}") };
+        let done = browser.post(node, &format!("do/{action}"), form);
+        assert_eq!(done.status, 303, "{step}\n{}", done.body);
+        assert_eq!(send(node, done.header("location"), &browser.cookie, None).status, 200, "{step}");
+        let shown = browser.get(node, page).body;
+        assert_eq!(shown.contains(text.trim_start_matches('!')), !text.starts_with('!'), "{step}\n{shown}");
+    }
+    for action in ["create-key", "create-token"] {
+        assert!(browser.post(node, &format!("do/{action}?name=guest"), "key=ci").body.contains("Copy the secret"));
+        assert_eq!(browser.post(node, "do/revoke?name=guest&key=ci", "").status, 303);
+    }
+}
