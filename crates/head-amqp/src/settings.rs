@@ -18,6 +18,7 @@ contract::declare_settings! {
     management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
         "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
          if the port is in use. off = disabled.";
+    #[scope(Restart)]
     heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
         "Heartbeat interval offered to AMQP clients, in whole seconds. The client's choice wins. 0 = none.";
 }

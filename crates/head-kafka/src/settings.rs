@@ -21,33 +21,47 @@ contract::declare_settings! {
          address that the client connected to.";
     admit_unknown_users: bool = "kafka.admit_unknown_users", Kind::Switch, "false", None,
         "A PLAIN login with an unknown user name counts as a login without credentials. Apache Kafka refuses it.";
+    #[scope(Restart)]
     default_partitions: u64 = "kafka.default_partitions", Kind::Count { min: 1, max: 100_000 }, "1", None,
         "Partition count of a topic created without one.";
+    #[scope(Restart)]
     auto_create_topics: bool = "kafka.auto_create_topics", Kind::Switch, "true", None,
         "Create a topic when a client first names it.";
+    #[scope(Restart)]
     accept_any_replication_factor: bool = "kafka.accept_any_replication_factor", Kind::Switch, "false", None,
         "Accept replication factors above the number of brokers. Every factor is treated as 1.";
+    #[scope(Restart)]
     request_bytes_max: u64 = "kafka.request_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "100MiB", None,
         "Maximum request size. A larger request closes the connection.";
+    #[scope(Restart)]
     fetch_bytes_max: u64 = "kafka.fetch_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "55MiB", None,
         "Maximum size of a fetch response, regardless of the client's limit. One batch always fits.";
+    #[scope(Restart)]
     fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max",
         Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
         "Maximum partitions in a connection's fetch session. Above the limit, the client sends full fetches.";
+    #[scope(Restart)]
     inflight_requests_max: u64 = "kafka.inflight_requests_max", Kind::Count { min: 1, max: 10_000 }, "64", None,
         "Maximum unanswered requests per connection. Reading pauses at the limit.";
+    #[scope(Restart)]
     inflight_bytes_max: u64 = "kafka.inflight_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "8MiB", None,
         "Maximum bytes in flight per connection. A single request may exceed the limit.";
+    #[scope(Restart)]
     output_bytes_max: u64 = "kafka.output_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "1MiB", None,
         "Maximum unsent response bytes per connection. Reading pauses at the limit.";
+    #[scope(Restart)]
     request_bytes_per_s_min: u64 = "kafka.request_bytes_per_s_min", Kind::Size { min: 0, max: GIB }, "1KiB", None,
         "Minimum arrival rate of a request after kafka.request_grace_ms. A slower request closes the connection.";
+    #[scope(Restart)]
     request_grace_ms: u64 = "kafka.request_grace_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "30s", None,
         "Time that a request may take to arrive before the minimum rate applies.";
+    #[scope(Restart)]
     idle_ms_max: u64 = "kafka.idle_ms_max", Kind::Time { min_ms: 10, max_ms: 30 * DAY }, "10m", None,
         "A connection without a request for this long is closed.";
+    #[scope(Restart)]
     login_lifetime_ms_max: u64 = "kafka.login_lifetime_ms_max", Kind::Time { min_ms: 0, max_ms: 24 * DAY }, "0", None,
         "A SASL client must log in again within this time (connections.max.reauth.ms). 0 = only when a token expires.";
+    #[scope(Restart)]
     transaction_timeout_ms_max: u64 = "kafka.transaction_timeout_ms_max",
         Kind::Time { min_ms: 1, max_ms: 24 * DAY }, "1h", None,
         "Maximum timeout that a transactional producer may ask for (transaction.max.timeout.ms). Flink asks for 1h.";

@@ -23,14 +23,19 @@ contract::declare_settings! {
          default port is taken, the node starts without MQTT.";
     admit_unknown_users: bool = "mqtt.admit_unknown_users", Kind::Switch, "true", None,
         "A login with an unknown user name counts as a login without credentials, as a new device needs.";
+    #[scope(Restart)]
     packet_bytes_max: u64 = "mqtt.packet_bytes_max", Kind::Size { min: KIB, max: 7 * MIB }, "2MiB", None,
         "Largest packet that a client may send.";
+    #[scope(Restart)]
     receive_max: u64 = "mqtt.receive_max", Kind::Count { min: 1, max: RECEIVED_MAX }, "1024", None,
         "QoS 1 and 2 publishes that a client may have in flight: the server's Receive Maximum.";
+    #[scope(Restart)]
     inflight_max: u64 = "mqtt.inflight_max", Kind::Count { min: 1, max: 16_384 }, "1024", None,
         "Unacknowledged messages on the way to one client. An MQTT 5 client can ask for fewer.";
+    #[scope(Restart)]
     keep_alive_ms_max: u64 = "mqtt.keep_alive_ms_max", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "0", None,
         "An MQTT 5 client that asks for a longer keep alive gets this one. Older clients keep their own. 0 = no limit.";
+    #[scope(Restart)]
     session_expiry_ms_max: u64 = "mqtt.session_expiry_ms_max", Kind::Time { min_ms: 0, max_ms: 36_500 * DAY }, "0",
         None, "Longest time that a session outlives its connection. 0 = no limit.";
     client_ids: String = "mqtt.client_ids", Kind::Choice(&[FIRST_USER, USER_NAME, SHARED]), "first-user", None,

@@ -36,6 +36,7 @@ contract::declare_settings! {
         "Create a consumer group when a consumer first names that group (autoCreateSubscriptionGroup).";
     default_queues: u64 = "rocketmq.default_queues", Kind::Count { min: 1, max: DEFAULT_QUEUES_MAX }, "8", None,
         "Queue count of an automatically created topic. A producer may ask for fewer (defaultTopicQueueNums).";
+    #[scope(Restart)]
     retention_ms: u64 = "rocketmq.retention_ms", Kind::Time { min_ms: 1_000, max_ms: 3650 * DAY }, "7d", None,
         "Time that a new topic of a RocketMQ client keeps its messages (fileReservedTime).";
     pop_by_default: bool = "rocketmq.pop_by_default", Kind::Switch, "false", None,
@@ -45,8 +46,10 @@ contract::declare_settings! {
         "Let Remoting clients that are set up for message traces write them (traceOn).";
     reject_transactions: bool = "rocketmq.reject_transactions", Kind::Switch, "false", None,
         "Refuse new half messages (rejectTransactionMessage).";
+    #[scope(Restart)]
     body_bytes_max: u64 = "rocketmq.body_bytes_max", Kind::Size { min: KIB, max: 12 * MIB }, "4MiB", None,
         "Maximum size of a message body as the client sends it, compressed or not (maxMessageSize).";
+    #[scope(Restart)]
     inflated_bytes_max: u64 = "rocketmq.inflated_bytes_max", Kind::Size { min: KIB, max: 12 * MIB }, "8MiB", None,
         "The broker inflates a compressed body up to this size, for the readers of other protocols. A larger body \
          stays compressed; gRPC refuses such a body.";
@@ -64,13 +67,16 @@ contract::declare_settings! {
         "Checks before a half message moves to TRANS_CHECK_MAX_TIME_TOPIC (transactionCheckMax).";
     half_bytes_max: u64 = "rocketmq.half_bytes_max", Kind::Size { min: 16 * KIB, max: 16 * GIB }, "256MiB", None,
         "Maximum size of all undecided half messages. At the limit, new transactions are rejected.";
+    #[scope(Restart)]
     invisible_ms_min: u64 = "rocketmq.invisible_ms_min", Kind::Time { min_ms: 1, max_ms: 3_600_000 }, "10s", None,
         "Shortest invisible time that a gRPC consumer may ask for (minInvisibleTimeMillsForRecv).";
+    #[scope(Restart)]
     polls_max: u64 = "rocketmq.polls_max", Kind::Count { min: 1, max: 1_000_000 }, "8192", None,
         "Maximum open long polls per connection. Further polls are rejected.";
     idle_ms_max: u64 = "rocketmq.idle_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "2m", None,
         "A client without a heartbeat for this long leaves its groups, and a silent connection is closed \
          (channelExpiredTimeout).";
+    #[scope(Restart)]
     stop_delay_ms: u64 = "rocketmq.stop_delay_ms", Kind::Time { min_ms: 0, max_ms: 3_600_000 }, "35s", None,
         "Time that a stopping node of a cluster keeps serving while RocketMQ clients are connected. Clients read new \
          routes only every 30 s (pollNameServerInterval).";

@@ -21,6 +21,29 @@ pub const TIB: u64 = 1 << 40;
 pub const SECOND: u64 = 1_000;
 pub const DAY: u64 = 24 * 3_600 * SECOND;
 
+/// Whether a setting can have a central value, and when a node follows that value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// Every node follows a central value within two seconds.
+    Live,
+    /// A node follows a central value from its next start. Nothing may read the setting before the log is open, so
+    /// no coordinator may read the setting.
+    Restart,
+    /// Never central: the node needs the setting before its log opens, or the setting protects the node.
+    Local,
+}
+
+impl Scope {
+    /// The name in lists and in the APIs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Scope::Live => "live",
+            Scope::Restart => "restart",
+            Scope::Local => "local",
+        }
+    }
+}
+
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration {
@@ -31,6 +54,7 @@ pub struct Declaration {
     /// The optional flag and its value placeholder.
     pub flag: Option<(&'static str, &'static str)>,
     pub meaning: &'static str,
+    pub scope: Scope,
 }
 
 impl Declaration {
@@ -82,12 +106,16 @@ impl Values {
 
 /// Declares a struct of typed settings, with the constant `LIST` and the constructor `from_values`.
 ///
-/// Each row reads `field: Type = "name", kind, "default", flag, "Meaning.";`.
+/// Each row reads `field: Type = "name", kind, "default", flag, "Meaning.";`. A row is [`Scope::Local`], unless
+/// `#[scope(Live)]` or `#[scope(Restart)]` precedes the row.
 #[macro_export]
 macro_rules! declare_settings {
     (
         $visibility:vis struct $settings:ident;
-        $($field:ident: $type:ty = $name:literal, $kind:expr, $default:literal, $flag:expr, $meaning:literal;)+
+        $(
+            $(#[scope($scope:ident)])?
+            $field:ident: $type:ty = $name:literal, $kind:expr, $default:literal, $flag:expr, $meaning:literal;
+        )+
     ) => {
         #[derive(Clone, Debug, PartialEq, Eq)]
         $visibility struct $settings {
@@ -98,6 +126,7 @@ macro_rules! declare_settings {
             /// The declarations, in display order.
             pub const LIST: &[$crate::settings::Declaration] = &[$($crate::settings::Declaration {
                 name: $name, kind: $kind, default: $default, flag: $flag, meaning: $meaning,
+                scope: [$($crate::settings::Scope::$scope,)? $crate::settings::Scope::Local][0],
             },)+];
 
             pub fn from_values(values: &$crate::settings::Values) -> $settings {

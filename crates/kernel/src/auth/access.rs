@@ -8,6 +8,7 @@
 //! client from its next command.
 
 use super::cells::Cells;
+use super::documents::Documents;
 use super::facts::{Account, Fact, FactKey, Grant, Namespace};
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
@@ -35,6 +36,7 @@ type RuleSets = RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RuleSet>>;
 pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
     pub quotas: Quotas,
+    pub documents: Documents,
     cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
     rules: RuleSets,
@@ -265,6 +267,8 @@ impl Access {
                 self.quotas.set(subject, measure, Some(amount))
             }
             (FactKey::Quota(subject, measure), None) => self.quotas.set(subject, measure, None),
+            (FactKey::Document(kind, name), Some(Fact::Document(text))) => self.documents.put(kind, name, text),
+            (FactKey::Document(kind, name), None) => self.documents.remove(kind, name),
             (FactKey::Namespace(name), None) => {
                 if let Some(namespace) = self.namespaces.get(&name) {
                     self.cells.remove(namespace.id);
@@ -290,6 +294,7 @@ impl Access {
             keys.chain(self.quotas.all().flat_map(|(subject, amounts)| {
                 amounts.keys().map(|measure| FactKey::Quota(subject.clone(), *measure))
             }));
+        let keys = keys.chain(self.documents.keys());
         let keys = keys.chain(self.users().map(|(name, _)| FactKey::User(name.clone())));
         let keys = keys.chain(self.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
         keys.chain(self.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())))
@@ -299,6 +304,7 @@ impl Access {
         match key {
             FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
             FactKey::Quota(subject, measure) => self.quotas.get(subject, *measure).map(Fact::Quota),
+            FactKey::Document(kind, name) => self.documents.get(kind, name).cloned().map(Fact::Document),
             FactKey::Namespace(name) => self.namespaces.get(name).map(|found| Fact::Namespace((**found).clone())),
             FactKey::User(name) => self.users.get(name).map(|found| Fact::User((**found).clone())),
             FactKey::Rule(namespace, rule) => {

@@ -23,6 +23,7 @@ pub(super) fn describe(access: &Access, words: &[KeyWords], key: &FactKey, after
         FactKey::Grant(id, user) => format!("permission of {user} in {}", vhost(id)),
         FactKey::Rule(id, rule) => format!("rule in {}: {}", vhost(id), rule_words(rule, words)),
         FactKey::Quota(subject, measure) => format!("quota {measure:?} of {subject}"),
+        FactKey::Document(kind, name) => format!("{kind} {name}"),
     };
     let before = access.fact(key);
     let details = match (&before, after) {
@@ -32,7 +33,7 @@ pub(super) fn describe(access: &Access, words: &[KeyWords], key: &FactKey, after
         (Some(Fact::Namespace(old)), Some(Fact::Namespace(new))) => settings_words(&old.settings, &new.settings),
         (_, Some(Fact::Grant(grant))) => grant_words(grant),
         (_, Some(Fact::Quota(amount))) => format!(": {}", amount.get()),
-        (_, Some(Fact::Namespace(_) | Fact::NamespaceNext(_) | Fact::Rule)) => String::new(),
+        (_, Some(Fact::Namespace(_) | Fact::NamespaceNext(_) | Fact::Rule | Fact::Document(_))) => String::new(),
     };
     (object, format!("{}{details}", if before.is_some() { "changed" } else { "created" }))
 }

@@ -15,6 +15,7 @@
 //!                                              keys list { topic text, write text, read text }
 //! 8 | namespace id u64 BE | rule (`rule.rs`)   empty
 //! 12 | subject and measure                     one quota, as `quotas.rs` lays it out
+//! 13 | kind text | name text                   document: text
 //! ```
 
 use super::quotas::{self, Amount, Measure, Subject};
@@ -31,6 +32,7 @@ const USER: u8 = 2;
 const GRANT: u8 = 3;
 const RULE: u8 = 8;
 const QUOTA: u8 = 12;
+const DOCUMENT: u8 = 13;
 
 /// Opaque setting values by name.
 pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
@@ -90,6 +92,8 @@ pub enum FactKey {
     User(Arc<str>),
     Grant(NamespaceId, Arc<str>),
     Rule(NamespaceId, Arc<Rule>),
+    /// The kind and the name of a document (`documents.rs`).
+    Document(Arc<str>, Arc<str>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +105,7 @@ pub enum Fact {
     Grant(Grant),
     /// The key holds the whole rule.
     Rule,
+    Document(Arc<str>),
 }
 
 impl Rule {
@@ -142,6 +147,11 @@ impl FactKey {
                 out.extend_from_slice(&namespace.0.to_be_bytes());
                 put_text(&mut out, user);
             }
+            FactKey::Document(kind, name) => {
+                out.push(DOCUMENT);
+                put_text(&mut out, kind);
+                put_text(&mut out, name);
+            }
         }
         out.into()
     }
@@ -156,6 +166,7 @@ impl FactKey {
             USER => FactKey::User(fields.text()),
             RULE => FactKey::Rule(NamespaceId(fields.u64().swap_bytes()), Arc::new(Rule::decode(&mut fields)?)),
             GRANT => FactKey::Grant(NamespaceId(fields.u64().swap_bytes()), fields.text()),
+            DOCUMENT => FactKey::Document(fields.text(), fields.text()),
             _ => return None,
         };
         fields.end().ok().map(|()| key)
@@ -179,6 +190,7 @@ impl Fact {
                 put_settings(&mut out, &account.settings);
             }
             Fact::Rule => {}
+            Fact::Document(text) => put_text(&mut out, text),
             Fact::Grant(Grant { names, keys }) => {
                 out.push(u8::from(names.is_some()));
                 if let Some(names) = names {
@@ -212,6 +224,7 @@ impl Fact {
                 settings: read_settings(&mut fields),
             }),
             FactKey::Rule(..) => Fact::Rule,
+            FactKey::Document(..) => Fact::Document(fields.text()),
             FactKey::Grant(..) => {
                 let names = match fields.u8() {
                     0 => None,
@@ -271,6 +284,7 @@ mod tests {
             (FactKey::NamespaceNext, Fact::NamespaceNext(5)),
             (FactKey::Namespace("/".into()), Fact::Namespace(namespace)),
             (FactKey::User("guest".into()), Fact::User(account)),
+            (FactKey::Document("kind".into(), "name".into()), Fact::Document("{}".into())),
             (FactKey::Grant(NamespaceId(258), "guest".into()), Fact::Grant(Grant { names: Some(names), keys })),
             (FactKey::Grant(NamespaceId(0), "".into()), Fact::Grant(Grant::default())),
         ] {

@@ -11,6 +11,7 @@ pub mod access;
 mod audit;
 mod caller;
 pub mod cells;
+pub mod documents;
 pub mod facts;
 mod key_filter;
 mod look_around;

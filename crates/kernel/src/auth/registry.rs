@@ -173,7 +173,10 @@ impl Registry {
             if before == fact {
                 continue;
             }
-            audit_lines.push(audit::describe(&after.access, &self.key_words, &key, fact.as_ref()));
+            // Only a document's writer knows what the text means, so that writer logs the change.
+            if !matches!(key, FactKey::Document(..)) {
+                audit_lines.push(audit::describe(&after.access, &self.key_words, &key, fact.as_ref()));
+            }
             if fact.is_none() {
                 for grant in after.grants_of(&key) {
                     notes.push(after.note_of(grant, None));
@@ -188,6 +191,7 @@ impl Registry {
         }
         // A full node still takes a new password or a narrower grant.
         if after.facts > self.facts
+            && after.bytes > self.bytes
             && self.room.check("users and grants", after.bytes.saturating_sub(self.bytes)).is_err()
         {
             return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
@@ -230,6 +234,7 @@ impl Registry {
             (FactKey::Quota(subject, measure), Fact::Quota(amount)) => {
                 subject.check(*measure, *amount).map_err(|error| error.to_string())?;
             }
+            (FactKey::Document(kind, name), Fact::Document(text)) => self.access.documents.check(kind, name, text)?,
             (FactKey::User(name), Fact::User(_)) => check_name(name)?,
             (FactKey::Grant(namespace, user), Fact::Grant(grant)) => {
                 if !self.access.namespaces().any(|(_, there)| there.id == *namespace) {
@@ -246,7 +251,7 @@ impl Registry {
             _ => return Err("the value does not match the kind of its key".to_owned()),
         }
         match fact.encode().len() > FACT_BYTES_MAX {
-            true => Err(format!("more than {FACT_BYTES_MAX} bytes in one user, namespace or grant")),
+            true => Err(format!("more than {FACT_BYTES_MAX} bytes in one user, namespace, grant or document")),
             false => Ok(fact),
         }
     }
@@ -284,10 +289,11 @@ impl Registry {
     }
 }
 
-/// The estimated memory of a fact. Quotas are free, because an operator needs them most when the memory is full.
+/// The estimated memory of a fact. Quotas and documents are free, because an operator needs them most when the memory
+/// is full. Documents have a bound of their own.
 fn price(key: &FactKey, fact: Option<&Fact>) -> u64 {
     let fixed_bytes = match fact {
-        None | Some(Fact::Quota(_) | Fact::NamespaceNext(_)) => return 0,
+        None | Some(Fact::Quota(_) | Fact::NamespaceNext(_) | Fact::Document(_)) => return 0,
         Some(Fact::Rule) => RULE_BYTES,
         Some(Fact::User(_) | Fact::Namespace(_)) => ROW_BYTES,
         Some(Fact::Grant(grant)) => {
@@ -386,7 +392,7 @@ impl Coordinator for Registry {
 mod tests {
     use super::*;
     use crate::auth::facts::{Account, NameGrant, Namespace};
-    use crate::auth::{Kind, Names, Principal, Verdict, decide};
+    use crate::auth::{Kind, Names, Principal, Verdict, decide, documents};
     use crate::room::Bound;
     use model::HolderId;
 
@@ -536,6 +542,19 @@ mod tests {
         assert!(registry.held_bytes() > EXPRESSION_BYTES);
         change(&mut registry, &[(user("ann"), None)]).unwrap();
         assert_eq!(registry.held_bytes(), bytes_before);
+    }
+
+    #[test]
+    fn documents_need_no_room_but_each_kind_has_a_bound() {
+        let mut registry = Registry::new(1);
+        registry.set_room(&no_room());
+        let put = |kind, number: usize| documents::change(kind, &number.to_string(), Some(&"x".repeat(60_000)));
+        let stored = (0..100).take_while(|number| change(&mut registry, &[put("a", *number)]).is_ok()).count();
+        assert_eq!(stored, 69);
+        assert_eq!(change(&mut registry, &[put("a", 0), put("b", 0)]), Ok(vec![Changed::Replaced, Changed::Made]));
+        let mut again = Registry::new(1);
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        assert_eq!(["a", "b", "c"].map(|kind| again.access.documents.of_kind(kind).count()), [69, 1, 0]);
     }
 
     #[test]
