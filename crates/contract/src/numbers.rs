@@ -17,5 +17,6 @@ pub enum CoordinatorNumber {
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,
     Writers = kernel::writers::WRITERS,
+    Jobs = kernel::jobs::JOBS,
     Holdings = kernel::holdings::HOLDINGS,
 }

@@ -41,6 +41,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Done(result) => is_queue_unserved(result),
         Reply::Routed(result) => is_queue_unserved(result),
         Reply::Received(result) => is_queue_unserved(result),
+        Reply::Moved(result) => is_queue_unserved(result),
         Reply::Committed(result) => is_queue_unserved(result),
         Reply::Taken(result) => is_queue_unserved(result),
         Reply::Surveyed(result) => is_queue_unserved(result),

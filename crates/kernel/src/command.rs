@@ -181,6 +181,8 @@ pub enum Command {
     DeleteQueue { name: Arc<str>, if_unused: bool, if_empty: bool },
     /// Discards all ready records. Replies with [`crate::Reply::Done`] and their number.
     Purge { queue: Arc<str> },
+    /// Moves or discards chosen ready records. Replies with [`crate::Reply::Moved`].
+    Move(Box<crate::queue::Move>),
     /// Adds a binding. Replies with [`crate::Reply::Done`], even if the binding exists.
     Bind(Bind),
     /// Removes a binding. Replies with [`crate::Reply::Done`], even if the binding does not exist.
@@ -270,6 +272,7 @@ impl Command {
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
+            | Command::Move(_)
             | Command::Bind(_)
             | Command::Unbind(_)
             | Command::Consume(_)

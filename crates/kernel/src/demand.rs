@@ -61,6 +61,7 @@ impl Reply {
             | Reply::Queue(_)
             | Reply::Done(_)
             | Reply::Routed(_)
+            | Reply::Moved(_)
             | Reply::Committed(_) => 0,
         }
     }

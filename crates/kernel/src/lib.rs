@@ -21,6 +21,7 @@ pub mod format;
 pub mod group_ledger;
 pub mod holdings;
 pub mod invariants;
+pub mod jobs;
 mod journal;
 pub mod lease;
 pub mod live_queue;

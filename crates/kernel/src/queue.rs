@@ -265,6 +265,51 @@ pub struct Recall {
     pub due_ms: u64,
 }
 
+/// Takes chosen ready records out of a queue. Needs the rights to read the queue and to write the destination.
+///
+/// A missing destination fails with [`BindError::NoDestination`], and the queue itself with
+/// [`QueueError::Unsupported`]. A command without offsets only makes these checks.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Move {
+    pub queue: Arc<str>,
+    /// The records' [`Handle::key`]. An offset never names another record, so repeating a move does no harm.
+    pub offsets: Vec<u64>,
+    pub to: MoveTo,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum MoveTo {
+    /// The records keep their dead-letter history.
+    Queue(Arc<str>),
+    /// The records lose their history, so consumers see the first publish again. [`Deaths::redrives`] grows.
+    Redrive(Arc<str>),
+    /// The records count as purged.
+    Nowhere,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Moved {
+    /// The source. A queue that is declared again has another id.
+    pub queue: PartitionId,
+    /// Every record of the source has a lower offset.
+    pub end: u64,
+    /// One outcome for each of the first offsets, possibly for none. The caller repeats the other offsets soon.
+    pub outcomes: Vec<MoveOutcome>,
+}
+
+/// The fate of one chosen record. Only `Done` changes anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum MoveOutcome {
+    Done,
+    /// The record is settled, or never existed.
+    Gone,
+    /// The record is not ready: a consumer has the record, or the record waits.
+    Held,
+    /// The destination has reached a length limit, or has no memory.
+    Full,
+    Unreadable,
+}
+
 /// Routing inputs other than keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Attributes {
@@ -439,6 +484,8 @@ pub struct Deaths {
     pub sent: DeadLetterRoute,
     /// One row per queue and reason, latest first.
     pub rows: Vec<Death>,
+    /// The number of times that [`MoveTo::Redrive`] has sent the record back.
+    pub redrives: u8,
 }
 
 /// The topic and keys with which a dead letter was republished.

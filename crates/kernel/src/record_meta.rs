@@ -14,7 +14,7 @@
 //! arrival ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
 //! | flags u8 | [1: due ms varint | topic text | ttl ms varint, optional | [2: partition u32] | [4: id bytes]
 //!               | [16: sender (`auth/sender.rs`)] | [32: client text]]
-//! | [8: source topic text]
+//! | [8: source topic text] | [64: redrives u8]
 //! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
 //!                               | u8 0, or 1 and the route to that queue: sent }]
 //! sent: topic text | keys varint, each { bytes }
@@ -39,6 +39,7 @@ const HAS_ID: u8 = 4;
 const HAS_TOPIC: u8 = 8;
 const HAS_SENDER: u8 = 16;
 const HAS_CLIENT: u8 = 32;
+const HAS_REDRIVES: u8 = 64;
 
 /// Maximum rows in a dead-letter history. The oldest row is dropped first.
 const ROWS_MAX: usize = 64;
@@ -56,6 +57,8 @@ pub struct RecordMeta {
     /// The topic that the record was published to, if a reader needs the name.
     pub topic: Option<Arc<str>>,
     pub deaths: Option<Arc<Deaths>>,
+    /// See [`Deaths::redrives`]. The count outlives the history.
+    pub redrives: u8,
     /// Set while the record is delayed.
     pub later: Option<DelayedRoute>,
 }
@@ -151,9 +154,10 @@ impl RecordMeta {
         let flags = fields.u8();
         let later = (flags & IS_DELAYED != 0).then(|| DelayedRoute::read(&mut fields, flags));
         let topic = (flags & HAS_TOPIC != 0).then(|| fields.text());
-        let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields)));
+        let redrives = if flags & HAS_REDRIVES != 0 { fields.u8() } else { 0 };
+        let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields, redrives)));
         if fields.end().is_ok() {
-            RecordMeta { arrival_ms, expires_ms, priority, keys, topic, deaths, later }
+            RecordMeta { arrival_ms, expires_ms, priority, keys, topic, deaths, redrives, later }
         } else {
             RecordMeta::default()
         }
@@ -167,12 +171,16 @@ impl RecordMeta {
         }
         out.push(self.priority);
         put_keys(&mut out, &self.keys);
-        out.push(self.later.as_ref().map_or(0, DelayedRoute::flags) | self.topic.as_ref().map_or(0, |_| HAS_TOPIC));
+        let flags = self.topic.as_ref().map_or(0, |_| HAS_TOPIC) | if self.redrives > 0 { HAS_REDRIVES } else { 0 };
+        out.push(self.later.as_ref().map_or(0, DelayedRoute::flags) | flags);
         if let Some(later) = &self.later {
             later.put(&mut out);
         }
         if let Some(topic) = &self.topic {
             put_text(&mut out, topic);
+        }
+        if self.redrives > 0 {
+            out.push(self.redrives);
         }
         if let Some(deaths) = &self.deaths {
             put_deaths(&mut out, deaths);
@@ -194,7 +202,8 @@ impl RecordMeta {
         };
         rows.truncate(ROWS_MAX - 1);
         rows.insert(0, row);
-        RecordMeta { arrival_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
+        let deaths = Some(Arc::new(Deaths { sent, rows, redrives: self.redrives }));
+        RecordMeta { arrival_ms: Some(now_ms), expires_ms: None, deaths, ..self }
     }
 
     /// True if dead-lettering to `queue` would form a cycle: the record died there before, and no consumer has rejected
@@ -288,7 +297,7 @@ fn put_deaths(out: &mut Vec<u8>, deaths: &Deaths) {
     }
 }
 
-fn read_deaths(fields: &mut Fields<'_>) -> Deaths {
+fn read_deaths(fields: &mut Fields<'_>, redrives: u8) -> Deaths {
     let sent = read_sent(fields);
     let mut rows = Vec::new();
     for _ in 0..fields.count(5) {
@@ -298,7 +307,7 @@ fn read_deaths(fields: &mut Fields<'_>) -> Deaths {
         let sent = (fields.u8() != 0).then(|| read_sent(fields));
         rows.push(Death { queue, why: why.unwrap_or(SettleReason::Rejected), count, first_ms, sent });
     }
-    Deaths { sent, rows }
+    Deaths { sent, rows, redrives }
 }
 
 #[cfg(test)]
@@ -324,6 +333,7 @@ mod tests {
         let record_meta = RecordMeta {
             arrival_ms: Some(3),
             priority: 7,
+            redrives: 2,
             topic: Some("source".into()),
             keys: vec!["k".into(), "l".into()],
             ..RecordMeta::default()

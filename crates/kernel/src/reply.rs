@@ -41,6 +41,7 @@ pub enum Reply {
     Routed(Result<Routed, QueueError>),
     /// The sorted keys of a queue's received records. Empty unless [`queue::Handshake::lists`] is set.
     Received(Result<Vec<u64>, QueueError>),
+    Moved(Result<queue::Moved, QueueError>),
     /// One result per route, in order.
     Committed(Result<Vec<Routed>, QueueError>),
     /// `None`: nothing is ready.
@@ -87,6 +88,7 @@ impl Reply {
             | Command::Cancel { .. } => Reply::Done(Err(QueueError::NotOwner)),
             Command::Route(_) => Reply::Routed(Err(QueueError::NotOwner)),
             Command::Handshake(_) => Reply::Received(Err(QueueError::NotOwner)),
+            Command::Move(_) => Reply::Moved(Err(QueueError::NotOwner)),
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
@@ -210,6 +212,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
         Reply::Received(_) => Reply::Received(Err(QueueError::LogFailed)),
+        Reply::Moved(_) => Reply::Moved(Err(QueueError::LogFailed)),
         Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),

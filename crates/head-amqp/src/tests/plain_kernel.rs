@@ -485,7 +485,7 @@ impl PlainKernel {
         rows.insert(0, row);
         let keys = to.key.map_or_else(|| kept.sent.keys.clone(), |key| vec![Bytes::copy_from_slice(&key)]);
         kept.sent = DeadLetterRoute { topic: to.topic, keys };
-        kept.deaths = Some(Arc::new(Deaths { sent: kept.sent.clone(), rows }));
+        kept.deaths = Some(Arc::new(Deaths { sent: kept.sent.clone(), rows, redrives: 0 }));
         (kept.dies_ms, kept.failures, kept.redelivered) = (None, 0, false);
         let DeadLetterRoute { topic, keys } = kept.sent.clone();
         for name in self.destinations(&topic, &keys, None) {

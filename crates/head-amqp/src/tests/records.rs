@@ -81,7 +81,7 @@ proptest! {
         let origin = if is_own { crate::ORIGIN } else { Origin::VERBATIM };
         let sent = DeadLetterRoute { topic: "dlx".into(), keys: vec![Bytes::from_static(b"late")] };
         let row = Death { queue: "q".into(), why: SettleReason::Expired, count: 1, first_ms: 5000, sent: None };
-        let deaths = is_dead.then(|| Arc::new(Deaths { sent, rows: vec![row] }));
+        let deaths = is_dead.then(|| Arc::new(Deaths { sent, rows: vec![row], redrives: 0 }));
         let fresh = delivery(records.slice_ref(record.fields), timestamp_ms, origin);
         let delivery = Delivery { failures, deaths, ..fresh };
         let came = message(&delivery, &mut BytesMut::new()).unwrap();

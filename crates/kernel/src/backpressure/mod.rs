@@ -42,6 +42,7 @@ pub fn batch_bytes(command: &Command) -> Option<usize> {
         Command::Route(route) => Some(route.batch.bytes().len()),
         Command::Atomic(atomic) => Some(atomic.batch_bytes()),
         Command::PublishVia { input, .. } => Some(input.len()),
+        Command::Move(request) if request.to != crate::queue::MoveTo::Nowhere => Some(0),
         _ => None,
     }
 }
@@ -132,6 +133,7 @@ impl Refusal {
             Command::AlterTopic(_) => Reply::Altered(Err(error!(AlterError))),
             Command::Handshake(_) => Reply::Received(Err(error)),
             Command::Route(_) => Reply::Routed(Err(error)),
+            Command::Move(_) => Reply::Moved(Err(error)),
             Command::Atomic(_) => Reply::Committed(Err(error)),
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),
             Command::DeclareQueue(_) => Reply::Queue(Err(error)),

@@ -11,6 +11,7 @@ use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Entry};
 use crate::format::v1::object::{self, Object};
 use crate::holdings::Holdings;
+use crate::jobs::Jobs;
 use crate::outbox::Outbox;
 use crate::recalls::Recalls;
 use crate::segments::checkpoint::LoadedCheckpoints;
@@ -29,8 +30,14 @@ pub fn check_known<'a>(
     frames: impl Iterator<Item = (Lsn, &'a Bytes)>,
     heads: &[Box<dyn Coordinator>],
 ) -> Result<(), OpenError> {
-    let own: [&dyn Coordinator; _] =
-        [&Registry::new(1), &Recalls::default(), &Outbox::default(), &Writers::default(), &Holdings::default()];
+    let own: [&dyn Coordinator; _] = [
+        &Registry::new(1),
+        &Recalls::default(),
+        &Jobs::default(),
+        &Outbox::default(),
+        &Writers::default(),
+        &Holdings::default(),
+    ];
     let check_note = |which: u8, key: &[u8], value: Option<&[u8]>| {
         let feature = match heads.iter().map(|head| &**head).chain(own).find(|machine| machine.which() == which) {
             Some(machine) if machine.knows(key, value) => return Ok(()),

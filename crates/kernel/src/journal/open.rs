@@ -61,6 +61,7 @@ pub(crate) fn open(
     let own: [Box<dyn Coordinator>; _] = [
         Box::new(registry),
         Box::<Recalls>::default(),
+        Box::<crate::jobs::Jobs>::default(),
         Box::new(Outbox::new(wal.epoch)),
         Box::<Writers>::default(),
         Box::<Holdings>::default(),

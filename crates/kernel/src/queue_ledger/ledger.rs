@@ -279,6 +279,17 @@ impl Ledger {
         unsettled.map(|(_, lane)| lane.floor).min().unwrap_or(end)
     }
 
+    /// Every unsettled key is lower.
+    pub fn end(&self) -> u64 {
+        self.lanes.iter().map(|(_, lane)| lane.end).max().unwrap_or(0)
+    }
+
+    /// The lane in which this key is ready.
+    pub fn lane_of_ready(&self, key: u64) -> Option<u8> {
+        let is_ready = |lane: &Lane| key < lane.end && lane.ready_from(key) == Some(key);
+        self.lanes.iter().find(|(_, lane)| is_ready(lane)).map(|(priority, _)| *priority)
+    }
+
     /// True if no lane holds this key unsettled.
     pub fn is_done(&self, key: u64) -> bool {
         self.lanes.iter().all(|(_, lane)| {
@@ -503,9 +514,11 @@ impl Ledger {
     /// True if the overflow policy rejects a record of this size. A record that a consumer would take immediately is
     /// never rejected.
     pub fn refuses(&mut self, bytes: u64) -> bool {
-        if self.settings.overflow == Overflow::DropHead {
-            return false;
-        }
+        self.settings.overflow != Overflow::DropHead && self.is_full_for(bytes)
+    }
+
+    /// True if a record of this size would exceed a length limit, whatever the overflow policy is.
+    pub fn is_full_for(&mut self, bytes: u64) -> bool {
         let depth = self.depth();
         if !self.is_over(depth.ready + 1, depth.ready_bytes + bytes) {
             return false;
@@ -633,7 +646,7 @@ impl Ledger {
     }
 
     /// True unless delivering this key could grow a settled set that is at its memory limit.
-    fn can_deliver(&self, lane: u8, key: u64) -> bool {
+    pub(crate) fn can_deliver(&self, lane: u8, key: u64) -> bool {
         let Some(lane) = self.lane(lane) else { return false };
         let Some(busy) = &lane.busy else { return true };
         key < lane.frontier
@@ -955,6 +968,12 @@ impl Ledger {
             self.settle(0, key, bytes, SettleReason::Acked, out);
             self.shrink_if_idle();
         }
+    }
+
+    /// Settles a key that [`Ledger::lane_of_ready`] has found.
+    pub fn settle_ready(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) {
+        self.settle(lane, key, bytes, why, out);
+        self.shrink_if_idle();
     }
 
     /// Settles all ready records and returns their number.

@@ -131,6 +131,7 @@ impl Gate {
             Command::DeleteRoutedTopic { .. }
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
+            | Command::Move(_)
             | Command::Unbind(_)
             | Command::Consume(_)
             | Command::Handshake(_)

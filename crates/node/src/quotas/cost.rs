@@ -76,6 +76,7 @@ impl Cost {
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
+            | Command::Move(_)
             | Command::Unbind(_)
             | Command::Recall(_)
             | Command::Handshake(_)

@@ -437,6 +437,7 @@ fn with_history(copy: &Batch, topic: &Arc<str>, history: &RecordMeta) -> Option<
     let own_key = || vec![Bytes::copy_from_slice(record.key.unwrap_or_default())];
     let keys = if own.keys.is_empty() { own_key() } else { own.keys.clone() };
     let sent = DeadLetterRoute { topic: own.topic.clone().unwrap_or_else(|| topic.clone()), keys };
-    let deaths = Some(Arc::new(Deaths { sent, rows: history.deaths.as_ref()?.rows.clone() }));
-    RecordMeta { deaths, ..own }.attach_to(&batch_of_one(&bare, Origin::of_stored(copy.header())))
+    let deaths = Some(Arc::new(Deaths { sent, ..history.deaths.as_deref()?.clone() }));
+    RecordMeta { deaths, redrives: history.redrives, ..own }
+        .attach_to(&batch_of_one(&bare, Origin::of_stored(copy.header())))
 }

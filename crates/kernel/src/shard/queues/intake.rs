@@ -347,7 +347,7 @@ impl QueueOps<'_> {
     }
 
     /// Returns `None` if the destination rejects the records.
-    fn append_to_queue(&mut self, now: Now, id: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
+    pub(super) fn append_to_queue(&mut self, now: Now, id: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
         let QueueBatch { batch, origin, priority, .. } = incoming;
         let Some(live) = self.queue(id) else { return self.append_to_log(now, id, incoming) };
         let lane = priority.min(live.queue.settings.priority_max);

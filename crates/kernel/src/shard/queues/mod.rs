@@ -32,6 +32,7 @@ mod figures;
 mod intake;
 mod leased;
 mod logs;
+mod moves;
 mod owed;
 mod payloads;
 mod peek;
@@ -214,6 +215,10 @@ impl QueueOps<'_> {
         match command {
             Command::Route(route) => self.route(now, ctx, ticket, &route),
             Command::Atomic(atomic) => self.commit(now, ctx, ticket, &atomic),
+            Command::Move(request) => {
+                let moved = self.move_records(now, ctx, &request);
+                self.answer(ctx, ticket, moved, Reply::Moved);
+            }
             Command::Consume(consume) => {
                 let attached = self.consume(now, ctx, &consume);
                 self.answer(ctx, ticket, attached, Reply::Done);

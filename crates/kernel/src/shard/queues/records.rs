@@ -52,6 +52,11 @@ impl FoundRecord {
         span.found(RecordBytes::Here(fields), origin, Lsn(0), 0)
     }
 
+    /// The size that the ledger counts.
+    pub(super) fn value_bytes(&self) -> u32 {
+        self.meta.bytes
+    }
+
     pub(super) fn place(mut self) -> RecordPlace {
         // A slice would keep the whole read alive, while the consumer pays only for the record.
         if self.is_cached

@@ -27,6 +27,10 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Holdings 0",
     "logged note MqttSessions 8",
     "checkpointed note MqttSessions 8",
+    "logged note Jobs 0",
+    "checkpointed note Jobs 0",
+    "logged note Jobs 1",
+    "checkpointed note Jobs 1",
     "entry 26",
     "entry 27",
     "entry 28",
@@ -54,11 +58,11 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 9] = {
+pub const COORDINATORS: [CoordinatorNumber; 10] = {
     use CoordinatorNumber::{
-        Access, Holdings, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Writers,
+        Access, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Writers,
     };
-    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Writers, Holdings]
+    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Writers, Jobs, Holdings]
 };
 
 /// The first bytes of a coordinator's keys, or `None` if all its notes have one kind.
@@ -66,7 +70,7 @@ pub const COORDINATORS: [CoordinatorNumber; 9] = {
 pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
     match coordinator {
         CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 8, 9, 10, 16]),
-        CoordinatorNumber::Writers => Some(&[0, 1]),
+        CoordinatorNumber::Writers | CoordinatorNumber::Jobs => Some(&[0, 1]),
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
