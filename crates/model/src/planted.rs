@@ -181,6 +181,8 @@ pub enum Bug {
     TimeoutLostAtRestart,
     /// An abort commits the notes that its transaction has staged.
     StagedNotesOutliveAbort,
+    /// A stable fetch of offsets tells the old offset while a transaction has staged a new offset.
+    StagedOffsetIgnored,
     /// The retry of a successful commit hears that no transaction is open.
     RepeatedCommitRefused,
     /// A delayed end from an abandoned connection is not challenged.
@@ -259,7 +261,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 123] = [
+    pub const ALL: [Bug; 124] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -346,6 +348,7 @@ impl Bug {
         Bug::TimeoutLeavesNoMarker,
         Bug::TimeoutLostAtRestart,
         Bug::StagedNotesOutliveAbort,
+        Bug::StagedOffsetIgnored,
         Bug::RepeatedCommitRefused,
         Bug::StrayEndAccepted,
         Bug::StrayNotesAccepted,
@@ -437,6 +440,7 @@ impl Bug {
             Bug::OffsetsLeftOutOfCheckpoint
             | Bug::FencedCommitAccepted
             | Bug::StagedNotesOutliveAbort
+            | Bug::StagedOffsetIgnored
             | Bug::StrayNotesAccepted => Some("A29"),
             Bug::AssignmentGivenTwice | Bug::GenerationReused | Bug::ReplacedMemberHeard => Some("A30"),
             Bug::AssignedBeforeRevoked => Some("A30"),

@@ -16,6 +16,7 @@ use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::coordinator::{Decision, Note, PaidBy};
 use kernel::transaction::{Marker, STAGED_BYTES_MAX};
+use model::planted::{Bug, planted};
 use model::{ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,6 +161,9 @@ impl Staged {
     /// Replaces the fetched offsets that an open transaction may still change.
     pub fn withhold(&self, name: &GroupName, answer: &mut Answer) {
         let Answer::FetchedOffsets(fetched) = answer else { return };
+        if planted(Bug::StagedOffsetIgnored) {
+            return;
+        }
         for topic in &mut fetched.topics {
             for found in &mut topic.partitions {
                 if self.at(name, (TopicId(topic.topic_id), found.partition)).next().is_some() {

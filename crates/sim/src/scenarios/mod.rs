@@ -121,6 +121,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::TimeoutLeavesNoMarker
         | Bug::TimeoutLostAtRestart
         | Bug::StagedNotesOutliveAbort
+        | Bug::StagedOffsetIgnored
         | Bug::RepeatedCommitRefused
         | Bug::StrayEndAccepted
         | Bug::StrayNotesAccepted

@@ -69,6 +69,9 @@ const DEAD_BYTES_MIN: u64 = 64 * 1024;
 const SHARE: u64 = 3;
 /// Number of spills to wait after a merge ran out of space.
 const SPILLS_RESTED: u32 = 8;
+/// A read from a bucket may fail in transit, and one job reads a source many times. So a source in a bucket counts as
+/// damaged only after this many failed jobs in a row. On a disk, one failed job proves the damage.
+const BUCKET_FAILURES_MAX: u8 = 6;
 /// Read limit of one round. Ranges are limited too, because each takes over 100 bytes of memory.
 const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
 const ROUND_RANGES_MAX: usize = 16 * 1024;
@@ -98,8 +101,8 @@ pub(crate) struct Merge {
     share_bytes: i64,
     /// Segments excluded from merging after a read error.
     excluded: BTreeSet<u64>,
-    /// The source whose read ended the last abandoned job.
-    suspect: Option<u64>,
+    /// By live source: the jobs that its bad reads have ended since the last job that read the source to its end.
+    failures: BTreeMap<u64, u8>,
 }
 
 /// A running merge or compaction.
@@ -692,6 +695,7 @@ impl Journal {
         if let Some(Job { number, index: Some(index), sources, compacting, .. }) = self.merge.job.take() {
             let compacted = compacting.map(|compacting| (compacting.partition, compacting.row(number)));
             self.spill.reserve.copied(true);
+            self.merge.failures.retain(|source, _| !sources.contains(source));
             self.merge.ready = Some(Merged { index, sources, compacted });
         }
     }
@@ -700,9 +704,13 @@ impl Journal {
     /// jobs.
     fn merge_abort(&mut self, rotten: Option<u64>) {
         let Some(job) = self.merge.job.take() else { return };
-        // A read from a bucket may fail in transit, so only the second failure in a row excludes the source.
-        let is_repeated = std::mem::replace(&mut self.merge.suspect, rotten) == rotten;
-        let rotten = rotten.filter(|_| is_repeated || !(self.config.is_in_bucket || self.config.is_tiered));
+        let failures_max = if self.config.is_in_bucket || self.config.is_tiered { BUCKET_FAILURES_MAX } else { 1 };
+        self.merge.failures.retain(|number, _| self.segments.index(*number).is_some());
+        let rotten = rotten.filter(|number| {
+            let failures = self.merge.failures.entry(*number).or_default();
+            *failures = failures.saturating_add(1);
+            *failures >= failures_max
+        });
         if let (Some(compacting), Some(_)) = (&job.compacting, rotten) {
             self.compaction.exclude(compacting.partition);
         }

@@ -69,7 +69,9 @@ impl Run<'_> {
         while self.scene.now_us() < end_us {
             match caller.poll(&mut self.scene)? {
                 None => self.run_for(5_000)?,
-                Some((request, Answer::Retry | Answer::Lost)) => caller.call(&mut self.scene, request, 0),
+                Some((request, Answer::Retry | Answer::Lost | Answer::Pending)) => {
+                    caller.call(&mut self.scene, request, 0)
+                }
                 Some((_, answer)) => return Ok(answer),
             }
         }

@@ -284,7 +284,8 @@ fn interpret(scene: &mut Scene, request: &Request, response: wire::Answer, bumps
         6 | 16 => Answer::Lost,
         // A node may not know the topics yet.
         3 | 100 if scene.world.is_cluster() => Answer::Retry,
-        7 | 14 | 15 | 19 | 51 | 56 | 88 => Answer::Retry,
+        7 | 14 | 15 | 19 | 51 | 56 => Answer::Retry,
+        88 => Answer::Pending,
         47 | 90 => Answer::Fenced,
         48 => Answer::InvalidState,
         code => return Err(format!("a correct request got error {code}: {request:?}")),

@@ -92,7 +92,7 @@ fn interpret(request: &Request, reply: Reply) -> Result<Answer, String> {
         }
         (Reply::Published(Ok(published)), _) => Answer::Stored(vec![published.base_offset.0]),
         (Reply::Coordinated(Ok(_)), Request::Stage { .. }) => Answer::Done,
-        (Reply::Coordinated(Ok(answer)), _) if answer == PENDING => Answer::Retry,
+        (Reply::Coordinated(Ok(answer)), _) if answer == PENDING => Answer::Pending,
         (Reply::Coordinated(Ok(answer)), _) => Answer::Position(match answer.as_chunks().0 {
             [offset, by] => Some(Position { offset: u64::from_le_bytes(*offset), staged_by: u64::from_le_bytes(*by) }),
             _ => None,

@@ -99,6 +99,11 @@ pub struct Job {
 }
 
 impl Job {
+    /// The process asks for its group's position between the staging and the end, as a partition's next consumer would.
+    pub fn recalls_again(&self) -> bool {
+        self.consumes && self.salt % 4 == 1
+    }
+
     pub const PLAIN: Job = Job {
         salt: 0,
         bursts: 3,

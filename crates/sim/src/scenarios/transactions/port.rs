@@ -102,6 +102,8 @@ pub enum Answer {
     /// The base offsets of one or more batches, from the first batch on.
     Stored(Vec<u64>),
     Position(Option<Position>),
+    /// An open transaction has staged another position.
+    Pending,
     Page(Page),
     Start(u64),
     OutOfRange,
@@ -198,7 +200,8 @@ impl Caller {
         };
         scene.world.clock.note(72, [0; 3], format_args!("{answer:?} answers {request:?}"));
         scene.is_busy = true;
-        self.failures = if matches!(answer, Answer::Retry | Answer::Lost) { self.failures + 1 } else { 0 };
+        self.failures =
+            if matches!(answer, Answer::Retry | Answer::Lost | Answer::Pending) { self.failures + 1 } else { 0 };
         match (&*request, &answer) {
             (_, Answer::Lost) => self.port.hang_up(scene),
             (&Request::Read { partition, .. }, &Answer::Page(Page { marks: Some(marks), .. })) => {

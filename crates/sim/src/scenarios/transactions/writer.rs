@@ -28,6 +28,7 @@ enum Task {
     Publish(Partition),
     JoinGroup,
     Stage,
+    RecallAgain,
     End { commits: bool },
     Vanish,
 }
@@ -43,6 +44,9 @@ struct Work {
     recalled: Option<Position>,
     /// The first input offset that the transaction has not consumed.
     position: u64,
+    is_staged: bool,
+    /// The broker has told a position after the staging, so the transaction must have ended by then.
+    is_passed_over: bool,
 }
 
 pub struct Writer {
@@ -130,6 +134,9 @@ impl Writer {
         if job.consumes {
             tasks.extend([Task::JoinGroup, Task::Stage]);
         }
+        if job.recalls_again() {
+            tasks.push_back(Task::RecallAgain);
+        }
         tasks.retain(|task| !(self.bumps && matches!(task, Task::Join(_) | Task::JoinGroup)));
         tasks.push_back(match job.ending {
             Ending::Commit => Task::End { commits: true },
@@ -145,6 +152,8 @@ impl Writer {
             written: BTreeSet::new(),
             recalled: None,
             position: 0,
+            is_staged: false,
+            is_passed_over: false,
         }
     }
 
@@ -171,7 +180,7 @@ impl Writer {
             Task::Publish(_) => Some(Verb::Publish),
             Task::Stage => Some(Verb::Stage),
             Task::End { .. } => Some(Verb::End),
-            Task::Recall | Task::Consume | Task::Vanish => None,
+            Task::Recall | Task::RecallAgain | Task::Consume | Task::Vanish => None,
         };
         let mut pause_us = 0;
         if verb == Some(Verb::End) {
@@ -210,7 +219,10 @@ impl Writer {
         let (writer, transaction) = (self.identity?, work.transaction);
         Some(match task {
             Task::Begin | Task::Vanish => return None,
-            Task::Recall => Request::Recall { name },
+            Task::Recall | Task::RecallAgain => {
+                work.is_staged = task == Task::RecallAgain;
+                Request::Recall { name }
+            }
             Task::Consume => {
                 let (partition, bytes_max) = (name as u32 % scene.width, work.rng.pick(&[1, 2_000, 100_000]));
                 Request::Read { partition, from: work.position, bytes_max, wait_ms: 0 }
@@ -278,7 +290,12 @@ impl Writer {
                 scene.world.sightings.saw("commit left in doubt");
                 self.die(scene);
             }
-            (request, Answer::Retry | Answer::Lost) => self.caller.call(scene, request, 0),
+            (Request::Recall { .. }, Answer::Pending) if work.is_staged => {}
+            (Request::Recall { .. }, Answer::Position(_)) if work.is_staged => work.is_passed_over = true,
+            (Request::End { commits: true, .. }, Answer::Done | Answer::Granted(_)) if work.is_passed_over => {
+                return Err(format!("a consumer got the old position while transaction {transaction} held a new one"));
+            }
+            (request, Answer::Retry | Answer::Lost | Answer::Pending) => self.caller.call(scene, request, 0),
             (Request::Begin { seen, .. }, Answer::Granted(identity)) => {
                 scene.world.sightings.saw_if(seen.is_some(), "writer resumed");
                 self.grant(scene, identity);
