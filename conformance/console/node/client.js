@@ -143,6 +143,10 @@ async function journeys(browser) {
   await see('#equal', 'polylog rule add reader --allow read --topic=invoices');
   await press('Add rule');
   await see('tr', /reader.*invoices/s);
+  await page.getByLabel('User', { exact: true }).fill('reader');
+  await page.getByLabel('Name', { exact: true }).fill('invoices');
+  await page.keyboard.press('Enter');
+  await see('.answer', /Allowed.*allow read: topic "invoices"/s);
 
   // The language and the theme stay chosen.
   await page.getByRole('button', { name: 'Use the dark theme' }).click();

@@ -6,7 +6,7 @@
 //! Must not know: how results are presented.
 
 use crate::drops::Drops;
-use crate::queue::{BindTo, Queue, RoutedTopic};
+use crate::queue::{BindTo, Queue, Route, RoutedTopic};
 use crate::queue_ledger::{ConsumerId, Depth};
 use crate::routing::BindingPosition;
 use crate::traffic::Window;
@@ -35,12 +35,19 @@ pub enum Survey {
     Bindings { topic: Arc<str>, behind: Option<BindingPosition> },
     /// The bindings to a queue or a topic.
     BindingsTo { destination: BindTo },
+    /// The queues and logs that a publish would reach after any delay. Nothing is stored. The answer's index has the
+    /// figure [`Survey::LOG`] for a log.
+    Destinations(Box<Route>),
     /// The bindings that a coordinator converts, oldest first. No other survey shows these bindings.
     Conversions { converter: u8 },
     /// The namespace's use of its quotas. Needs the right to describe the namespace.
     Usage,
     /// The latest window of traffic in all namespaces. Any shard answers for itself, and only to the broker.
     Traffic,
+}
+
+impl Survey {
+    pub const LOG: u64 = 1;
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -5,7 +5,8 @@ use super::call::*;
 use super::table::{Endpoint, Text, endpoints};
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
-use ops::admin::bindings::{Binding, Ends, NewBinding};
+use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
+use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::exchanges::{Exchange, NewExchange};
@@ -150,6 +151,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Binds a queue or an exchange to this exchange.
     bind: POST "/v1/exchanges/{name}/bindings", Manage, [NAMESPACE] (binding: NewBinding) -> Binding =
         call.admin()?.bind(call.namespace(), call.name(), &binding).await;
+    /// Lists the queues and topics that a message would reach, and publishes nothing.
+    test_routing: POST "/v1/exchanges/{name}/test", Manage, [NAMESPACE] (test: RoutingTest) -> Destinations =
+        call.admin()?.test_routing(call.namespace(), call.name(), test).await;
     /// Removes a binding.
     unbind: DELETE "/v1/exchanges/{name}/bindings/{id}", Manage, [NAMESPACE] = {
         let ends = Ends { source: Some(call.name()), destination: None };
@@ -240,6 +244,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Adds a rule to a namespace.
     add_rule: POST "/v1/rules", Administer, [NAMESPACE] (rule: NewRule) -> Saved =
         call.admin()?.add_rule(call.namespace(), &rule).await;
+    /// Says whether a user may perform an action, and names the rule or the permission that decides.
+    check_access: POST "/v1/rules/check", Administer, [NAMESPACE] (question: AccessQuestion) -> AccessAnswer =
+        call.admin()?.check_access(call.namespace(), &question);
     /// Removes exactly this rule from a namespace.
     remove_rule: POST "/v1/rules/remove", Administer, [NAMESPACE] (rule: NewRule) =
         call.admin()?.remove_rule(call.namespace(), &rule).await;

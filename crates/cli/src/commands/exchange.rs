@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog exchange`: creates, lists, describes and deletes exchanges through `/v1`.
+//! `polylog exchange`: creates, lists, describes, tests and deletes exchanges through `/v1`.
 //!
 //! The default exchange has the empty name. Tables call that exchange `amq.default`, and arguments take both names.
 
 use super::binding;
 use super::flags::{InVhost, InVhosts, Names, object, read_field};
 use crate::outcome::CommandError;
-use crate::remote::api::{Shown, cell, with_printed_names};
-use crate::terminal::output::{Column, Output, facts};
+use crate::remote::api::{Shown, cell, parse, with_printed_names};
+use crate::terminal::output::{Column, Output, facts, plain};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use contract::users::DEFAULT_EXCHANGE;
+use ops::admin::bindings::Destinations;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 
@@ -30,6 +31,8 @@ pub enum ExchangeCommand {
     List(InVhosts),
     /// Show options, traffic and bindings
     Describe(Describe),
+    /// Show the queues and topics that a message would reach; nothing is published
+    Test(Test),
     /// Delete exchanges with their bindings
     Delete(Delete),
 }
@@ -67,6 +70,20 @@ pub struct Describe {
 }
 
 #[derive(Args, Debug)]
+pub struct Test {
+    /// The exchange
+    name: String,
+    /// The message's routing key
+    #[arg(long, value_name = "KEY", default_value = "")]
+    routing_key: String,
+    /// A header of the message; repeatable
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = read_field)]
+    headers: Vec<(String, Value)>,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
 pub struct Delete {
     #[command(flatten)]
     names: Names,
@@ -89,8 +106,26 @@ impl ExchangeCommand {
                 place.api.print(&json!({ "exchanges": rows }), &with_default_named(&rows, "name"), COLUMNS)
             }
             ExchangeCommand::Describe(describe) => describe.run(),
+            ExchangeCommand::Test(test) => test.run(),
             ExchangeCommand::Delete(delete) => delete.run(),
         }
+    }
+}
+
+impl Test {
+    fn run(&self) -> Result<(), CommandError> {
+        let Test { name, routing_key, headers, place } = self;
+        refuse_default(name)?;
+        let body = json!({ "key": routing_key, "headers": object(headers) });
+        let path = place.path("exchange", name, "/test");
+        let answer = place.api.call(&format!("exchange {name:?}"), "POST", &path, Some(&body))?;
+        let Destinations { queues, topics } = parse(answer.clone())?;
+        let named = queues.iter().map(|name| ("queue", name)).chain(topics.iter().map(|name| ("topic", name)));
+        let mut lines: Vec<String> = named.map(|(kind, name)| format!("{kind} {}", plain(name))).collect();
+        if lines.is_empty() {
+            lines.push("no queue and no topic would take the message".to_owned());
+        }
+        place.api.report(&answer, lines.into_iter())
     }
 }
 

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog rule` manages the rules that allow and deny actions.
 //!
-//! JSON: `list` prints `{"rules": [...]}` with the rows of `/v1/rules`; the other commands print `{"done": [action]}`.
+//! JSON: `list` prints `{"rules": [...]}` with the rows of `/v1/rules`, and `check` prints the answer of
+//! `/v1/rules/check`. The other commands print `{"done": [action]}`.
 
 use super::mosquitto_acl;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, in_vhost};
-use crate::terminal::output::Column;
+use crate::remote::api::{Api, in_vhost, parse};
+use crate::terminal::output::{Column, plain};
 use clap::{ArgGroup, Args, Subcommand};
 use contract::users::ANONYMOUS;
+use ops::admin::access_checks::AccessAnswer;
 use ops::admin::rules::Rule;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
@@ -24,6 +26,9 @@ pub enum RuleCommand {
     Remove(Change),
     /// List rules, and permissions in the words of rules
     List(List),
+    /// Say whether a user may do something, and which rule decides; exits with 1 for no
+    #[command(override_usage = "polylog rule check [OPTIONS] <--topic|...> <USER> <ACTION>")]
+    Check(Check),
     /// Add the rules of a Mosquitto ACL file
     ImportMosquitto(ImportMosquitto),
 }
@@ -72,6 +77,44 @@ pub struct Change {
 }
 
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("resource").required(true)))]
+pub struct Check {
+    /// A user
+    user: String,
+    /// describe, read, write, create, delete, alter, describe_settings, alter_settings
+    action: String,
+    /// A topic, exchange or queue
+    #[arg(long, value_name = "NAME", group = "resource")]
+    topic: Option<String>,
+    /// An MQTT topic
+    #[arg(long, value_name = "TOPIC", group = "resource", conflicts_with = "key")]
+    mqtt: Option<String>,
+    /// A consumer group
+    #[arg(long, value_name = "NAME", group = "resource")]
+    group: Option<String>,
+    /// A transactional id
+    #[arg(long, value_name = "NAME", group = "resource")]
+    transaction: Option<String>,
+    /// The vhost itself, which Kafka's tools call the cluster
+    #[arg(long, group = "resource")]
+    namespace: bool,
+    /// Only this routing key of the topic
+    #[arg(long)]
+    key: Option<String>,
+    /// The client's IP address
+    #[arg(long, value_name = "ADDRESS")]
+    source: Option<String>,
+    /// The client's id
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// The vhost
+    #[arg(long, value_name = "NAME", default_value = "/")]
+    vhost: String,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Args, Debug)]
 pub struct List {
     /// Only this user
     user: Option<String>,
@@ -99,6 +142,7 @@ impl RuleCommand {
             RuleCommand::Add(change) => change.send("rules", "added"),
             RuleCommand::Remove(change) => change.send("rules/remove", "removed"),
             RuleCommand::List(list) => list.print(),
+            RuleCommand::Check(check) => check.run(),
             RuleCommand::ImportMosquitto(import) => import.run(),
         }
     }
@@ -139,6 +183,23 @@ impl Change {
             "keys": self.keys,
             "source": self.source,
         })
+    }
+}
+
+impl Check {
+    fn run(&self) -> Result<(), CommandError> {
+        let Check { user, action, topic, mqtt, group, transaction, key, source, client_id, .. } = self;
+        let named = [("topic", topic), ("mqtt", mqtt), ("group", group), ("transaction", transaction)];
+        let (resource, name) = named.into_iter().find(|(_, name)| name.is_some()).unwrap_or(("namespace", &None));
+        let body = json!({
+            "user": user, "action": action, "resource": resource, "name": name,
+            "key": key, "address": source, "client_id": client_id,
+        });
+        let path = format!("rules/check?{}", in_vhost(Some(&self.vhost)));
+        let document = self.api.call(&format!("user {user:?}"), "POST", &path, Some(&body))?;
+        let answer: AccessAnswer = parse(document.clone())?;
+        self.api.report(&document, [plain(&answer.sentence()).to_string()].into_iter())?;
+        if answer.allowed { Ok(()) } else { Err(CommandError::failed("")) }
     }
 }
 

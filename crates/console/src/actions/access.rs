@@ -14,8 +14,8 @@ const TAGS: Field = Field::new("tags", ("Tags", "标签"), Control::Lines).examp
 ));
 const KEY_NAME: Field = Field::text("key", ("Name of the secret", "密钥名称")).required();
 const EFFECTS: [&str; 3] = ["allow", "deny", "deny_by_default"];
-const RESOURCES: [&str; 5] = ["topic", "group", "mqtt", "transaction", "namespace"];
-const RULE_ACTIONS: [&str; 9] =
+pub const RESOURCES: [&str; 5] = ["topic", "group", "mqtt", "transaction", "namespace"];
+pub const RULE_ACTIONS: [&str; 9] =
     ["read", "write", "all", "describe", "create", "delete", "alter", "describe_settings", "alter_settings"];
 const TARGETS: [&str; 6] = ["all", "queues", "exchanges", "classic_queues", "quorum_queues", "streams"];
 
@@ -144,6 +144,57 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "set-key-permission",
+        title: ("Restrict keys", "限制路由键"),
+        effect: (
+            "On this exchange, the user may then use only the routing keys that match these regular expressions.",
+            "此后该用户在这个交换机上只能使用与正则表达式匹配的路由键。",
+        ),
+        fields: &[
+            USER,
+            Field::text("exchange", ("Exchange", "交换机")).required().example("amq.topic"),
+            Field::text("write", ("May write", "可写")).example("^eu\\."),
+            Field::text("read", ("May read", "可读")).example("^eu\\."),
+        ],
+        operation: "set_key_permission",
+        names: &["user"],
+        body: |it| Ok(json!({ "exchange": it.get("exchange"), "write": it.get("write"), "read": it.get("read") })),
+        then: "access?tab=permissions",
+        ..ACTION
+    },
+    Action {
+        id: "clear-key-permissions",
+        title: ("Lift", "解除"),
+        effect: (
+            "The user may again use every routing key, on all exchanges of this namespace.",
+            "该用户将恢复使用当前命名空间所有交换机的全部路由键。",
+        ),
+        operation: "clear_key_permissions",
+        names: &["user"],
+        then: "access?tab=permissions",
+        ..ACTION
+    },
+    Action {
+        id: "import-definitions",
+        title: ("Import definitions", "导入定义"),
+        effect: (
+            "Creates the users, namespaces, policies, exchanges, queues and bindings of a document. Others stay.",
+            "创建文档中的用户、命名空间、策略、交换机、队列和绑定，其他对象保持不变。",
+        ),
+        fields: &[Field::new("document", ("Document", "文档"), Control::Lines)
+            .required()
+            .hint(("The JSON of an export, from Polylog or from RabbitMQ.", "由 Polylog 或 RabbitMQ 导出的 JSON。"))],
+        operation: "import_definitions",
+        names: &[],
+        body: |it| {
+            let fault = |_| it.fault("document", ("This text is not JSON.", "这段文本不是 JSON。"));
+            serde_json::from_str(it.get("document")).map_err(fault)
+        },
+        command: |it| it.line("definitions import definitions.json"),
+        then: "access?tab=definitions",
+        ..GLOBAL
+    },
+    Action {
         id: "add-rule",
         title: ("Add rule", "添加规则"),
         effect: ("The rule applies to every protocol. A denial always wins.", "规则对所有协议生效，拒绝规则总是优先。"),
@@ -223,13 +274,15 @@ pub static ACTIONS: &[Action] = &[
             Field::new("settings", ("Settings", "配置"), Control::Lines).required().example("max-length=1000"),
         ],
         operation: "set_policy",
+        parameters: &["operator"],
         body: |it| {
             let (pattern, target, priority) = (it.get("pattern"), it.get("target"), it.number("priority")?);
             let definition = it.pairs("settings", typed)?;
             Ok(json!({ "pattern": pattern, "apply_to": target, "priority": priority, "definition": definition }))
         },
         command: |it| {
-            it.line("policy set {name} {pattern} {settings} --apply-to={target} --priority={priority} --vhost={ns}")
+            let set = "policy set {name} {pattern} {settings} --apply-to={target} --priority={priority} --vhost={ns}";
+            policy_line(it, set)
         },
         then: "access?tab=policies",
         ..ACTION
@@ -240,7 +293,8 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The matching objects lose the policy's settings.", "匹配的对象将不再使用该策略的配置。"),
         risk: Risk::Disrupts,
         operation: "delete_policy",
-        command: |it| it.line("policy clear {name} --vhost={ns}"),
+        parameters: &["operator"],
+        command: |it| policy_line(it, "policy clear {name} --vhost={ns}"),
         then: "access?tab=policies",
         ..ACTION
     },
@@ -283,6 +337,10 @@ pub static ACTIONS: &[Action] = &[
         ..GLOBAL
     },
 ];
+
+fn policy_line(input: &Input, template: &str) -> Option<String> {
+    Some(input.line(template)? + if input.get("operator") == "true" { " --operator" } else { "" })
+}
 
 fn rule(input: &Input, name: Option<&str>, prefix: Option<&str>) -> Value {
     let mut rule = json!({ "name": name, "prefix": prefix });

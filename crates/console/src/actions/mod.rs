@@ -8,7 +8,8 @@ mod access;
 mod data;
 mod input;
 
-pub use input::quoted;
+pub use access::{RESOURCES, RULE_ACTIONS};
+pub use input::{quoted, typed};
 
 use crate::Outcome;
 use crate::parts::frame::{self, Screen};

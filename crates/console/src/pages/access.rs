@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Users, rules, permissions, namespaces and policies. A viewer sees the tabs that the viewer's tags admit.
+//! Users, rules, permissions, namespaces, policies and definitions. A viewer sees the tabs that its tags admit.
 
+use super::access_check;
 use crate::actions::{button, primary};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -12,7 +13,7 @@ use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::limits::Limits;
 use ops::admin::namespaces::Namespace;
-use ops::admin::permissions::Permission;
+use ops::admin::permissions::{KeyPermission, Permission};
 use ops::admin::policies::Policy;
 use ops::admin::rules::Rule;
 use ops::admin::users::User;
@@ -62,10 +63,21 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let nothing =
         parts::nothing(view, lu::LuShieldCheck, ("Nothing here yet", "这里还是空的"), sentence, create.clone());
     let content = match tab {
-        "rules" => view.ask(tab).page().await.map(|list| rules(view, &list.rows).listing(&list, nothing)),
-        "permissions" => view.ask(tab).page().await.map(|list| permissions(view, &list.rows).listing(&list, nothing)),
+        "rules" => {
+            let check = access_check::show(view).await;
+            view.ask(tab).page().await.map(|list| html! { (check) (rules(view, &list.rows).listing(&list, nothing)) })
+        }
+        "permissions" => {
+            let keys = parts::or_failure(view, key_permissions(view).await);
+            let list = view.ask(tab).page().await;
+            list.map(|list| html! { (permissions(view, &list.rows).listing(&list, nothing)) (keys) })
+        }
         "namespaces" => view.ask(tab).page().await.map(|list| namespaces(view, &list.rows).listing(&list, nothing)),
-        "policies" => view.ask(tab).page().await.map(|list| policies(view, &list.rows).listing(&list, nothing)),
+        "policies" => {
+            let limits = parts::or_failure(view, operator_policies(view).await);
+            let list = view.ask(tab).page().await;
+            list.map(|list| html! { (policies(view, &list.rows, "false").listing(&list, nothing)) (limits) })
+        }
         _ => view.ask("users").page().await.map(|list| users(view, &list.rows).listing(&list, nothing)),
     };
     let body = html! { (tabs) (parts::or_failure(view, content)) };
@@ -101,6 +113,7 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
     };
     let buttons = html! {
         (button(view, "delete-user", &[this]))
+        a.button href=(view.link("access", &[("tab", "rules"), ("user", name)])) { (view.t(("Check access", "检查权限"))) }
         (button(view, "set-tags", &[this, ("tags", &user.tags.join("\n"))]))
         (button(view, "set-password", &[this])) (primary(view, "add-rule", &[("user", name)]))
     };
@@ -178,12 +191,32 @@ fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace>
         .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
 }
 
-fn policies<'a>(view: &'a View, rows: &'a [Policy]) -> Table<'a, Policy> {
+async fn key_permissions(view: &View<'_>) -> Result<Markup> {
+    let rows: Vec<KeyPermission> = view.ask("key_permissions").with("limit", 1_000).rows().await?;
+    let table = Table::new(view, &rows)
+        .text(USER, |it| text::name(&it.user))
+        .text(("Exchange", "交换机"), |it| text::name(&it.exchange))
+        .text(("May write", "可写"), |it| text::code(&it.write))
+        .text(("May read", "可读"), |it| text::code(&it.read))
+        .actions(|it| button(view, "clear-key-permissions", &[("user", &it.user)]));
+    let nothing = ("No user is restricted to some routing keys.", "没有用户被限制路由键。");
+    Ok(table.card_with(("Key permissions", "路由键权限"), button(view, "set-key-permission", &[]), nothing))
+}
+
+async fn operator_policies(view: &View<'_>) -> Result<Markup> {
+    let rows: Vec<Policy> = view.ask("policies").with("operator", true).with("limit", 1_000).rows().await?;
+    let set = html! { @if view.backend.allows("save_user") { (button(view, "set-policy", &[("operator", "true")])) } };
+    let nothing =
+        ("An operator policy sets limits that no other policy can lift.", "运维策略设定的限额不会被其他策略放宽。");
+    Ok(policies(view, &rows, "true").card_with(("Operator policies", "运维策略"), set, nothing))
+}
+
+fn policies<'a>(view: &'a View, rows: &'a [Policy], operator: &str) -> Table<'a, Policy> {
     Table::new(view, rows)
         .text(NAME, |it| text::name(&it.name))
         .text(("Pattern of names", "名称模式"), |it| text::code(&it.pattern))
         .text(("Applies to", "适用对象"), |it| text::name(&it.apply_to))
         .text(("Settings", "配置"), |it| parts::arguments(&it.definition))
         .number(("Priority", "优先级"), |it| it.priority)
-        .actions(|it| button(view, "delete-policy", &[("name", &it.name)]))
+        .actions(|it| button(view, "delete-policy", &[("name", &it.name), ("operator", operator)]))
 }

@@ -2,6 +2,7 @@
 //! The pages, one file for each noun. This file maps a path to its page.
 
 mod access;
+mod access_check;
 mod clients;
 mod groups;
 pub mod login;

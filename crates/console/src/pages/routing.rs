@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The list of exchanges, one exchange with its bindings, and bindings as the boxes of a diagram.
 
-use crate::actions::{button, primary};
+use crate::actions::{button, primary, typed};
 use crate::parts::chart::{self, tile};
 use crate::parts::frame::Screen;
+use crate::parts::question::{self, Entry};
 use crate::parts::table::Table;
-use crate::parts::{self, text};
+use crate::parts::{self, Tone, text};
 use crate::view::View;
 use icondata_lu as lu;
 use maud::{Markup, html};
-use ops::admin::bindings::{Binding, DestinationKind};
+use ops::admin::bindings::{Binding, DestinationKind, Destinations};
 use ops::admin::exchanges::Exchange;
-use ops::admin::{ErrorKind, Result};
+use ops::admin::{AdminError, ErrorKind, Fields, Result};
+use serde_json::json;
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
     let list = view.ask("exchanges").page::<Exchange>().await?;
@@ -55,7 +57,12 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
             html! { @if !name.is_empty() { (button(view, "unbind", &fields)) } }
         })
         .card(("Bindings", "绑定"), ("This exchange has no binding.", "该交换机没有绑定。"));
-    let body = html! { (tiles) (flow) (table) @if let Some(after) = &bindings.next_after {
+    let test = if name.is_empty() || exchange.internal {
+        html! {}
+    } else {
+        routing_test(view).await
+    };
+    let body = html! { (tiles) (flow) (test) (table) @if let Some(after) = &bindings.next_after {
         div { a.button href=(view.here(&[("after", after)])) { (view.t(("Next page", "下一页"))) } }
     } };
     let state = html! {
@@ -67,6 +74,38 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         @if !name.is_empty() { (primary(view, "bind", &this)) }
     };
     Ok(Screen::new("routing", title(view, name), body).state(state).buttons(buttons))
+}
+
+async fn routing_test(view: &View<'_>) -> Markup {
+    let entries = [
+        Entry::text("key", ("Routing key", "路由键"), "order.paid"),
+        Entry::text("headers", ("Headers", "消息头"), "region=eu, rush=true"),
+    ];
+    let answer = match view.query.find("key") {
+        None => None,
+        Some(key) => Some(reached(view, key).await),
+    };
+    let title = ("Where would a message go?", "消息会被路由到哪里？");
+    question::card(view, title, &entries, ("Test without publishing", "测试（不发送）"), answer)
+}
+
+async fn reached(view: &View<'_>, key: &str) -> Result<Markup> {
+    let headers = view.query.get("headers").split(',').filter(|pair| !pair.trim().is_empty());
+    let headers =
+        headers.map(|pair| pair.split_once('=').map(|(name, value)| (name.trim().into(), typed(value.trim()))));
+    let why = || AdminError::invalid("write each header as NAME=VALUE");
+    let headers: Fields = headers.collect::<Option<_>>().ok_or_else(why)?;
+    let ask = view.ask("test_routing").name(view.name()).body(json!({ "key": key, "headers": headers }));
+    let Destinations { queues, topics } = ask.get().await?;
+    let (queue, topic) = (view.t(("Queue", "队列")), view.t(("Topic", "主题")));
+    Ok(html! {
+        @for name in &queues { (parts::node(lu::LuInbox, parts::object(view, "queue", name), queue)) }
+        @for name in &topics { (parts::node(lu::LuLayers, parts::object(view, "destination", name), topic)) }
+        @if queues.is_empty() && topics.is_empty() {
+            (parts::state(Tone::Warn, view.t(("Unroutable", "无法路由"))))
+            span { (view.t(("No queue or topic would take the message.", "没有队列或主题会接收这条消息。"))) }
+        }
+    })
 }
 
 /// The exchanges that feed an object. `end` is `to_queue` or `to_exchange`.

@@ -48,9 +48,14 @@ impl<'a, T> Table<'a, T> {
 
     /// A card with a title. The sentence `nothing` replaces an empty table.
     pub fn card(self, title: Words, nothing: Words) -> Markup {
+        self.card_with(title, html! {}, nothing)
+    }
+
+    /// Like [`Table::card`], with buttons beside the title.
+    pub fn card_with(self, title: Words, buttons: Markup, nothing: Words) -> Markup {
         let view = self.view;
         let body = html! { @if self.rows.is_empty() { p.nothing { (view.t(nothing)) } } @else { (self) } };
-        super::card(view.t(title), html! {}, body)
+        super::card(view.t(title), buttons, body)
     }
 
     /// The card of a page's main list. `nothing` appears when no object exists.

@@ -55,7 +55,7 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// Creates a user who has exactly these rules, for tests of heads.
+    /// Creates a user who has exactly these rules.
     pub fn with_rules(name: &str, rules: impl IntoIterator<Item = Rule>) -> Principal {
         let own = rules.into_iter().fold(rule_set::RuleSet::default(), |set, rule| set.with(Arc::new(rule)));
         Principal::User(Arc::new(User { name: name.into(), rules: vec![Arc::new(own)], ..User::default() }))

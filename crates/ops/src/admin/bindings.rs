@@ -5,7 +5,7 @@
 //!
 //! Owns: the operations on bindings, and a binding's id. Must not know: the meaning of a binding's arguments.
 
-use super::dialect::QueueChange;
+use super::dialect::{Envelope, QueueChange};
 use super::error::optional;
 use super::exchanges::declare_built_ins;
 use super::listing::{Key, Row, Selector};
@@ -19,6 +19,7 @@ use model::base64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 
 /// The kind of object that a binding leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -62,6 +63,25 @@ pub struct NewBinding {
     pub key: Option<String>,
     /// The arguments, such as the headers that messages must match.
     pub arguments: Option<Fields>,
+}
+
+/// The parts of a message that decide its way.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RoutingTest {
+    /// The routing key. The default is empty.
+    pub key: Option<String>,
+    /// The headers, for an exchange that routes by headers.
+    pub headers: Option<Fields>,
+}
+
+/// The visible destinations of a message, among its first 2,048 destinations.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Destinations {
+    /// The queues.
+    pub queues: Vec<String>,
+    /// The topics and streams.
+    pub topics: Vec<String>,
 }
 
 impl Row for Binding {
@@ -154,6 +174,21 @@ impl Admin {
         };
         self.apply(namespace, QueueChange::Bind(&binding)).await?;
         Ok(row(&scope, &binding))
+    }
+
+    /// Routes a message as a publish would, through further and alternate exchanges, but stores nothing.
+    pub async fn test_routing(&self, namespace: &str, exchange: &str, test: RoutingTest) -> Result<Destinations> {
+        let scope = self.enter_routing(namespace).await?;
+        let properties = test.headers.map(|headers| ("headers".to_owned(), headers.into())).into_iter().collect();
+        let (exchange, key) = (exchange.to_owned(), test.key.unwrap_or_default());
+        let route =
+            scope.dialect().encode_message(&scope, Envelope { exchange, key, properties, body: Bytes::new() })?;
+        let index = scope.survey(Survey::Destinations(Box::new(route))).await?.index;
+        let names = |is_log: bool| {
+            let of_kind = index.iter().filter(|(_, figure)| (*figure == Survey::LOG) == is_log);
+            BTreeSet::from_iter(of_kind.map(|(name, _)| name.to_owned())).into_iter().collect()
+        };
+        Ok(Destinations { queues: names(false), topics: names(true) })
     }
 
     /// Removes a binding by its id, because JSON cannot reproduce the exact types of the stored arguments.

@@ -14,6 +14,7 @@
 //! - A list selects its page from names alone (`listing.rs`) and builds rows for that page only.
 //! - A change returns after the change is durable. Settling taken messages is the one exception.
 
+pub mod access_checks;
 pub mod bindings;
 pub mod cluster;
 pub mod connections;

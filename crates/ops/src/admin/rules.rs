@@ -108,9 +108,13 @@ impl Admin {
     ) -> Result<Vec<Changed>> {
         self.require(Right::Administer)?;
         let namespace = Scope::system(&self.host, namespace)?.ctx.namespace;
+        super::registry::change_as(self, Vec::new(), vec![change(&self.parse_rule(rule)?, namespace)]).await
+    }
+
+    /// Translates a rule from the words of any protocol.
+    pub(super) fn parse_rule(&self, rule: &NewRule) -> Result<auth::Rule> {
         let stored = self.key_dialects().iter().find_map(|dialect| dialect.read_rule(rule)).transpose()?;
-        let change = change(&stored.as_ref().unwrap_or(rule).parse().map_err(AdminError::invalid)?, namespace);
-        super::registry::change_as(self, Vec::new(), vec![change]).await
+        stored.as_ref().unwrap_or(rule).parse().map_err(AdminError::invalid)
     }
 }
 

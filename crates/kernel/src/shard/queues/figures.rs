@@ -14,6 +14,7 @@ use crate::queue::{BindTo, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::queue_ledger::Ledger;
 use crate::reply::Reply;
 use crate::routing::{Binding, BindingPosition, Destination};
+use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
 use crate::survey::{
@@ -159,7 +160,7 @@ impl QueueOps<'_> {
         self.journal.report_after(after, (ctx, ticket), Reply::Surveyed(surveyed), || Command::Survey(survey.clone()));
     }
 
-    pub(super) fn surveyed(&self, now: Now, ctx: &Ctx, survey: &Survey) -> Result<Surveyed, QueueError> {
+    pub(super) fn surveyed(&mut self, now: Now, ctx: &Ctx, survey: &Survey) -> Result<Surveyed, QueueError> {
         match survey {
             Survey::Queue { name } => {
                 let queue = Resource::Queue { namespace: ctx.namespace, name };
@@ -188,6 +189,7 @@ impl QueueOps<'_> {
             }),
             Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
+            Survey::Destinations(route) => self.would_reach(ctx, route),
             Survey::Conversions { converter } => {
                 let all = self.journal.state().routes.router().conversions_in(ctx.namespace);
                 let own = all.filter(|binding| binding.arguments.converter == Some(*converter));
@@ -211,6 +213,24 @@ impl QueueOps<'_> {
                 Ok(Surveyed { usage: may_see(ctx, Resource::Namespace).then(|| usage.into()), ..Surveyed::default() })
             }
         }
+    }
+
+    fn would_reach(&mut self, ctx: &Ctx, route: &Route) -> Result<Surveyed, QueueError> {
+        let (namespace, Route { topic, keys, attributes, .. }) = (ctx.namespace, route);
+        if !topic.is_empty() && !may_see(ctx, Resource::Route { namespace, name: topic }) {
+            return Err(QueueError::NoTopic);
+        }
+        let ids = self.destinations_of(namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref())?;
+        let name_of = |id: &PartitionId| match self.queue(*id) {
+            Some(live) => Some((&*live.queue.name, 0)),
+            None => Some((&*self.journal.state().topics.of_log(*id)?.name, Survey::LOG)),
+        };
+        let named = ids.iter().take(SCANNED_MAX).filter_map(name_of);
+        let mut surveyed = Surveyed::default();
+        for (name, figure) in named.filter(|(name, _)| may_see(ctx, Resource::Queue { namespace, name })) {
+            surveyed.index.push(name, figure);
+        }
+        Ok(surveyed)
     }
 
     /// Returns every id from `from` on that may belong to a queue.
