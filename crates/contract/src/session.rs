@@ -79,6 +79,11 @@ pub trait Session: Send + 'static {
         ClientView::default()
     }
 
+    /// True once a newer connection with the same [`Session::client_id`] has pushed this connection out.
+    fn is_displaced(&self) -> bool {
+        false
+    }
+
     /// The name that the client gave itself, which selects its quotas. Must be cheap: the driver asks after every step.
     fn client_id(&self) -> &str {
         ""

@@ -6,6 +6,8 @@
 use bytes::Bytes;
 use core::net::SocketAddr;
 use kernel::queue_ledger::ConsumerId;
+use model::batch::Header;
+use model::compression::Compression;
 use model::{HolderId, NamespaceId};
 use std::sync::Arc;
 
@@ -40,6 +42,9 @@ impl ConnectionView {
 pub struct ClientView {
     /// The name that the client gave itself.
     pub name: String,
+    /// The client's library and its version, unverified. [`software`] builds this text.
+    pub software: String,
+    pub habits: Habits,
     /// The login mechanism.
     pub mechanism: String,
     /// True while a resource alarm blocks the client's publishes.
@@ -57,6 +62,44 @@ impl ClientView {
     pub fn tuned(&self, name: &str) -> Option<u64> {
         self.tuning.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
     }
+}
+
+/// How a client has used its connection so far. A head counts without an allocation, a lock or a hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Habits {
+    /// The answer that the latest batch asked for: 0 for none, 1 or -1 for an answer.
+    pub acks: Option<i16>,
+    /// The codec of the latest batch.
+    pub compression: Option<&'static str>,
+    /// The batches that the client itself has built, and their records.
+    pub batches: u64,
+    pub records: u64,
+    /// Requests for one message that cannot wait for a message.
+    pub polls: u64,
+    /// The present consumers that acknowledge and have no prefetch limit.
+    pub unlimited_consumers: u64,
+}
+
+impl Habits {
+    /// Counts a batch that the client has built.
+    #[inline]
+    pub fn count(&mut self, batch: &Header) {
+        self.batches += 1;
+        self.records += u64::from(batch.record_count.unsigned_abs());
+        self.compression = batch.compression().map(|codec| match codec {
+            Compression::None => "none",
+            Compression::Gzip => "gzip",
+            Compression::Snappy => "snappy",
+            Compression::Lz4 => "lz4",
+            Compression::Zstd => "zstd",
+        });
+    }
+}
+
+/// Joins a library's name and version, each cut to 64 characters.
+pub fn software(name: &str, version: &str) -> String {
+    const CHARS_MAX: usize = 64;
+    format!("{name:.CHARS_MAX$} {version:.CHARS_MAX$}").trim().to_owned()
 }
 
 /// One channel of a multiplexed connection.

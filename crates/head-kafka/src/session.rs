@@ -24,7 +24,7 @@ use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Verdict};
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
-use contract::view::ClientView;
+use contract::view::{self, ClientView, Habits};
 use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
 use kernel::transaction::Identity;
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -51,6 +51,8 @@ pub struct Session {
     pub(crate) login: Login,
     /// The client id of the first request, for operators.
     client_id: String,
+    software: String,
+    habits: Habits,
     has_served: bool,
     client_host: Arc<str>,
     random: Random,
@@ -215,6 +217,11 @@ impl contract::Session for Session {
 
     fn poll_command(&mut self) -> Option<Submission> {
         let (shard, ticket, command, sender) = self.commands.pop_front()?;
+        match &command {
+            Command::Publish(publish) => self.habits.count(publish.batch.header()),
+            Command::PublishIf { publish, .. } => self.habits.count(publish.batch.header()),
+            _ => {}
+        }
         let ctx = match sender {
             verbs::Sender::Client => self.ctx.clone(),
             // Unchecked: only verbs that have asked for a right on the cluster, or on each topic, send as the broker.
@@ -253,7 +260,8 @@ impl contract::Session for Session {
     }
 
     fn view(&self) -> ClientView {
-        ClientView { name: self.client_id.clone(), ..ClientView::default() }
+        let (name, software) = (self.client_id.clone(), self.software.clone());
+        ClientView { name, software, habits: self.habits, ..ClientView::default() }
     }
 
     fn message_bytes(&self, _input: &[u8]) -> usize {
@@ -297,6 +305,8 @@ impl Session {
             login: Login::new(!login::is_nobody(&ctx)),
             ctx: Arc::new(ctx),
             client_id: String::new(),
+            software: String::new(),
+            habits: Habits::default(),
             has_served: false,
             client_host,
             random: Random::new(seed),
@@ -412,6 +422,14 @@ impl Session {
         };
         if !self.has_served {
             self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
+        }
+        match &request {
+            Request::Produce(produce) => self.habits.acks = Some(produce.acks),
+            Request::ApiVersions(Some(hello)) => {
+                let (name, version) = (&hello.client_software_name, &hello.client_software_version);
+                self.software = view::software(name.as_str(), version.as_str());
+            }
+            _ => {}
         }
         let charged_bytes = self.price(&request, bytes);
         self.charge.memory().spend(REQUEST_WORK_BYTES + charged_bytes);

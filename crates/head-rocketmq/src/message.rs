@@ -96,7 +96,7 @@ impl Codec {
     }
 
     /// The name in HTTP's `Content-Encoding`.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Codec::Gzip => "gzip",
             Codec::Lz4 => "lz4",

@@ -45,7 +45,8 @@ const NAME_BYTES_MAX: usize = 127;
 const ATTRIBUTE_PREFIX: &str = "rocketmq.attribute.";
 const PERM: &str = "rocketmq.perm";
 const READ_QUEUES: &str = "rocketmq.read.queues";
-const WRITE_QUEUES: &str = "rocketmq.write.queues";
+/// The topic setting that keeps RocketMQ's producers on the first queues.
+pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
 const ORDER: &str = "rocketmq.order";
 /// Room in a batch for the properties and the record overhead of one send.
 const OVERHEAD_BYTES: usize = 1024 * 1024;

@@ -159,7 +159,9 @@ impl contract::Session for Connection {
             let (tag, arguments) = (tag.to_string(), arguments.clone().into_bytes());
             Some(ConsumerView { id, channel: channel.number, tag, arguments, reader: self.reader_view(id) })
         });
-        ClientView { consumers: consumers.collect(), ..self.session.view() }
+        let mut view = ClientView { consumers: consumers.collect(), ..self.session.view() };
+        view.habits.polls = self.poll_count;
+        view
     }
 
     fn activity(&self) -> Option<Activity> {

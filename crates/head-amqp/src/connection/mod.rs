@@ -129,6 +129,8 @@ pub struct Connection {
     began_us: u64,
     served: VecDeque<Served>,
     activity: Activity,
+    /// The answers to `basic.get`.
+    poll_count: u64,
     /// The open channels that have published.
     publishers: BTreeSet<ChannelKey>,
     tracer: trace::Tracer,
@@ -165,6 +167,7 @@ impl Connection {
             began_us: now.mono_us,
             served: VecDeque::new(),
             activity: Activity::default(),
+            poll_count: 0,
             publishers: BTreeSet::new(),
             writer: Writer::default(),
             open: None,
@@ -630,6 +633,7 @@ impl Connection {
     }
 
     fn got(&mut self, now: Now, channel: ChannelKey, queue: &ShortString, taken: Option<Box<queue::TakenRecord>>) {
+        self.poll_count += 1;
         let Some(taken) = taken else {
             self.count(now, BasicGet::ID, 1, 0);
             self.activity.empty_polls += 1;

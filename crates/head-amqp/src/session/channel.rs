@@ -123,6 +123,7 @@ enum Mode {
 struct Consumer {
     tag: ShortString,
     no_ack: bool,
+    has_prefetch: bool,
     /// Only operators read the arguments again.
     arguments: Table,
     /// `Some` while the client is cancelling this consumer; true if the client expects cancel-ok.
@@ -213,6 +214,14 @@ impl Channel {
             prefetch: number(prefetch),
             shared_prefetch: number(shared.and_then(|Shared(limit)| limit)),
         }
+    }
+
+    /// Counts the consumers that acknowledge, and that neither their own prefetch nor the channel's limits.
+    pub fn unlimited_consumers(&self) -> usize {
+        if matches!(self.prefetch.of_new(), (_, Some(Shared(Some(_))))) {
+            return 0;
+        }
+        self.consumers.values().filter(|consumer| !consumer.no_ack && !consumer.has_prefetch).count()
     }
 
     /// Looks up a tag and the arguments by the consumer's number within this channel.
@@ -406,7 +415,9 @@ impl Channel {
             return Err(Refusal::TooManyConsumers { consumers_max: cx.settings.consumers_max });
         }
         let arguments = consume.arguments.detached();
-        let new = Consumer { tag: tag.clone(), no_ack: consume.no_ack, arguments, cancel: None };
+        let (prefetch, shared) = self.prefetch.of_new();
+        let has_prefetch = prefetch.is_some();
+        let new = Consumer { tag: tag.clone(), no_ack: consume.no_ack, has_prefetch, arguments, cancel: None };
         if let unpaid @ 1.. = (self.consumer_bytes + new.bytes()).saturating_sub(self.paid_consumer_bytes) {
             cx.charge.try_grow(unpaid).map_err(|_| Refusal::NoSessionMemory)?;
             self.paid_consumer_bytes += unpaid;
@@ -417,7 +428,6 @@ impl Channel {
         self.consumer_tags.insert(tag, consumer);
         self.consumers.insert(consumer, new);
         let answered = !consume.nowait;
-        let (prefetch, shared) = self.prefetch.of_new();
         let prefetch = prefetch.filter(|_| !consume.no_ack);
         cx.requests.push_back(Request::Consume { channel: self.key, consumer, method: consume, prefetch, shared });
         self.wait(answered);

@@ -46,7 +46,7 @@ use channel::{Channel, Cx, Failure, Work};
 use confirms::Outcome;
 use content::Assembled;
 use contract::memory::{Charge, ClientMemory, REQUEST_WORK_BYTES};
-use contract::view::ClientView;
+use contract::view::{self, ClientView, Habits};
 use heartbeat::Heartbeat;
 use kernel::auth::quotas::Measure;
 use kernel::queue::Lease;
@@ -308,8 +308,14 @@ impl Session {
     /// The operator's view, without the consumers: only the connection knows their kernel ids.
     pub fn view(&self) -> ClientView {
         let properties = crate::json::fields(&self.client_properties);
+        let text = |name: &str| properties.get(name).and_then(|value| value.as_str()).unwrap_or_default();
         ClientView {
             name: self.name.clone(),
+            software: view::software(text("product"), text("version")),
+            habits: Habits {
+                unlimited_consumers: self.channels.values().map(Channel::unlimited_consumers).sum::<usize>() as u64,
+                ..Habits::default()
+            },
             mechanism: self.mechanism.to_string(),
             is_blocked: self.is_blocked,
             properties,

@@ -105,6 +105,7 @@ pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
             state: Text::from(state),
             group_type: Text::from(group.kind().name()),
             member_count: i32::try_from(member_count(group)).unwrap_or(i32::MAX),
+            generation_id: generation_of(group),
         };
         bytes += listed.group.as_str().len() + listed.protocol_type.as_str().len() + LISTED_BYTES;
         if bytes > LIST_BYTES_MAX {
@@ -129,6 +130,14 @@ fn state_of(group: &Group) -> &'static str {
 fn member_count(group: &Group) -> usize {
     let classic_count = group.live.as_ref().map_or(0, |live| live.member_count());
     classic_count + group.consumer_notes.len() + group.share_members.by_id.len()
+}
+
+fn generation_of(group: &Group) -> i32 {
+    match (group.head, &group.live) {
+        (Some(head), _) => head.epoch,
+        (None, Some(live)) => live.generation,
+        (None, None) => group.stored.as_ref().map_or(0, |stored| stored.generation),
+    }
 }
 
 fn asleep_state(group: &Group) -> State {

@@ -280,6 +280,8 @@ crate::wire::field::messages! {
         /// "classic", "consumer" or "share".
         group_type: Text,
         member_count: i32,
+        /// The generation or the group epoch.
+        generation_id: i32,
     }
 
     Delete {

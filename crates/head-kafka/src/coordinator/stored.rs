@@ -47,6 +47,7 @@ pub struct StoredGroup {
     /// Empty if the group has no protocol type.
     pub protocol_type: Text,
     pub has_members: bool,
+    pub generation: i32,
 }
 
 impl StoredGroup {
@@ -54,7 +55,8 @@ impl StoredGroup {
         // Copy the value: a slice could pin a frame of megabytes.
         let value = Bytes::copy_from_slice(value);
         let note: GroupNote = notes::decode(value.clone())?;
-        Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members: !note.members.is_empty() })
+        let (has_members, generation) = (!note.members.is_empty(), note.generation);
+        Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members, generation })
     }
 
     pub fn restore(&self) -> Option<ActiveGroup> {

@@ -557,6 +557,10 @@ impl Session for Connection {
         self.has_connack
     }
 
+    fn is_displaced(&self) -> bool {
+        self.fault.as_deref().is_some_and(|fault| fault.reason == Reason::SESSION_TAKEN_OVER)
+    }
+
     fn view(&self) -> ClientView {
         ClientView {
             name: self.client_id.to_string(),

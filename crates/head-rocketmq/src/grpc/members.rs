@@ -43,6 +43,8 @@ pub struct Members {
     /// The next time for [`upkeep`]. May be too early, never too late.
     pub upkeep_us: Option<u64>,
     pub refused: Option<RefusedStart>,
+    /// The library of the client whose settings came last.
+    pub software: String,
 }
 
 /// The last client whose first settings the broker has refused.

@@ -253,7 +253,8 @@ impl contract::Session for Session {
 
     fn view(&self) -> ClientView {
         let properties = [("transport".to_owned(), "gRPC".into())].into_iter().collect();
-        ClientView { name: self.client_id.to_string(), properties, ..ClientView::default() }
+        let software = self.members.lock().software.clone();
+        ClientView { name: self.client_id.to_string(), software, properties, ..ClientView::default() }
     }
 
     fn client_id(&self) -> &str {

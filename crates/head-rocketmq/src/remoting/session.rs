@@ -25,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use contract::login::{Question, Verdict};
 use contract::memory::{Charge, REQUEST_WORK_BYTES};
 use contract::tasks::{Shared, TICKET_MIN, TaskId};
-use contract::view::ClientView;
+use contract::view::{ClientView, Habits};
 use contract::{Close, Event, Peer, Served, Session as _, Stream, Submission};
 use core::net::SocketAddr;
 use kernel::{Catalog, Ctx};
@@ -52,6 +52,9 @@ pub struct Session {
     load: Load,
     connection: Shared<Connection>,
     client_id: String,
+    /// The language and the version of the last request.
+    software: Option<(&'static str, i32)>,
+    habits: Habits,
     /// The cells with an open `Listen`.
     listening: BTreeSet<ShardId>,
     /// The calls that the client has not answered yet.
@@ -90,6 +93,16 @@ struct Load {
     bytes: usize,
 }
 
+/// Names a client's library. From 4.0.0 on, each release has two ordinals: its snapshot and itself.
+fn software(language: &str, ordinal: i32) -> String {
+    const SNAPSHOT_OF_4_0_0: i32 = 212;
+    if ordinal < SNAPSHOT_OF_4_0_0 {
+        return format!("RocketMQ {language}");
+    }
+    let digits = 400 + (ordinal - SNAPSHOT_OF_4_0_0) / 2;
+    format!("RocketMQ {language} {}.{}.{}", digits / 100, digits / 10 % 10, digits % 10)
+}
+
 impl Session {
     pub fn new(settings: Arc<Settings>, peer: &Peer) -> Session {
         Session {
@@ -101,6 +114,8 @@ impl Session {
             load: Load { polls: peer.memory.charge(), ..Load::default() },
             connection: Shared::default(),
             client_id: String::new(),
+            software: None,
+            habits: Habits::default(),
             listening: BTreeSet::new(),
             calls: VecDeque::new(),
             encoding: Encoding::Json,
@@ -138,6 +153,7 @@ impl Session {
     fn start(&mut self, now: Now, catalog: &Catalog, ctx: Arc<Ctx>, mut request: Frame) {
         let to = request.return_address();
         self.encoding = request.encoding;
+        self.software = Some((request.language_name(), request.version));
         if send::is_send(request.code) {
             return self.start_send(now, catalog, ctx, &request);
         }
@@ -163,7 +179,14 @@ impl Session {
         }
         let scene =
             Scene { settings: &self.settings, catalog, ctx: &ctx, born_host: self.host, memory: &self.tasks.memory };
-        match SendRequest::read(now, &scene, request) {
+        let send = SendRequest::read(now, &scene, request);
+        if let Ok(send) = &send {
+            self.habits.acks = Some(i16::from(!send.from.is_one_way));
+            self.habits.compression = Some(send.codec.map_or("none", crate::message::Codec::name));
+            self.habits.batches += 1;
+            self.habits.records += send.messages.len() as u64;
+        }
+        match send {
             Ok(send) if send.is_plain && self.appends.offer(now, catalog, &ctx, &send).is_some() => {}
             Ok(send) => {
                 let open = Open { bytes: TASK_BYTES + send.held_bytes(), ..open };
@@ -424,6 +447,8 @@ impl contract::Session for Session {
     fn view(&self) -> ClientView {
         ClientView {
             name: self.client_id.clone(),
+            software: self.software.map(|(language, version)| software(language, version)).unwrap_or_default(),
+            habits: self.habits,
             mechanism: self.login.mechanism().to_owned(),
             ..ClientView::default()
         }

@@ -23,6 +23,7 @@ use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::{Now, ShardId, Ticket};
 use ops::metrics::ProtocolMetrics;
+use ops::metrics::departures::{Departure, Manner};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -432,6 +433,21 @@ impl<S: Session> Driver<S> {
         Requester { user: self.meter.user(), address, protocol, ..known }.refused("connection", setting, outcome);
     }
 
+    /// Tells the advisor of an end that may be a client's bad habit.
+    fn note_departure(&self) {
+        let now_ms = self.node.clock.now().wall_ms;
+        let manner = if self.session.is_displaced() {
+            Manner::Displaced { client_id: self.session.client_id().to_owned() }
+        } else if Manner::is_brief(now_ms.saturating_sub(self.arrival.since_ms), self.counts.published_count) {
+            Manner::Brief { address: self.arrival.peer.ip().to_canonical() }
+        } else {
+            return;
+        };
+        let (protocol, namespace) = (self.arrival.endpoint.protocol.name, self.session.ctx().namespace);
+        let departure = Departure { namespace, user: self.gate.user().cloned(), protocol, manner };
+        self.node.metrics.departures.count(now_ms, departure);
+    }
+
     fn view(&self) -> ConnectionView {
         let Arrival { ref endpoint, peer, local, since_ms, .. } = self.arrival;
         ConnectionView {
@@ -461,6 +477,7 @@ impl<S: Session> Drop for Driver<S> {
         if std::thread::panicking() {
             self.node.metrics.connection_panics.add(1);
         } else {
+            self.note_departure();
             self.deliver_last_leases();
             if self.meter.held_bytes().is_some() {
                 self.report_quota(self.meter.cause(), "the connection ends, and its waiting requests have no effect");

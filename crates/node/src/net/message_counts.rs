@@ -18,7 +18,9 @@ use ops::metrics::ProtocolMetrics;
 pub struct MessageCounts {
     ticket: Ticket,
     since_us: u64,
-    message_count: u64,
+    message_count: u32,
+    /// All messages that the session has published, up to `u32::MAX`.
+    pub published_count: u32,
 }
 
 impl MessageCounts {
@@ -45,7 +47,9 @@ impl MessageCounts {
         if self.message_count == 0 {
             (self.ticket, self.since_us) = (ticket, clock.mono_us());
         }
-        self.message_count += count;
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        self.message_count = self.message_count.saturating_add(count);
+        self.published_count = self.published_count.saturating_add(count);
     }
 
     pub fn note_mail(&mut self, metrics: &ProtocolMetrics, now: Now, mail: &ConnectionMail) {
@@ -58,7 +62,7 @@ impl MessageCounts {
             }
             ConnectionMail::Reply(ticket, _) if *ticket == self.ticket && self.message_count > 0 => {
                 let took_us = now.mono_us.saturating_sub(self.since_us);
-                return metrics.publish_time.add_many_us(took_us, std::mem::take(&mut self.message_count));
+                return metrics.publish_time.add_many_us(took_us, std::mem::take(&mut self.message_count).into());
             }
             _ => return,
         };

@@ -47,12 +47,35 @@ pub struct Connection {
     pub blocked: bool,
     /// The name that the client gave itself.
     pub client_name: String,
+    /// The client's library and its version, as the client names them. Empty if the protocol does not tell.
+    #[serde(default)]
+    pub software: String,
+    /// How the client has used the connection so far.
+    #[serde(default)]
+    pub habits: Habits,
     /// The client's description of itself.
     pub client_properties: Fields,
     /// Negotiated values, such as `heartbeat_s`.
     pub tuning: BTreeMap<String, u64>,
     /// The open channels, if the protocol has channels.
     pub channels: Vec<Channel>,
+}
+
+/// How a client publishes and consumes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Habits {
+    /// The `acks` of the latest batch: 0 for no answer, as for a one-way send. Null before the first batch.
+    pub acks: Option<i16>,
+    /// The codec of the latest batch, such as `none` or `zstd`; null if the protocol compresses no batches.
+    pub compression: Option<String>,
+    /// The batches that the client has sent. A protocol without batches counts none.
+    pub batches: u64,
+    /// The records in those batches.
+    pub records: u64,
+    /// Requests for one message that cannot wait, such as `basic.get`.
+    pub polls: u64,
+    /// The consumers that acknowledge and have no prefetch limit.
+    pub unlimited_consumers: u64,
 }
 
 /// One end of a connection.
@@ -304,6 +327,8 @@ fn row(namespace: &str, view: ConnectionView) -> Connection {
         prefetch: channel.prefetch,
         shared_prefetch: channel.shared_prefetch,
     });
+    let contract::view::Habits { acks, compression, batches, records, polls, unlimited_consumers } = view.client.habits;
+    let compression = compression.map(str::to_owned);
     Connection {
         id: view.holder.0,
         name: view.name(),
@@ -318,6 +343,8 @@ fn row(namespace: &str, view: ConnectionView) -> Connection {
         connected_at_ms: view.since_ms,
         blocked: view.client.is_blocked,
         client_name: view.client.name,
+        software: view.client.software,
+        habits: Habits { acks, compression, batches, records, polls, unlimited_consumers },
         client_properties: view.client.properties,
         tuning: view.client.tuning.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
         channels: channels.collect(),

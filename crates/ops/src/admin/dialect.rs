@@ -157,6 +157,11 @@ pub trait LogDialect: GroupDialect {
 pub trait GroupDialect: Send + Sync {
     fn protocol(&self) -> &'static str;
 
+    /// The topic settings that only this protocol knows, each a number of partitions from 1 to the topic's count.
+    fn partition_settings(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>>;
 
     /// Returns a group with its members and without its offsets.

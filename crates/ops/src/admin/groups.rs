@@ -59,6 +59,9 @@ pub struct GroupSummary {
     pub group_type: String,
     /// The number of members.
     pub member_count: u32,
+    /// Grows with each rebalance; 0 if the members divide the work among themselves.
+    #[serde(skip)]
+    pub generation_id: i32,
     /// The unfinished records in the visible topics; null if the list could not count all of the group's offsets.
     #[serde(default)]
     pub lag: Option<u64>,

@@ -177,11 +177,12 @@ impl Admin {
         let scope = self.enter(namespace)?;
         let dialect = self.host.log_dialect();
         dialect.check_topic_name(&scope, name)?;
+        let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());
         let declare = DeclareTopic {
             topic: TopicId::from_random(self.host.random_bytes()),
             name: name.into(),
-            partition_count: change.partition_count.unwrap_or_else(|| dialect.default_partition_count()),
-            settings: settings_after(&scope, None, &change.settings.unwrap_or_default()).await?,
+            partition_count,
+            settings: settings_after(&scope, None, change.settings.unwrap_or_default(), partition_count).await?,
             validate_only: false,
         };
         match scope.ask(Command::DeclareTopic(declare)).await? {
@@ -194,8 +195,9 @@ impl Admin {
     pub async fn alter_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
         let scope = self.enter_audited(namespace)?;
         let topic = find(&scope, name)?;
+        let count = change.partition_count.unwrap_or(topic.partitions.len() as u32);
         let settings = match change.settings.filter(|changes| !changes.is_empty()) {
-            Some(changes) => settings_after(&scope, Some(&topic.settings), &changes).await?,
+            Some(changes) => settings_after(&scope, Some(&topic.settings), changes, count).await?,
             None => topic.settings.clone(),
         };
         match scope.ask(alter_command(&topic, settings, change.partition_count)).await? {
@@ -217,10 +219,24 @@ impl Admin {
 async fn settings_after(
     scope: &Scope,
     current: Option<&TopicSettings>,
-    changes: &SettingChanges,
+    mut changes: SettingChanges,
+    partition_count: u32,
 ) -> Result<TopicSettings> {
+    let mut own: Vec<(Arc<str>, Arc<str>)> = Vec::new();
+    for &name in scope.host.group_dialects().into_iter().flat_map(|dialect| dialect.partition_settings()) {
+        // The log dialect removes a setting of any name.
+        let Some(value) = changes.get_mut(name).and_then(Option::take) else { continue };
+        match value.trim().parse::<u32>() {
+            Ok(count) if count == partition_count => {}
+            Ok(count) if (1..partition_count).contains(&count) => own.push((name.into(), count.to_string().into())),
+            _ => return Err(AdminError::invalid(format!("{name} must be between 1 and {partition_count}"))),
+        }
+    }
     // Unchecked: this only reads the broker's defaults, and the kernel checks the change itself.
-    scope.host.log_dialect().topic_settings(&scope.acting_as(Principal::System), current, changes).await
+    let system = scope.acting_as(Principal::System);
+    let settings = scope.host.log_dialect().topic_settings(&system, current, &changes).await?;
+    let stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().chain(own).collect();
+    Ok(TopicSettings { stored: stored.into_iter().collect(), ..settings })
 }
 
 /// The counts of the reasons that have occurred.

@@ -8,6 +8,7 @@
 //! at scrape time. A test of `admin-http` keeps `docs/user/metrics.md` in step with the output.
 
 pub mod bucket;
+pub mod departures;
 pub mod page;
 mod protocol;
 mod text;
@@ -156,6 +157,7 @@ pub struct Metrics {
     pub connection_panics: Counter,
     pub accept_failures: Counter,
     closed: [Counter; CLOSE_REASONS.len()],
+    pub departures: departures::Departures,
     /// Bytes buffered for incoming requests.
     pub input: Gauge,
     /// Bytes buffered for unsent responses.

@@ -68,6 +68,7 @@ impl GroupDialect for KafkaDialect {
                 state: group.state.to_string(),
                 group_type: group.group_type.to_string(),
                 member_count: group.member_count.unsigned_abs(),
+                generation_id: group.generation_id,
                 lag: None,
             });
             Ok(groups.collect())

@@ -106,7 +106,16 @@ pub mod tests {
         let records = [(("a \"group\"".into(), "t".into()), 7), (("b".into(), "t".into()), 9)].into();
         let [group_id, protocol, protocol_type, state, group_type] =
             ["b", "kafka", "consumer", "Stable", "consumer"].map(String::from);
-        let group = GroupSummary { group_id, protocol, protocol_type, state, group_type, member_count: 2, lag: None };
+        let group = GroupSummary {
+            group_id,
+            protocol,
+            protocol_type,
+            state,
+            group_type,
+            member_count: 2,
+            generation_id: 1,
+            lag: None,
+        };
         let lags = Lags { groups: vec![group], records, incomplete: 0 };
         text(Some(Counted { figures: Groups::of(lags, 1).into(), age: Duration::ZERO }))
     }

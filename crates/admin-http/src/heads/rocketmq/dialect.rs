@@ -7,7 +7,7 @@
 use super::runner::{Outcome, Runner};
 use contract::Head;
 use head_rocketmq::clients::{Client, Consumer, Selection, Style};
-use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, WRITE_QUEUES};
 use head_rocketmq::{Broker, Error, RocketMq, progress};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
@@ -46,6 +46,10 @@ impl RocketMqDialect {
 impl GroupDialect for RocketMqDialect {
     fn protocol(&self) -> &'static str {
         PROTOCOL
+    }
+
+    fn partition_settings(&self) -> &'static [&'static str] {
+        &[WRITE_QUEUES]
     }
 
     fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>> {
@@ -119,6 +123,7 @@ fn summary(id: &str, member_count: u32) -> GroupSummary {
         state: if member_count > 0 { "Stable" } else { "Empty" }.to_owned(),
         group_type: PROTOCOL.to_owned(),
         member_count,
+        generation_id: 0,
         lag: None,
     }
 }

@@ -65,6 +65,8 @@ impl Caller {
         let settings = self.complete(settings).await?;
         let client = self.describe(&settings);
         self.register(&settings, client.clone())?;
+        let library = format!("RocketMQ gRPC {}", client.language);
+        self.members.lock().software = contract::view::software(&library, &settings.user_agent.version);
         self.broker.join(client).await?;
         let (status, settings) = (Some(Status::ok()), Some(settings));
         Ok(Response::of(&TelemetryCommand { status, settings, ..TelemetryCommand::default() }))

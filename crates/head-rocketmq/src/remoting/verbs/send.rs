@@ -59,6 +59,8 @@ pub struct SendRequest {
     pub is_plain: bool,
     /// The growth of the body by inflation.
     pub inflated_bytes: usize,
+    /// The compression of the body as the client sent it.
+    pub codec: Option<Codec>,
     new_topic_queues: u32,
     reconsume_times_max: Option<i64>,
     /// The producer group, if the message is a reply.
@@ -99,7 +101,8 @@ impl SendRequest {
             codec: stored::codec_of(fields.number(name("f", "sysFlag"))?).map_err(unknown)?,
         };
         let topic = fields.text(name("b", "topic"))?;
-        if let Some(codec) = message.codec {
+        let codec = message.codec;
+        if let Some(codec) = codec {
             inflate_if_small(&mut message, codec, topic, scene)?;
         }
         let inflated_bytes = message.body.len().saturating_sub(request.body.len());
@@ -122,6 +125,7 @@ impl SendRequest {
             messages,
             is_plain,
             inflated_bytes,
+            codec,
             new_topic_queues: fields.optional(name("d", "defaultTopicQueueNums"))?.unwrap_or(u32::MAX),
             reconsume_times_max: fields.optional(name("l", "maxReconsumeTimes"))?,
             replier: is_reply.then(|| fields.get(name("a", "producerGroup")).unwrap_or_default().to_owned()),
