@@ -5,7 +5,6 @@ CONSOLE_SCREENSHOTS names a folder that gets a picture of every page. CONSOLE_AS
 and script replace those of the binary. `--only readme` draws the README's picture again.
 """
 
-import argparse
 import itertools
 import json
 import os
@@ -16,8 +15,9 @@ import urllib.parse
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.dirname(HERE))
 
-from broker import Broker, Served
-from case import Case, Skip, expect, run_all, selected, until
+from broker import Broker
+from case import Case, Skip, expect, selected, until
+from runner import read_arguments, run_or_list
 from shop import HOSTILE, add_hostile_objects, filled_broker
 
 LOOKS = [
@@ -90,15 +90,7 @@ def case(name, work, *arguments):
 
 
 def main():
-    arguments = argparse.ArgumentParser(description=__doc__)
-    for name in ("--polylog", "--results", "--scratch"):
-        arguments.add_argument(name, required=True)
-    arguments.add_argument("--with", dest="paths", action="append", default=[], help="client=program")
-    arguments.add_argument("--without", dest="absent", action="append", default=[], help="client=reason")
-    arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
-    arguments.add_argument("--quick", action="store_true", help="one theme, language and width, and no empty broker")
-    arguments.add_argument("--list", action="store_true")
-    given = arguments.parse_args()
+    given = read_arguments(__doc__)
     programs.update(pair.split("=", 1) for pair in given.paths)
     absent.update(pair.split("=", 1) for pair in given.absent)
     cases = [case("journeys", journeys)]
@@ -107,12 +99,7 @@ def main():
     if not given.quick:
         cases.append(case("every page of an empty broker", empty_pages, [LOOKS[0], LOOKS[-1]]))
     cases = [case("readme", readme)] if given.only == "readme" else selected(cases, given.only)
-    if given.list:
-        print(*(each.name for each in cases), sep="\n")
-        return
-    os.makedirs(given.scratch, exist_ok=True)
-    Broker.program, Served.scratch = given.polylog, given.scratch
-    run_all(cases, given.results, lanes_max=1)
+    run_or_list(cases, given)
 
 
 if __name__ == "__main__":

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The conformance suite of the example protocol. Its client is a plain socket."""
 
-import argparse
 import os
 import socket
 import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from broker import Broker, Served
-from case import Case, equal, run_all
+from broker import Broker
+from case import Case, equal, selected
+from runner import read_arguments, run_or_list
 
 
 class LineBroker(Broker):
@@ -34,22 +34,6 @@ def survives_a_kill():
 CASES = [Case("an acknowledged message survives a kill", "", "", "durability", survives_a_kill)]
 
 
-def main():
-    arguments = argparse.ArgumentParser(description=__doc__)
-    for name in ("--polylog", "--results", "--scratch"):
-        arguments.add_argument(name, required=True)
-    arguments.add_argument("--only", default="")
-    arguments.add_argument("--list", action="store_true")
-    arguments.add_argument("--quick", action="store_true", help="every case of this suite is quick")
-    given = arguments.parse_args()
-    cases = [case for case in CASES if given.only in case.name]
-    if given.list:
-        print(*(case.name for case in cases), sep="\n")
-        return
-    os.makedirs(given.scratch, exist_ok=True)
-    Broker.program, Served.scratch = given.polylog, given.scratch
-    run_all(cases, given.results, lanes_max=1)
-
-
 if __name__ == "__main__":
-    main()
+    given = read_arguments(__doc__)
+    run_or_list(selected(CASES, given.only), given)

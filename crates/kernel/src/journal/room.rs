@@ -66,10 +66,13 @@ impl Journal {
         }
         let bytes_max = self.config.declared.bytes_max / 16 * 15;
         let left = Left::ALL.within(self.node_bound(bytes_max), owned(&payer, self.all_tallies()), Full::Memory);
-        let quotas = self.quotas(&payer, Measure::DeclaredBytes);
-        let left =
-            quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)));
-        left.check(&ctx.principal, object, more.bytes)
+        self.within_quotas(left, &payer).check(&ctx.principal, object, more.bytes)
+    }
+
+    /// Narrows `left` to the quotas of declared bytes.
+    fn within_quotas(&self, left: Left, payer: &Payer) -> Left {
+        let quotas = self.quotas(payer, Measure::DeclaredBytes);
+        quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)))
     }
 
     /// The room of a caller in a coordinator.
@@ -100,9 +103,7 @@ impl Journal {
         let own_bytes = partition.transactions.as_ref().map_or(0, |transactions| transactions.charged_bytes);
         let left = Left::ALL.within(bound, Owned { namespace: None, user: Some(own_bytes) }, Full::Memory);
         let left = left.within(bound, owned(&payer, [tally].into_iter()), Full::Memory);
-        let quotas = self.quotas(&payer, Measure::DeclaredBytes);
-        let left =
-            quotas.fold(left, |left, (party, max, used)| left.within_quota(party, max, max.saturating_sub(used.bytes)));
+        let left = self.within_quotas(left, &payer);
         let object = format_args!("transactions of topic {}, partition {}", partition.hosted.name, partition.index);
         left.check(&ctx.principal, object, 1)
     }

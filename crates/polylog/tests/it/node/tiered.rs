@@ -127,6 +127,34 @@ fn the_bucket_alone_restores_a_quiet_node_that_was_killed() {
 }
 
 #[test]
+fn a_restore_keeps_committed_aborted_and_open_transactions_apart() {
+    let Some(bucket) = Bucket::new() else { return };
+    let (old, new) = (TestDir::new(), TestDir::new());
+    let mut node = Node::from(tiered(&old.data(), bucket.env()));
+    let mut client = Client::connect(node.kafka);
+    client.make_topic(TOPIC);
+    for (value, commits) in [("committed", true), ("aborted", false)] {
+        let end = client.open_transaction(value, TOPIC, &[value.as_bytes()]).with_committed(commits);
+        assert_eq!(client.call(5, &end).error_code, 0);
+    }
+    let commit = client.open_transaction("open", TOPIC, &[b"open"]);
+    client.produce(TOPIC, &[b"behind"]);
+    assert_eq!(node.terminate(), 0);
+
+    restore(&bucket, &new.data(), &[]).unwrap();
+    let node = Node::from(tiered(&new.data(), bucket.env()));
+    let committed = || {
+        let mut consume = polylog();
+        consume.args(["consume", TOPIC]).env("POLYLOG_SERVER", node.kafka.to_string());
+        consume.env("POLYLOG_API", node.http.to_string());
+        String::from_utf8(consume.output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(committed(), "committed\n");
+    assert_eq!(Client::connect(node.kafka).call(5, &commit).error_code, 0);
+    assert_eq!(committed(), "committed\nopen\nbehind\n");
+}
+
+#[test]
 fn records_move_from_local_to_tiered_storage_and_from_there_back_or_on_to_a_cluster() {
     let Some(bucket) = Bucket::new() else { return };
     let (dir, detached, member) = (TestDir::new(), TestDir::new(), TestDir::new());
