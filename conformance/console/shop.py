@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fills a broker for the console: `polylog demo`, objects of every further kind, and hostile names."""
+"""Fills a broker for the console: `polylog demo`, stock clients, objects of every further kind, and hostile names."""
 
 import contextlib
 import socket
@@ -7,6 +7,7 @@ import struct
 import subprocess
 import urllib.parse
 
+import applications
 from broker import Broker
 from case import equal, until
 
@@ -18,8 +19,7 @@ def text(value):
 
 
 def connect(broker, protocol):
-    host, port = broker.served_at(protocol).rsplit(":", 1)
-    return socket.create_connection((host, int(port)), timeout=60)
+    return socket.create_connection(applications.host_port(broker, protocol), timeout=60)
 
 
 def leave_mqtt_session(broker, client_id, topic, payload):
@@ -89,6 +89,7 @@ def filled_broker():
             try:
                 add_objects(broker)
                 until(lambda: len(broker.nodes[0].operate("GET", "groups")["groups"]) >= 3, 120, "the shop's groups")
-                yield broker
+                with applications.running(broker):
+                    yield broker
             finally:
                 demo.kill()
