@@ -44,6 +44,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Moved(result) => is_queue_unserved(result),
         Reply::Committed(result) => is_queue_unserved(result),
         Reply::Taken(result) => is_queue_unserved(result),
+        Reply::Browsed(result) => is_queue_unserved(result),
         Reply::Surveyed(result) => is_queue_unserved(result),
     }
 }

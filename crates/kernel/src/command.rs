@@ -207,6 +207,8 @@ pub enum Command {
     Take { queue: Arc<str>, no_ack: bool },
     /// Shows a record of a queue without a lease. Replies with [`crate::Reply::Taken`].
     Peek(crate::queue::Peek),
+    /// Shows many records of a queue with their states. Replies with [`crate::Reply::Browsed`].
+    Browse(crate::browse::Browse),
     /// Acknowledges, releases or rejects leased records. No reply.
     Settle(Settle),
     /// Lists objects for operators. Replies with [`crate::Reply::Surveyed`].
@@ -283,6 +285,7 @@ impl Command {
             | Command::Atomic(_)
             | Command::Take { .. }
             | Command::Peek(_)
+            | Command::Browse(_)
             | Command::Survey(_) => Owner::Cell,
         }
     }

@@ -42,6 +42,9 @@ impl Reply {
             }
             Reply::Acquired(got) => got.iter().flat_map(|got| got.sizes()).map(record_price).sum(),
             Reply::Taken(taken) => taken.iter().flatten().map(|taken| record_price(taken.delivery.record.len())).sum(),
+            Reply::Browsed(got) => {
+                got.iter().flat_map(|got| &got.records).map(|one| record_price(one.delivery.record.len())).sum()
+            }
             Reply::Coordinated(answer) => answer.as_ref().map_or(0, |answer| unless_free(answer.len())),
             Reply::Described(_)
             | Reply::Ledgers(_)
@@ -68,7 +71,7 @@ impl Reply {
 
     /// True for the kinds of reply that carry records. The other replies are *reports*.
     pub fn carries_records(&self) -> bool {
-        matches!(self, Reply::Read(_) | Reply::Found(_) | Reply::Acquired(_) | Reply::Taken(_))
+        matches!(self, Reply::Read(_) | Reply::Found(_) | Reply::Acquired(_) | Reply::Taken(_) | Reply::Browsed(_))
     }
 }
 

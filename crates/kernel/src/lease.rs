@@ -379,7 +379,7 @@ pub enum ReceiptError {
 /// Creates, resets, deletes or describes ledgers. The reply has the figures of each ledger that exists afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Manage {
-    /// `None` selects every group that the caller may describe, and is valid only with `Describe`.
+    /// `None` selects every group that the caller may describe, and is valid only with `Describe` and `Inspect`.
     pub group: Option<Arc<str>>,
     /// Empty selects the namespace's existing ledgers on the addressed shard.
     pub partitions: Vec<PartitionId>,
@@ -396,6 +396,30 @@ pub enum LedgerAction {
     Delete,
     /// Lists up to `leases_max` leases in all, at most [`ITEMS_MAX`]. Needs `Describe` on group and topic.
     Describe { leases_max: u32 },
+    /// Like `Describe`, and fills [`LedgerFigures::record`]. `key` is the record's [`order_key`].
+    Inspect { offset: Offset, key: u64 },
+}
+
+/// The hash under which a ledger orders a record.
+pub fn order_key(record: &Record<'_>) -> u64 {
+    crate::group_ledger::key_of(record)
+}
+
+/// One group's progress with one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Progress {
+    /// The group has not received the record.
+    Waiting,
+    Leased {
+        deliveries: u32,
+        until_ms: u64,
+    },
+    /// A delivery has failed. The record is ready again from `due_ms` on.
+    Retrying {
+        deliveries: u32,
+        due_ms: u64,
+    },
+    Settled,
 }
 
 /// The state of one group on one partition.
@@ -421,6 +445,8 @@ pub struct LedgerFigures {
     pub totals: Totals,
     /// Lowest offsets first.
     pub leases: Vec<LeaseFigures>,
+    /// Set only for [`LedgerAction::Inspect`].
+    pub record: Option<Progress>,
 }
 
 /// Counts of records since the ledger was created or reset. The counts survive restarts.

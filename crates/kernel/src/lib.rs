@@ -6,6 +6,7 @@
 
 pub mod auth;
 pub mod backpressure;
+pub mod browse;
 pub mod catalog;
 pub mod command;
 mod config;

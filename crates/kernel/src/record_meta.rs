@@ -31,7 +31,8 @@ use model::varint::write_u64;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-const NAME: &[u8] = b"polylog";
+/// The name of the header that holds the metadata.
+pub const NAME: &[u8] = b"polylog";
 
 const IS_DELAYED: u8 = 1;
 const HAS_PARTITION: u8 = 2;

@@ -46,6 +46,7 @@ pub enum Reply {
     Committed(Result<Vec<Routed>, QueueError>),
     /// `None`: nothing is ready.
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
+    Browsed(Result<crate::browse::Browsed, QueueError>),
     Surveyed(Result<Surveyed, QueueError>),
 }
 
@@ -91,6 +92,7 @@ impl Reply {
             Command::Move(_) => Reply::Moved(Err(QueueError::NotOwner)),
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(QueueError::NotOwner)),
+            Command::Browse(_) => Reply::Browsed(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
             Command::Pipeline | Command::Barrier => return None,
@@ -215,6 +217,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Moved(_) => Reply::Moved(Err(QueueError::LogFailed)),
         Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
+        Reply::Browsed(_) => Reply::Browsed(Err(QueueError::LogFailed)),
         Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),
     }
 }

@@ -138,6 +138,7 @@ impl Refusal {
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),
             Command::DeclareQueue(_) => Reply::Queue(Err(error)),
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(error)),
+            Command::Browse(_) => Reply::Browsed(Err(error)),
             Command::Survey(_) => Reply::Surveyed(Err(error)),
             _ => Reply::Done(Err(error)),
         }

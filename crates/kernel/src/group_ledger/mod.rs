@@ -23,7 +23,7 @@ mod tests;
 pub use entries::Entry;
 
 use crate::find::StoredRecord;
-use crate::lease::{Filter, Order, ReceiptError, Totals};
+use crate::lease::{Filter, Order, Progress, ReceiptError, Totals};
 use crate::origin::Origin;
 use bytes::Bytes;
 use entries::{Entries, UNORDERED};
@@ -158,6 +158,21 @@ impl GroupLedger {
     /// Counts the unsettled records that were neither leased nor delayed at the last `expire`.
     pub(crate) fn backlog(&self, end: u64) -> u64 {
         self.unsettled(end) - self.entries.held_count() as u64
+    }
+
+    /// The progress with the record at `offset`, whose [`key_of`] is `key`.
+    pub(crate) fn progress(&self, offset: u64, key: u64, now_ms: u64) -> Progress {
+        let is_skipped = self.summary.skipped.get(&key).is_some_and(|skipped| skipped.from <= offset);
+        match self.entries.get(offset) {
+            Some(Entry { deliveries, stamp: 1.., until_ms, .. }) if now_ms < until_ms => {
+                Progress::Leased { deliveries, until_ms }
+            }
+            Some(Entry { deliveries: deliveries @ 1.., until_ms, .. }) => {
+                Progress::Retrying { deliveries, due_ms: until_ms }
+            }
+            None if offset < self.summary.frontier && !is_skipped => Progress::Settled,
+            _ => Progress::Waiting,
+        }
     }
 
     pub(crate) fn next_deadline_ms(&self) -> Option<u64> {
@@ -415,6 +430,6 @@ impl Slot {
 }
 
 /// Two keys with the same hash merely wait for each other.
-fn key_of(record: &Record<'_>) -> u64 {
+pub(crate) fn key_of(record: &Record<'_>) -> u64 {
     record.key.map_or(UNORDERED, |key| stable_hash(key).max(WHOLE_SOURCE + 1))
 }

@@ -137,7 +137,7 @@ fn not_owner(work: &Starved) -> Option<(Ticket, Reply)> {
     work.ticket().zip(match work {
         Starved::Command(_, asked) => Reply::not_owner(&asked.1),
         Starved::Find(..) => Some(Reply::Found(Err(FindError::NotOwner))),
-        Starved::Take { .. } => Some(Reply::Taken(Err(QueueError::NotOwner))),
+        Starved::Take { how, .. } => Some(how.refusal(QueueError::NotOwner)),
         Starved::Poll(..) | Starved::Consumer { .. } => None,
     })
 }

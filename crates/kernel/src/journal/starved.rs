@@ -31,11 +31,21 @@ pub(crate) enum Starved {
     },
 }
 
-/// The way in which a command wants one record of a queue.
+/// The way in which a command wants records of a queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Taking {
     Head { no_ack: bool },
     Peek { state: RecordState, after: Option<Handle> },
+    Browse { from: u64, records_max: u32 },
+}
+
+impl Taking {
+    pub(crate) fn refusal(self, error: crate::queue::QueueError) -> crate::Reply {
+        match self {
+            Taking::Head { .. } | Taking::Peek { .. } => crate::Reply::Taken(Err(error)),
+            Taking::Browse { .. } => crate::Reply::Browsed(Err(error)),
+        }
+    }
 }
 
 impl Starved {

@@ -1036,7 +1036,7 @@ impl Ledger {
 }
 
 impl Lease {
-    fn holder(&self) -> Option<HolderId> {
+    pub(super) fn holder(&self) -> Option<HolderId> {
         match self.by {
             LeaseOwner::Consumer(_, holder) | LeaseOwner::Taken(holder) => Some(holder),
             LeaseOwner::Leaving(_) => None,

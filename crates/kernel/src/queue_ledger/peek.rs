@@ -3,7 +3,8 @@
 //!
 //! Owns: the order of the walk: highest priority first, then ascending keys. Must not know: the records themselves.
 
-use crate::queue_ledger::lane::Lane;
+use crate::browse::Standing;
+use crate::queue_ledger::lane::{Lane, LeaseOwner};
 use crate::queue_ledger::ledger::{Grant, Handle, Ledger};
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::HolderId;
@@ -33,9 +34,41 @@ impl Ledger {
             Some(Grant { consumer: None, holder, handle, bytes: 0, no_ack: true, redelivered, failures })
         })
     }
+
+    /// The key behind the newest record that any lane has seen.
+    pub fn end(&self) -> u64 {
+        self.lanes.iter().map(|(_, lane)| lane.end).max().unwrap_or(0)
+    }
+
+    /// Like [`Ledger::peek`] for the lowest unsettled key from `from` on, whatever its state and priority.
+    pub fn unsettled_from(&self, holder: HolderId, from: u64) -> Option<(Grant, Standing)> {
+        let firsts =
+            self.lanes.iter().filter_map(|(priority, lane)| Some((lane.unsettled_from(from)?, *priority, lane)));
+        let (key, priority, lane) = firsts.min_by_key(|(key, ..)| *key)?;
+        let (mut standing, mut consumer) = (Standing { state: RecordState::Ready, holder: None, due_ms: None }, None);
+        let mut failures = 0;
+        if let Some(busy) = &lane.busy {
+            failures = busy.failed.get(&key).copied().unwrap_or(0);
+            if let Some(lease) = busy.leases.get(&key) {
+                (standing.state, standing.holder) = (RecordState::Leased, lease.holder());
+                if let LeaseOwner::Consumer(number, _) = lease.by {
+                    consumer = Some(number);
+                }
+            } else if busy.is_held(key) {
+                (standing.state, standing.due_ms) = (RecordState::Held, busy.due.get(&key).map(|(due_ms, _)| *due_ms));
+            }
+        }
+        let (handle, redelivered) = (Handle { lane: priority, key, number: 0 }, lane.was_given(key));
+        Some((Grant { consumer, holder, handle, bytes: 0, no_ack: true, redelivered, failures }, standing))
+    }
 }
 
 impl Lane {
+    fn unsettled_from(&self, from: u64) -> Option<u64> {
+        let from = Some(from.max(self.floor)).filter(|from| *from < self.end)?;
+        Some(self.busy.as_ref().map_or(from, |busy| busy.settled.next_out(from))).filter(|key| *key < self.end)
+    }
+
     fn first_in(&self, state: RecordState, from: u64) -> Option<u64> {
         match (state, &self.busy) {
             (RecordState::Ready, _) => self.ready_from(from),

@@ -137,6 +137,7 @@ impl Gate {
             | Command::Handshake(_)
             | Command::Take { .. }
             | Command::Peek(_)
+            | Command::Browse(_)
             | Command::Survey(_) => false,
             // No other command can refer to a parked change.
             _ => return false,

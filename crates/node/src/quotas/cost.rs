@@ -51,7 +51,9 @@ impl Cost {
 
             Command::Acquire(acquire) if acquire.records_max > 0 => Cost::Fetch,
             Command::Read(_) | Command::Credit(Credit::Room { .. }) => Cost::Fetch,
-            Command::Take { .. } | Command::Peek(_) | Command::Consume(_) | Command::Find(_) => Cost::OrderedFetch,
+            Command::Take { .. } | Command::Peek(_) | Command::Browse(_) | Command::Consume(_) | Command::Find(_) => {
+                Cost::OrderedFetch
+            }
 
             Command::Atomic(_)
             | Command::DeclareTopic(_)
@@ -105,6 +107,7 @@ pub fn fetched_bytes(reply: &Reply) -> Option<usize> {
     match reply {
         Reply::Read(Ok(read)) => Some(read.bytes),
         Reply::Taken(Ok(Some(taken))) => Some(taken.delivery.record.len()),
+        Reply::Browsed(Ok(got)) => Some(got.records.iter().map(|one| one.delivery.record.len()).sum()),
         Reply::Acquired(Ok(got)) => Some(got.sizes().sum()),
         Reply::Found(Ok(got)) => Some(got.records.iter().map(|one| one.record.len()).sum()),
         _ => None,

@@ -27,7 +27,7 @@ impl LeaseOps<'_> {
         let after = changed.iter().flatten().map(|id| self.partition_lsn(*id)).fold(deleted, Lsn::max);
         let figures = changed.map(|ids| self.describe(ctx, manage, &ids));
         let reply = Reply::Ledgers(figures);
-        if let LedgerAction::Describe { .. } = manage.action {
+        if let LedgerAction::Describe { .. } | LedgerAction::Inspect { .. } = manage.action {
             self.journal.report_after(after, (ctx, ticket), reply, || Command::Ledgers(Box::new(manage.clone())));
         } else {
             self.journal.reply_after(after, ctx.holder, ticket, reply);
@@ -39,7 +39,7 @@ impl LeaseOps<'_> {
         let (on_group, on_source) = match manage.action {
             LedgerAction::Open(_) | LedgerAction::Reset(_) => (Action::Read, Some(Action::Read)),
             LedgerAction::Delete => (Action::Delete, None),
-            LedgerAction::Describe { .. } => (Action::Describe, Some(Action::Describe)),
+            LedgerAction::Describe { .. } | LedgerAction::Inspect { .. } => (Action::Describe, Some(Action::Describe)),
         };
         match &manage.group {
             Some(group) => self.admit(ctx, group, on_group, manage.partitions.len())?,
@@ -70,7 +70,10 @@ impl LeaseOps<'_> {
             LedgerAction::Delete if exists => {
                 self.journal.log(Entry::LedgerDelete { partition: id, group: group.clone() });
             }
-            LedgerAction::Open(_) | LedgerAction::Delete | LedgerAction::Describe { .. } => return Ok(()),
+            LedgerAction::Open(_)
+            | LedgerAction::Delete
+            | LedgerAction::Describe { .. }
+            | LedgerAction::Inspect { .. } => return Ok(()),
         }
         self.leases.waiting.wake((id, group.clone()));
         Ok(())
@@ -119,7 +122,10 @@ impl LeaseOps<'_> {
         for partition in ids.iter().filter_map(|id| self.partition(*id)) {
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.iter());
             for (group, hosted) in ledgers.filter(|(group, _)| is_listed(group)) {
-                let figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
+                let mut figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
+                if let LedgerAction::Inspect { offset, key } = manage.action {
+                    figures.record = Some(hosted.ledger.progress(offset.0, key, self.now.wall_ms));
+                }
                 leases_left -= figures.leases.len();
                 all.push(figures);
             }
@@ -182,5 +188,6 @@ fn figures(
         retried,
         totals: ledger.summary().totals,
         leases,
+        record: None,
     }
 }

@@ -33,6 +33,7 @@ impl QueueOps<'_> {
             | Command::DeleteQueue { name, .. }
             | Command::Purge { queue: name }
             | Command::Take { queue: name, .. }
+            | Command::Browse(crate::browse::Browse { queue: name, .. })
             | Command::Peek(Peek { queue: name, .. })
             | Command::Consume(Consume { queue: name, .. }) => {
                 return self.queue_id(ctx.namespace, name).into_iter().for_each(|id| self.catch_up(now, id));

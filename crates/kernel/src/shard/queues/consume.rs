@@ -237,7 +237,13 @@ impl QueueOps<'_> {
         let (own, others) = takers.into_iter().partition(|taker| taker.holder == holder);
         self.queues.takers = others;
         let own: VecDeque<Taker> = own;
-        own.iter().for_each(|taker| self.journal.reply_now(holder, taker.ticket, Reply::Taken(Ok(None))));
+        for taker in own {
+            let reply = match taker.how {
+                Taking::Browse { .. } => taker.how.refusal(QueueError::Unreadable),
+                Taking::Head { .. } | Taking::Peek { .. } => Reply::Taken(Ok(None)),
+            };
+            self.journal.reply_now(holder, taker.ticket, reply);
+        }
         let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.journal.has_failed()) else {
             return;
         };

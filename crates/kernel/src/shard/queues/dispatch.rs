@@ -251,6 +251,7 @@ impl QueueOps<'_> {
         let Taker { queue: id, holder, ticket, how } = taker;
         let no_ack = match how {
             Taking::Head { no_ack } => no_ack,
+            Taking::Browse { from, records_max } => return self.browse_from(taker, from, records_max),
             Taking::Peek { state, after } => return self.peek_one(taker, state, after),
         };
         if let Some(live) = self.queue_with_turn(id) {
@@ -449,7 +450,7 @@ impl QueueOps<'_> {
         let is_damage = matches!(cause, Some(StorageError::Corrupt(_) | StorageError::Missing { .. }));
         self.note_failed_interval_read(id, is_damage);
         for taker in self.takers_of(id) {
-            self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
+            self.journal.reply_now(taker.holder, taker.ticket, taker.how.refusal(QueueError::Unreadable));
         }
     }
 

@@ -16,6 +16,7 @@
 //! `ShardConfig::volatile_bytes_max`, and are rejected at that limit or at their owner's share (`volatile_room`).
 
 mod acts;
+mod browse;
 mod catch_up;
 mod clock;
 mod consume;
@@ -229,6 +230,7 @@ impl QueueOps<'_> {
             }
             Command::Credit(credit) => self.credit(ctx, credit),
             Command::Take { queue, no_ack } => self.take(now, ctx, ticket, &queue, no_ack),
+            Command::Browse(browse) => self.browse(now, ctx, ticket, &browse),
             Command::Peek(peek) => self.peek(now, ctx, ticket, &peek),
             Command::Settle(settle) => self.settle_leases(ctx, &settle),
             Command::Survey(survey) => self.survey(now, ctx, ticket, &survey),
@@ -386,6 +388,9 @@ impl QueueOps<'_> {
         let id = self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         match self.queue(id).map(|live| live.queue.settings.life) {
             Some(Lifetime::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
+            Some(Lifetime::Volatile) if name.starts_with(crate::browse::TAP_PREFIX) && ctx.principal.is_client() => {
+                Err(QueueError::Locked)
+            }
             _ => Ok(id),
         }
     }

@@ -16,6 +16,7 @@ use crate::reply::Reply;
 use crate::shard::queues::consume::Taker;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
 use model::{Now, PartitionId, Ticket};
+use std::sync::Arc;
 
 /// Only damage leaves a key without its record. A peek that passes this many such keys fails as unreadable.
 const ABSENT_KEYS_MAX: usize = 4_096;
@@ -23,17 +24,17 @@ const ABSENT_KEYS_MAX: usize = 4_096;
 impl QueueOps<'_> {
     pub(super) fn peek(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, peek: &Peek) {
         let how = Taking::Peek { state: peek.state, after: peek.after };
-        match self.queue_to_peek_at(ctx, peek) {
+        match self.queue_to_look_at(ctx, &peek.queue) {
             Ok(queue) => self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how }),
             Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
         }
     }
 
     /// An exclusive queue is closed to other clients, but not to the broker.
-    fn queue_to_peek_at(&self, ctx: &Ctx, peek: &Peek) -> Result<PartitionId, QueueError> {
-        match self.find_queue(ctx, &peek.queue, Action::Read) {
+    pub(super) fn queue_to_look_at(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
+        match self.find_queue(ctx, name, Action::Read) {
             Err(QueueError::Locked) if !ctx.principal.is_client() => {
-                self.queue_id(ctx.namespace, &peek.queue).ok_or(QueueError::NoQueue)
+                self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)
             }
             found => found,
         }

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads a queue like a log: many unsettled records in the order of their arrival, each with its state.
+//!
+//! Owns: the command and its reply. Must not know: how a ledger stores states, or why the caller looks.
+//! Invariant: browsing changes nothing. [`crate::queue::Peek`] shows single records in the order of delivery instead.
+
+use crate::queue::Delivery;
+use crate::queue_ledger::RecordState;
+use borsh::{BorshDeserialize, BorshSerialize};
+use model::HolderId;
+use std::sync::Arc;
+
+/// One reply holds at most this many records.
+pub const RECORDS_MAX: u32 = 1_024;
+/// A reply ends before the record that would exceed this size. The first record may be larger.
+pub const BYTES_MAX: u64 = 1024 * 1024;
+/// A queue whose name begins like this serves an operator's look, and every client finds the queue locked.
+pub const TAP_PREFIX: &str = "$tail/";
+
+/// Needs the right to read the queue. A record that a group leases counts as ready.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Browse {
+    pub queue: Arc<str>,
+    /// The lowest wanted key ([`crate::queue_ledger::Handle::key`]).
+    pub from: u64,
+    /// With 0, the reply only gives the queue's range of keys.
+    pub records_max: u32,
+}
+
+/// The reply to a [`Browse`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Browsed {
+    /// In ascending order of keys.
+    pub records: Vec<BrowsedRecord>,
+    /// The `from` of the next command. No further record exists if `next` is at least `end`.
+    pub next: u64,
+    /// The key of the queue's next record.
+    pub end: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct BrowsedRecord {
+    /// The lease is only a position. The consumer is the holder's consumer that has the record, if any.
+    pub delivery: Delivery,
+    pub standing: Standing,
+}
+
+/// The state of one unsettled record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Standing {
+    pub state: RecordState,
+    /// The client that has the lease.
+    pub holder: Option<HolderId>,
+    /// The wall-clock time at which a delayed record becomes ready.
+    pub due_ms: Option<u64>,
+}
