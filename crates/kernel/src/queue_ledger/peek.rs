@@ -35,11 +35,6 @@ impl Ledger {
         })
     }
 
-    /// The key behind the newest record that any lane has seen.
-    pub fn end(&self) -> u64 {
-        self.lanes.iter().map(|(_, lane)| lane.end).max().unwrap_or(0)
-    }
-
     /// Like [`Ledger::peek`] for the lowest unsettled key from `from` on, whatever its state and priority.
     pub fn unsettled_from(&self, holder: HolderId, from: u64) -> Option<(Grant, Standing)> {
         let firsts =
