@@ -24,8 +24,8 @@ LOOKS = [
     {"theme": theme, "language": language, "width": width}
     for theme, language, width in itertools.product(("light", "dark"), ("en", "zh-CN"), (1360, 390))
 ]
-LISTS = ["topics", "queues", "routing", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
-DETAILS = ["topic records", "queue hostile", "group members", "connection", "session", "user"]
+LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
+DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
     "",
@@ -34,6 +34,8 @@ STARTS = [
     "/exchange?name=demo.events",
     "/group?name=demo-analytics",
     "/search?q=demo",
+    "/messages?tab=search&kind=topic&name=demo.orders",
+    "/messages?tab=tail&kind=topic&name=demo.orders",
     "/queue?tab=messages&name=" + urllib.parse.quote(HOSTILE, safe=""),
 ]
 README_POINTS_MIN = 36

@@ -105,6 +105,21 @@ async function journeys(browser) {
   await press('Publish');
   await see('.message', 'first words');
 
+  // A tail shows a new record by itself. The keyboard then finds that record by its key, and opens its page.
+  await page.goto(`${ROOT}/messages?tab=tail&kind=topic&name=journey`);
+  await page.request.post(`${given.origin}/v1/topics/journey/records`, {
+    headers: { authorization: `Basic ${btoa('guest:guest')}` }, data: { key: 'order-17', value: '{"total":42}' },
+  });
+  await see('a.hit', 'order-17');
+  await page.getByRole('button', { name: 'Stop' }).click();
+  await see('#more:visible', 'Continue');
+  await page.locator('.tabs').getByRole('link', { name: 'Search' }).click();
+  await page.getByLabel('Terms').fill('key:order-17');
+  await page.keyboard.press('Enter');
+  await see('#progress', 'Matches: 1.');
+  await page.locator('a.hit').press('Enter');
+  await see('pre', '"total": 42');
+
   // The keyboard alone finds the topic, and deletes the topic only with the typed name.
   await page.goto(ROOT);
   await page.keyboard.press('/');

@@ -24,6 +24,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+/// The requests that walk through records.
+const SCAN_PATHS: [&str; 3] = ["/v1/search", "/v1/tail", "/console/messages"];
+
 /// Facts that are fixed at startup.
 pub struct About {
     pub cluster_id: String,
@@ -61,6 +64,7 @@ pub struct Pages {
     /// The ports that serve these pages.
     pub http_ports: Mutex<Vec<u16>>,
     turns: Turns,
+    scan_turns: Turns,
 }
 
 impl Pages {
@@ -84,6 +88,7 @@ impl Pages {
             listeners: OnceLock::new(),
             http_ports: Mutex::default(),
             turns: Turns::new(),
+            scan_turns: Turns::for_scans(),
         }
     }
 
@@ -109,7 +114,9 @@ impl Pages {
 
     /// Waits until an operation of this caller may run. The operation holds the turn.
     pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
-        self.turns.take(caller).await.ok_or_else(|| {
+        let turns =
+            if SCAN_PATHS.contains(&head.uri.path().trim_end_matches('/')) { &self.scan_turns } else { &self.turns };
+        turns.take(caller).await.ok_or_else(|| {
             let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
             client.refused("a request", "HTTP turns", "refused: too many requests are running");
             AdminError::unavailable("too many requests are running; try again later")

@@ -3,6 +3,7 @@
 //!
 //! A request waits first in its user's line, and then in the node's line. The node's line thus holds only a few
 //! requests of each user, and a user with many slow requests delays only itself.
+//! Searches and tails wait in a second set of lines, so they never take a turn of administration.
 //! Must not know: the operations.
 
 use crate::listener::CONNECTIONS_MAX;
@@ -18,10 +19,14 @@ const TURNS_MAX: usize = 4;
 const USER_TURNS_MAX: usize = TURNS_MAX - 1;
 /// A user's further request is refused at once, because a waiting request keeps its connection from eviction.
 const USER_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
+const SCAN_TURNS_MAX: usize = 2;
+const USER_SCAN_REQUESTS_MAX: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub struct Turns {
     node: Semaphore,
+    user_turns_max: usize,
+    user_requests_max: usize,
     /// The lines of the users that have requests. Each request holds its user's line.
     users: Mutex<HashMap<Arc<str>, Weak<Semaphore>>>,
 }
@@ -43,13 +48,19 @@ impl Turn<'_> {
 
 impl Turns {
     pub fn new() -> Turns {
-        Turns { node: Semaphore::new(TURNS_MAX), users: Mutex::default() }
+        let (user_turns_max, user_requests_max) = (USER_TURNS_MAX, USER_REQUESTS_MAX);
+        Turns { node: Semaphore::new(TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
+    }
+
+    pub fn for_scans() -> Turns {
+        let (user_turns_max, user_requests_max) = (SCAN_TURNS_MAX - 1, USER_SCAN_REQUESTS_MAX);
+        Turns { node: Semaphore::new(SCAN_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
     }
 
     /// Waits for a turn. Returns `None` after `WAIT_MAX`, or if the user's line is full.
     pub async fn take(&self, user: &Arc<str>) -> Option<Turn<'_>> {
         let line = self.line_of(user);
-        if Arc::strong_count(&line) > USER_REQUESTS_MAX {
+        if Arc::strong_count(&line) > self.user_requests_max {
             return None;
         }
         let turn =
@@ -60,7 +71,7 @@ impl Turns {
     fn line_of(&self, user: &Arc<str>) -> Arc<Semaphore> {
         let mut users = self.users.lock();
         users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let line = Arc::new(Semaphore::new(USER_TURNS_MAX));
+            let line = Arc::new(Semaphore::new(self.user_turns_max));
             users.retain(|_, line| line.strong_count() > 0);
             users.insert(user.clone(), Arc::downgrade(&line));
             line

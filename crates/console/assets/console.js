@@ -119,6 +119,59 @@ on('click', '.copy', async button => {
   setTimeout(() => button.classList.remove('copied'), 1500);
 });
 
+// A search or a tail goes on by itself: the link `#more` leads to the next step, and `data-after` gives its delay.
+const FEED_ROWS_MAX = 500;
+let isStopped = false, feedTimer;
+
+function planFeed() {
+  clearTimeout(feedTimer);
+  const more = $('#more'), isRunning = Boolean(more?.dataset.after) && !isStopped;
+  if (!more) return;
+  more.hidden = isRunning;
+  $('#stop').hidden = !isRunning;
+  if (isRunning) feedTimer = setTimeout(feed, Number(more.dataset.after));
+}
+
+async function feed() {
+  const more = $('#more');
+  if (more.ariaBusy) return;
+  more.ariaBusy = 'true';
+  const { answer, page } = await load(more.href).catch(() => ({}));
+  more.ariaBusy = null;
+  $('#trouble').replaceChildren();
+  if (page && $('#progress', page)) {
+    const rows = $('#rows'), hadFocus = $('#progress').contains(document.activeElement);
+    if ('newestFirst' in rows.dataset) {
+      rows.prepend(...$('#rows', page).children);
+      while (rows.children.length > FEED_ROWS_MAX) rows.lastChild.remove();
+    } else rows.append(...$('#rows', page).children);
+    $('#progress').replaceWith($('#progress', page));
+    $('#rows + .empty')?.remove();
+    if ($('#rows + .empty', page)) rows.after($('#rows + .empty', page));
+    planFeed();
+    if (hadFocus) $('#progress .button:not([hidden])')?.focus();
+  } else if (answer?.redirected) location.reload();
+  else {
+    $('#trouble').append((page && $('.failure', page)) ?? make('p', 'notice bad', $('#stale').textContent));
+    isStopped = true;
+    planFeed();
+  }
+}
+
+on('click', '#stop', () => {
+  isStopped = true;
+  planFeed();
+  $('#more').focus();
+});
+
+on('click', '#more', (link, event) => {
+  event.preventDefault();
+  isStopped = false;
+  feed();
+});
+
+planFeed();
+
 // The jump list.
 on('input', '#jump', debounced(async (form, isLatest) => {
   const query = new URLSearchParams(new FormData(form));

@@ -47,6 +47,10 @@ pub async fn serve(visit: Visit<'_>) -> Outcome {
             Ok(outcome) => return outcome,
             Err(error) => Err(error),
         },
+        (Ok(()), None) if view.page() == "download" => match pages::message::download(&view).await {
+            Ok(outcome) => return outcome,
+            Err(error) => Err(error),
+        },
         (Ok(()), None) => pages::show(&view).await,
     };
     match shown {

@@ -62,6 +62,8 @@ pub enum Outcome {
     Page { html: String, error: Option<AdminError> },
     /// A change succeeded. The address lies below [`ROOT`].
     Redirect(String),
+    /// A payload, which a browser must never display. The file name holds only letters, digits, `-` and `.`.
+    Download { name: String, bytes: Vec<u8> },
 }
 
 pub struct View<'a> {

@@ -20,6 +20,7 @@ pub mod topic;
 pub mod wire;
 
 pub use head::Mqtt;
+pub use record::Delivered;
 pub use session::Connection;
 pub use settings::Settings;
 

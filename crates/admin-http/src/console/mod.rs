@@ -146,6 +146,11 @@ impl Exchange<'_> {
         };
         Ok(match pages.turn(&login.user, head).await?.run(console::serve(visit)).await {
             Outcome::Page { html, error } => (error.map_or(StatusCode::OK, status_of), Html(html)).into_response(),
+            Outcome::Download { name, bytes } => {
+                let disposition = format!("attachment; filename=\"{name}\"");
+                ([("content-type", "application/octet-stream"), ("content-disposition", &disposition)], bytes)
+                    .into_response()
+            }
             Outcome::Redirect(address) => Redirect::to(&address).into_response(),
         })
     }

@@ -2,7 +2,7 @@
 //! Sorts the dialects that the heads bring into the roles that `ops::admin` asks for.
 
 use kernel::auth::facts::Namespace;
-use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
+use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use std::sync::Arc;
 
 /// Returns the queue dialect under the current policies of a namespace.
@@ -18,6 +18,8 @@ pub enum Dialect {
     Groups(Box<dyn GroupDialect>),
     /// The exchanges, keys and queues that the head's clients know under other names.
     Keys(Box<dyn KeyDialect>),
+    /// The binary header in the records that the head writes.
+    Messages(Box<dyn MessageDialect>),
 }
 
 pub struct Dialects {
@@ -25,6 +27,7 @@ pub struct Dialects {
     pub logs: Box<dyn LogDialect>,
     groups: Vec<Box<dyn GroupDialect>>,
     pub keys: Vec<Box<dyn KeyDialect>>,
+    pub messages: Vec<Box<dyn MessageDialect>>,
 }
 
 impl Dialects {
@@ -32,15 +35,17 @@ impl Dialects {
     /// The dialect of queues or of logs is missing or occurs twice.
     pub fn sort(dialects: impl Iterator<Item = Dialect>) -> Result<Dialects, String> {
         let (mut queues, mut logs, mut groups, mut keys) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut messages = Vec::new();
         for dialect in dialects {
             match dialect {
                 Dialect::Queues(dialect) => queues.push(dialect),
                 Dialect::Logs(dialect) => logs.push(dialect),
                 Dialect::Groups(dialect) => groups.push(dialect),
                 Dialect::Keys(dialect) => keys.push(dialect),
+                Dialect::Messages(dialect) => messages.push(dialect),
             }
         }
-        Ok(Dialects { queues: only(queues, "queues")?, logs: only(logs, "logs")?, groups, keys })
+        Ok(Dialects { queues: only(queues, "queues")?, logs: only(logs, "logs")?, groups, keys, messages })
     }
 
     /// Returns the dialect of logs first, and then the others in the order of the heads.

@@ -21,7 +21,7 @@ use node::net::views;
 use node::shards::asker::{NoReply, ShardClient};
 use ops::admin::Result;
 use ops::admin::cluster::Cluster;
-use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
+use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::history::Recorder;
 use secrets::{passwords, random};
@@ -150,6 +150,10 @@ impl Host for NodeHost {
 
     fn group_dialects(&self) -> Vec<&dyn GroupDialect> {
         self.dialects.of_groups()
+    }
+
+    fn message_dialects(&self) -> &[Box<dyn MessageDialect>] {
+        &self.dialects.messages
     }
 
     fn key_dialects(&self) -> &[Box<dyn KeyDialect>] {

@@ -12,6 +12,7 @@ use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::groups::GroupName;
 use ops::admin::history::{HistoryQuery, Subject};
 use ops::admin::listing::{NameFilter, Sort};
+use ops::admin::looks::Place;
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::Operation;
@@ -82,7 +83,11 @@ pub const RECORDS: Group = &[
     LIMIT,
     Parameter::of::<u32>("partition", "The partition's number. The default is 0."),
     Parameter::of::<u64>("offset", "The first offset. The default is the partition's start."),
+    Parameter::of::<i64>("time_ms", "In place of `offset`: the first record at or after this time since 1970."),
 ];
+pub const PARTITION: Group = &[Parameter::of::<u32>("partition", "The partition's number. The default is 0.")];
+pub const VALUE_BYTES: Group =
+    &[Parameter::of::<u64>("value_bytes_max", "Cuts the body at this size. The default is 65,536.")];
 pub const ENDS: Group = &[
     Parameter::of::<String>("source", "Only bindings from this exchange."),
     Parameter::of::<String>("to_queue", "Only bindings to this queue."),
@@ -143,6 +148,24 @@ impl<'a> Call<'a> {
 
     pub fn group(&self) -> GroupName<'_> {
         GroupName { id: self.name(), protocol: self.text("protocol") }
+    }
+
+    /// The record that the path names in a topic.
+    pub fn in_topic(&self) -> Result<Place<'_>> {
+        Ok(Place::Topic {
+            name: self.name(),
+            partition: self.parsed("partition")?.unwrap_or(0),
+            offset: self.offset()?,
+        })
+    }
+
+    /// The message that the path names in a queue.
+    pub fn in_queue(&self) -> Result<Place<'_>> {
+        Ok(Place::Queue { name: self.name(), offset: self.offset()? })
+    }
+
+    fn offset(&self) -> Result<u64> {
+        self.names[1].parse().map_err(|_| AdminError::invalid("the offset is not a number"))
     }
 
     pub fn connection_id(&self) -> Result<u64> {

@@ -14,6 +14,7 @@ use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::history::{Busiest, History};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
+use ops::admin::looks::{Appended, Matches, MessageAnswer, NewRecord, Search, Tail, Tailed};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::offsets::{Moves, Reset, Trim};
@@ -82,9 +83,29 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.trim_topic(call.namespace(), call.name(), trim).await;
     /// Reads records of one partition.
     records: GET "/v1/topics/{name}/records", Manage, [NAMESPACE, RECORDS] -> Records = {
-        let (partition, offset) = (call.parsed("partition")?.unwrap_or(0), call.parsed("offset")?);
+        let (partition, mut offset) = (call.parsed("partition")?.unwrap_or(0), call.parsed("offset")?);
+        if let (None, Some(time_ms)) = (offset, call.parsed("time_ms")?) {
+            offset = Some(call.admin()?.offset_by_time(call.namespace(), call.name(), partition, time_ms).await?);
+        }
         call.admin()?.records(call.namespace(), call.name(), partition, offset, call.limit()?).await
     };
+    /// Writes one record to a partition.
+    append: POST "/v1/topics/{name}/records", Manage, [NAMESPACE] (record: NewRecord) -> Appended =
+        call.admin()?.append(call.namespace(), call.name(), record).await;
+    /// Shows one record with the status of each group.
+    record: GET "/v1/topics/{name}/records/{offset}", Manage, [NAMESPACE, PARTITION, VALUE_BYTES] -> MessageAnswer =
+        call.admin()?.message(call.namespace(), call.in_topic()?, call.parsed("value_bytes_max")?).await;
+    /// Writes a copy of a record to the same partition.
+    copy_record: POST "/v1/topics/{name}/records/{offset}/copy", Manage, [NAMESPACE, PARTITION] -> Published =
+        call.admin()?.copy_message(call.namespace(), call.in_topic()?).await;
+    /// Searches a topic or a queue. Repeat the request with the answer's cursor until the cursor is null.
+    search: POST "/v1/search", Manage, [NAMESPACE] (search: Search) -> Matches = {
+        let found = call.admin()?.search(call.namespace(), &search).await;
+        found.inspect(|found| call.pages.metrics.searched_bytes.add(found.scanned_bytes))
+    };
+    /// Polls a topic, a queue, an exchange or an MQTT filter for new messages.
+    tail: POST "/v1/tail", Manage, [NAMESPACE] (tail: Tail) -> Tailed =
+        call.admin()?.tail(call.namespace(), &tail).await;
 
     /// Lists consumer groups.
     groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST, GROUP_SORT] -> Page<GroupSummary> =
@@ -129,6 +150,12 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Shows messages of a queue. Only the settlements `ack` and `reject` change the queue.
     take: POST "/v1/queues/{name}/take", Manage, [NAMESPACE] (take: Take) -> Messages =
         call.admin()?.take_in_own_words(call.namespace(), call.name(), &take).await;
+    /// Shows one message of a queue with its state and its holder.
+    message: GET "/v1/queues/{name}/messages/{offset}", Manage, [NAMESPACE, VALUE_BYTES] -> MessageAnswer =
+        call.admin()?.message(call.namespace(), call.in_queue()?, call.parsed("value_bytes_max")?).await;
+    /// Publishes a copy of a message to the same queue.
+    copy_message: POST "/v1/queues/{name}/messages/{offset}/copy", Manage, [NAMESPACE] -> Published =
+        call.admin()?.copy_message(call.namespace(), call.in_queue()?).await;
     /// Publishes one message.
     publish: POST "/v1/messages", Manage, [NAMESPACE] (message: NewMessage) -> Published =
         call.admin()?.publish(call.namespace(), message).await;

@@ -9,6 +9,7 @@ mod demo;
 mod exchange;
 mod flags;
 mod group;
+mod message;
 mod mosquitto_acl;
 mod mqtt;
 mod nodes;
@@ -38,6 +39,9 @@ pub enum Command {
     Produce(produce::Produce),
     /// Print the records of a topic
     Consume(consume::Consume),
+    /// Find, show and follow messages without consuming them
+    #[command(subcommand)]
+    Message(message::MessageCommand),
     /// Create, list, describe, alter, trim and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -98,6 +102,7 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
+    Row::new(Task::Messages, &["message"], "Find, show and follow messages of any protocol"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
@@ -116,6 +121,7 @@ impl Command {
         match self {
             Command::Produce(command) => command.run(),
             Command::Consume(command) => command.run(),
+            Command::Message(command) => command.run(),
             Command::Topic(command) => command.run(),
             Command::Group(command) => command.run(),
             Command::Transaction(command) => command.run(),

@@ -84,6 +84,9 @@ pub struct Alter {
     /// Reset this setting to its default; repeatable
     #[arg(long, value_name = "NAME")]
     delete_config: Vec<String>,
+    /// Index the keys and ids of new records, for `message find`
+    #[arg(long, value_name = "BOOL")]
+    index: Option<bool>,
     #[command(flatten)]
     node: NodeFlags,
 }
@@ -201,12 +204,16 @@ impl Describe {
 
 impl Alter {
     fn run(&self) -> Result<(), CommandError> {
-        if self.partitions.is_none() && self.config.is_empty() && self.delete_config.is_empty() {
+        if self.partitions.is_none() && self.config.is_empty() && self.delete_config.is_empty() && self.index.is_none()
+        {
             return Err(CommandError::usage("nothing to change: pass --partitions, --config or --delete-config"));
         }
         let (api, node_id) = self.node.connect()?;
         fetch_all(&api, &self.names)?;
-        let change = change(self.partitions, &self.config, &self.delete_config);
+        let mut change = change(self.partitions, &self.config, &self.delete_config);
+        if let Some(indexed) = self.index {
+            change["indexed"] = indexed.into();
+        }
         for name in &self.names {
             api.call(&subject(name), "PATCH", &path(name), Some(&change))?;
         }

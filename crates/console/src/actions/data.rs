@@ -119,6 +119,31 @@ pub static ACTIONS: &[Action] = &[
         ..PUBLISH
     },
     Action {
+        id: "copy-record",
+        title: ("Publish a copy", "重发副本"),
+        effect: (
+            "Appends the same record to its partition again. Every group reads the copy.",
+            "把同一条消息再次写入其分区，所有消费组都会读到该副本。",
+        ),
+        operation: "copy_record",
+        names: &["name", "offset"],
+        parameters: &["partition"],
+        then: "topic?name&tab=records&partition",
+        ..ACTION
+    },
+    Action {
+        id: "copy-message",
+        title: ("Publish a copy", "重发副本"),
+        effect: (
+            "Adds the same message to its queue again. The original stays.",
+            "把同一条消息再次发到其队列，原消息保留。",
+        ),
+        operation: "copy_message",
+        names: &["name", "offset"],
+        then: "queue?name&tab=messages",
+        ..ACTION
+    },
+    Action {
         id: "publish-exchange",
         fields: &[KEY, PAYLOAD],
         body: |it| Ok(json!({ "exchange": it.get("name"), "key": it.get("key"), "payload": payload(it) })),

@@ -46,7 +46,7 @@ pub async fn records(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
         @match &read {
             Err(error) => div.inside { (parts::failure(view.look, error)) },
             Ok(read) => {
-                @for it in &read.records { (record(view, it)) }
+                @for it in &read.records { (record(view, &topic.name, partition, it)) }
                 @if read.records.is_empty() { p.nothing { (view.t(("No record is here.", "这里没有消息。"))) } }
                 @if offset > start || read.next_offset < read.end_offset {
                     div.pager {
@@ -73,7 +73,7 @@ pub async fn peek(view: &View<'_>, queue: &str) -> Result<Markup> {
         a href=(view.here(&[("state", id)])) aria-current=[(id == state).then_some("true")] { (view.t(title)) }
     } } };
     let body = html! {
-        @for (index, it) in messages.iter().enumerate() { (message(view, index + 1, it)) }
+        @for (index, it) in messages.iter().enumerate() { (message(view, queue, index + 1, it)) }
         @if messages.is_empty() { p.nothing { (view.t(("No message is in this state.", "没有处于该状态的消息。"))) } }
     };
     let title = say!(
@@ -84,26 +84,32 @@ pub async fn peek(view: &View<'_>, queue: &str) -> Result<Markup> {
     Ok(parts::card(&title, states, body))
 }
 
-fn record(view: &View, record: &Record) -> Markup {
+fn record(view: &View, topic: &str, partition: u64, record: &Record) -> Markup {
     let data = |payload: &Option<Payload>| payload.as_ref().map_or_else(|| "null".to_owned(), |it| it.data.clone());
     let headers = parts::pairs(record.headers.iter().map(|header| (&header.name, data(&header.value))));
     let moment = text::maybe(u64::try_from(record.timestamp_ms).ok(), |at_ms| text::moment(view, at_ms));
     let key = text::maybe(record.key.as_ref(), |key| text::name(&key.data));
-    let facts = html! { @if !record.headers.is_empty() { (headers) } };
+    let at = [("topic", topic), ("partition", &partition.to_string()), ("offset", &record.offset.to_string())];
+    let facts = html! { (open(view, &at)) @if !record.headers.is_empty() { (headers) } };
     row(view, [text::offset(record.offset), moment, key], facts, record.value.as_ref())
 }
 
-fn message(view: &View, position: usize, message: &Message) -> Markup {
+fn message(view: &View, queue: &str, position: usize, message: &Message) -> Markup {
     let again = html! { @if message.redelivered { (parts::badge(view.t(("redelivered", "已重投")))) } };
     let mut properties = message.properties.clone();
     let headers = properties.remove("headers").and_then(|headers| headers.as_object().cloned()).unwrap_or_default();
     let route = [("exchange", &message.exchange), ("routing_key", &message.key)].map(|(name, it)| (name, it.clone()));
     let others = properties.iter().chain(&headers).map(|(name, value)| (name.as_str(), text::plain(value)));
-    let facts = parts::pairs(route.into_iter().chain(others));
+    let at = [("queue", queue), ("offset", &message.offset.to_string())];
+    let facts = html! { (open(view, &at)) (parts::pairs(route.into_iter().chain(others))) };
     row(view, [html! { code { "#" (position) } }, again, text::name(&message.key)], facts, Some(&message.payload))
 }
 
-fn row(view: &View, cells: [Markup; 3], facts: Markup, body: Option<&Payload>) -> Markup {
+fn open(view: &View, place: &[(&str, &str)]) -> Markup {
+    html! { div { a.button href=(view.link("message", place)) { (view.t(("Open the message", "打开消息"))) } } }
+}
+
+pub(super) fn row(view: &View, cells: [Markup; 3], facts: Markup, body: Option<&Payload>) -> Markup {
     html! { details.message {
         summary {
             (icon(lu::LuChevronRight))

@@ -4,8 +4,10 @@
 mod access;
 mod access_check;
 mod clients;
+mod finder;
 mod groups;
 pub mod login;
+pub mod message;
 mod messages;
 mod nodes;
 mod overview;
@@ -35,6 +37,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             Err(error) if error.kind == ErrorKind::NotFound => topics::one(view).await,
             shown => shown,
         },
+        "messages" => Ok(finder::show(view).await),
+        "message" => message::show(view).await,
         "routing" => routing::list(view).await,
         "exchange" => routing::one(view).await,
         "groups" => groups::list(view).await,

@@ -90,6 +90,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let buttons = html! {
         (button(view, "delete-queue", &this))
         @if !is_stream { (button(view, "purge-queue", &this)) }
+        (super::finder::button(view, "queue", name))
         (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
     };
     let body = html! { (tiles) (tabs) (content) (flow) };

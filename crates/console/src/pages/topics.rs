@@ -75,7 +75,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let buttons = html! {
         (button(view, "delete-topic", &this)) (button(view, "configure-topic", &this))
-        (primary(view, "publish-topic", &this))
+        (super::finder::button(view, "topic", name)) (primary(view, "publish-topic", &this))
     };
     let body = html! { (tiles) (tabs) (content) };
     Ok(Screen::new("topics", name, body).state(state).buttons(buttons).live(tab != "records"))
@@ -154,6 +154,7 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
         (("Retention by age", "保留时长"), age),
         (("Retention per partition", "每个分区的保留大小"), settings.retention_bytes.map_or(unlimited, text::bytes)),
         (("Largest batch", "批次大小上限"), text::bytes(settings.batch_bytes_max.into())),
+        (("Index of keys and ids", "键与 ID 索引"), parts::yes_no(view, settings.indexed)),
         (("Set explicitly", "显式配置"), parts::pairs(settings.set.clone())),
         (("Topic id", "主题 ID"), text::code(&topic.topic_id)),
     ];

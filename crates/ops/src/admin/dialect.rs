@@ -17,6 +17,7 @@ use bytes::Bytes;
 use kernel::Command;
 use kernel::catalog::Topic;
 use kernel::command::TopicSettings;
+use kernel::origin::Origin;
 use kernel::queue::{Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
 use kernel::survey::BindingFigures;
 use model::TopicId;
@@ -110,6 +111,9 @@ pub trait KeyDialect: Send + Sync {
     /// The head's name for a key of such an exchange.
     fn show_key(&self, key: &str) -> String;
 
+    /// The exchange and the binding key of one of the head's filters. `None` for an invalid filter.
+    fn read_filter(&self, filter: &str) -> Option<(&'static str, Vec<u8>)>;
+
     /// The names of the head's own lists in the definitions.
     fn definition_parts(&self) -> &'static [&'static str];
 
@@ -119,6 +123,32 @@ pub trait KeyDialect: Send + Sync {
     /// Creates the object of an exported row.
     fn import<'a>(&'a self, admin: &'a Admin, namespace: &'a str, part: &'a str, row: Value)
     -> Pending<'a, Result<()>>;
+}
+
+/// Reads the binary header in which a head keeps the details of its protocol.
+pub trait MessageDialect: Send + Sync {
+    fn protocol(&self) -> &'static str;
+
+    /// The dialect gets only the records of this origin.
+    fn origin(&self) -> Origin;
+
+    /// Returns `None` for a record without the head's layout.
+    fn decode(&self, delivery: &Delivery) -> Option<Decoded>;
+
+    /// Reverses [`Decoded::key`]. `None` if the head stores keys as its clients write them.
+    fn stored_key(&self, _shown: &str) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+/// A record in the words of the protocol that wrote the record.
+#[derive(Default)]
+pub struct Decoded {
+    /// Replaces the record's key.
+    pub key: Option<String>,
+    pub properties: Fields,
+    /// Replaces the record's headers with the application's own headers.
+    pub headers: Option<Fields>,
 }
 
 /// New values of topic settings by name. `None` restores the default.

@@ -5,7 +5,7 @@
 
 use super::Result;
 use super::cluster::Cluster;
-use super::dialect::{GroupDialect, KeyDialect, LogDialect, QueueDialect};
+use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use crate::history::Recorder;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
@@ -95,6 +95,8 @@ pub trait Host: Send + Sync {
 
     /// Returns one dialect for each protocol that has consumer groups, the log dialect first.
     fn group_dialects(&self) -> Vec<&dyn GroupDialect>;
+
+    fn message_dialects(&self) -> &[Box<dyn MessageDialect>];
 
     fn key_dialects(&self) -> &[Box<dyn KeyDialect>];
 }

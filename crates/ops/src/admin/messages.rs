@@ -54,9 +54,6 @@ pub enum Encoding {
 pub enum Settlement {
     /// Leave the messages as they are. The look does not count as a delivery.
     Requeue,
-    /// Deliver the messages and return them to the queue, as RabbitMQ's API does. Each return counts as a failure.
-    #[serde(skip)]
-    Redeliver,
     /// Delete the messages.
     Ack,
     /// Send the messages to the queue's dead letters, or delete them.
@@ -89,6 +86,9 @@ pub struct Payload {
 /// A message from a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Message {
+    /// The position in the queue's order of arrival.
+    #[serde(default)]
+    pub offset: u64,
     /// The exchange to which the message was published. Empty for an MQTT message in the queue of an MQTT session.
     pub exchange: String,
     /// The routing key, or the topic name of such an MQTT message.
@@ -185,23 +185,21 @@ pub struct Take {
     pub payload_bytes_max: Option<u64>,
 }
 
-impl Message {
-    /// The size in an answer. Escapes can make a text six times as long.
-    fn json_bytes(&self) -> usize {
-        struct Counter(usize);
-        impl std::io::Write for Counter {
-            fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-                self.0 += bytes.len();
-                Ok(bytes.len())
-            }
-            fn flush(&mut self) -> std::io::Result<()> {
-                Ok(())
-            }
+/// The size in an answer. Escapes can make a text six times as long.
+pub(super) fn json_bytes(row: &impl Serialize) -> usize {
+    struct Counter(usize);
+    impl std::io::Write for Counter {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0 += bytes.len();
+            Ok(bytes.len())
         }
-        let mut counter = Counter(0);
-        serde_json::to_writer(&mut counter, self).expect("the keys are text, and counting cannot fail");
-        counter.0
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
     }
+    let mut counter = Counter(0);
+    serde_json::to_writer(&mut counter, row).expect("the keys are text, and counting cannot fail");
+    counter.0
 }
 
 impl Payload {
@@ -210,7 +208,15 @@ impl Payload {
         Payload::new(bytes, Encoding::Text, usize::MAX)
     }
 
-    fn new(bytes: &[u8], preferred: Encoding, bytes_max: usize) -> Payload {
+    /// The bytes that `data` carries.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self.encoding {
+            Encoding::Text => self.data.clone().into_bytes(),
+            Encoding::Base64 => base64::read(&self.data).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn new(bytes: &[u8], preferred: Encoding, bytes_max: usize) -> Payload {
         let (data, encoding) = match (std::str::from_utf8(bytes), preferred) {
             (Ok(text), Encoding::Text) => (text[..text.floor_char_boundary(bytes_max)].to_owned(), Encoding::Text),
             _ => (base64::write(&bytes[..bytes.len().min(bytes_max)]), Encoding::Base64),
@@ -316,7 +322,6 @@ impl Admin {
         let scope = self.enter(namespace)?;
         let how = match take.settlement.unwrap_or(Settlement::Requeue) {
             Settlement::Requeue => None,
-            Settlement::Redeliver => Some(SettleAction::Release),
             Settlement::Ack => Some(SettleAction::Ack),
             Settlement::Reject => Some(SettleAction::Reject),
         };
@@ -347,8 +352,9 @@ impl Admin {
             let Envelope { exchange, key, properties, body } =
                 dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
             let payload = Payload::new(&body, encoding, payload_bytes_max);
-            let message = Message { exchange, key, redelivered: delivery.redelivered, remaining, properties, payload };
-            bytes += message.json_bytes();
+            let (offset, redelivered) = (delivery.lease.handle.key, delivery.redelivered);
+            let message = Message { offset, exchange, key, redelivered, remaining, properties, payload };
+            bytes += json_bytes(&message);
             // A message without memory stays unsettled, and returns to its queue with the link.
             match self.pay_for_answer(bytes) {
                 Ok(()) => {}
@@ -368,7 +374,7 @@ impl Admin {
         Ok(Messages { messages })
     }
 
-    fn pay_for_answer(&self, bytes: usize) -> std::result::Result<(), Exhausted> {
+    pub(super) fn pay_for_answer(&self, bytes: usize) -> std::result::Result<(), Exhausted> {
         let Some(mut charge) = self.answer_memory.as_ref().map(Shared::lock) else { return Ok(()) };
         let bytes = bytes.max(charge.bytes());
         charge.try_resize(bytes)

@@ -28,6 +28,7 @@ pub mod keys;
 pub mod limits;
 pub mod listing;
 pub mod logouts;
+pub mod looks;
 pub mod messages;
 pub mod namespaces;
 pub mod offsets;

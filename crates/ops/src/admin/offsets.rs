@@ -189,7 +189,7 @@ async fn plan(
     Ok(Move { topic: topic.name.to_string(), partition, from_offset, to_offset, clamped })
 }
 
-async fn offset_at(scope: &Scope, placement: Placement, time_ms: i64) -> Result<Option<u64>> {
+pub(super) async fn offset_at(scope: &Scope, placement: Placement, time_ms: i64) -> Result<Option<u64>> {
     let by = LocateBy::Timestamp(time_ms.max(0));
     let locate = Locate { partition: placement.partition, by, isolation: Isolation::High, leader_epoch: None };
     match scope.ask_shard(placement.shard, Command::Locate(locate)).await? {

@@ -71,6 +71,9 @@ pub struct TopicSettingsShape {
     pub retention_bytes: Option<u64>,
     /// The largest batch that the topic accepts.
     pub batch_bytes_max: u32,
+    /// New segments index keys and message ids.
+    #[serde(default)]
+    pub indexed: bool,
     /// The explicit settings. All other settings have their defaults.
     pub set: BTreeMap<String, String>,
 }
@@ -105,6 +108,8 @@ pub struct TopicChange {
     pub partition_count: Option<u32>,
     /// Settings under Kafka's names, such as `retention.ms`. Null restores a setting's default.
     pub settings: Option<SettingChanges>,
+    /// New segments index keys and message ids, which makes a search for them fast.
+    pub indexed: Option<bool>,
 }
 
 impl Row for TopicSummary {
@@ -165,6 +170,7 @@ impl Admin {
                 retention_ms: topic.settings.retention_ms,
                 retention_bytes: topic.settings.retention_bytes,
                 batch_bytes_max: topic.settings.batch_bytes_max,
+                indexed: topic.settings.is_indexed,
                 set: topic.settings.stored.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
             },
             partitions: partitions.collect(),
@@ -178,11 +184,12 @@ impl Admin {
         let dialect = self.host.log_dialect();
         dialect.check_topic_name(&scope, name)?;
         let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());
+        let settings = settings_after(&scope, None, change.settings.unwrap_or_default(), partition_count).await?;
         let declare = DeclareTopic {
             topic: TopicId::from_random(self.host.random_bytes()),
             name: name.into(),
             partition_count,
-            settings: settings_after(&scope, None, change.settings.unwrap_or_default(), partition_count).await?,
+            settings: TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings },
             validate_only: false,
         };
         match scope.ask(Command::DeclareTopic(declare)).await? {
@@ -200,6 +207,7 @@ impl Admin {
             Some(changes) => settings_after(&scope, Some(&topic.settings), changes, count).await?,
             None => topic.settings.clone(),
         };
+        let settings = TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings };
         match scope.ask(alter_command(&topic, settings, change.partition_count)).await? {
             Reply::Altered(altered) => Ok(altered.map(drop)?),
             _ => Err(AdminError::wrong_reply()),

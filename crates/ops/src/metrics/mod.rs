@@ -189,6 +189,8 @@ pub struct Metrics {
     pub cluster: ClusterMetrics,
     /// Times that a quota or the fair share delayed a connection.
     pub throttles: Counter,
+    /// Bytes of records that operators' searches examined.
+    pub searched_bytes: Counter,
     pub tier: tier::TierMetrics,
     /// Users that the node slows for the sake of other users.
     pub slowed_users: Gauge,

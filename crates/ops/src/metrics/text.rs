@@ -184,6 +184,7 @@ impl Scrape {
         page.counts("memory_refusals", Measure::Count, help, one(levels.session_refusals))?;
         let help = "Times that a quota or the fair share delayed a connection";
         page.counts("throttles", Measure::Count, help, one(metrics.throttles.get()))?;
+        page.counts("searched", Measure::Bytes, "Records that searches examined", one(metrics.searched_bytes.get()))?;
         let stored = labelled("vhost", levels.stored.iter().map(|(name, (bytes, _))| (name, *bytes)));
         page.levels("vhost_stored", Measure::Bytes, "Records on this node's shards, for a vhost with a quota", stored)?;
         let quotas = labelled("vhost", levels.stored.iter().map(|(name, (_, max))| (name, *max)));

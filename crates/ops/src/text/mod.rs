@@ -3,6 +3,7 @@
 //!
 //! Must not know: the clock, or where a text is shown.
 
+pub mod body;
 pub mod moment;
 pub mod nearest;
 pub mod query;

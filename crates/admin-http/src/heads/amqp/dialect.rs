@@ -269,7 +269,7 @@ fn read_properties(fields: &Fields) -> Result<Properties> {
     })
 }
 
-fn write_properties(properties: &Properties) -> Fields {
+pub(super) fn write_properties(properties: &Properties) -> Fields {
     let text = |value: &Option<ShortString>| value.as_ref().map(|value| Value::from(json::text(value.as_bytes())));
     let fields = [
         ("content_type", text(&properties.content_type)),

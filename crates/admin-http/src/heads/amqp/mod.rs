@@ -4,6 +4,7 @@
 mod dialect;
 mod management;
 pub(super) mod metrics;
+mod records;
 
 use crate::host::dialects::Dialect;
 use crate::plug::{ForeignApi, Plug};
@@ -16,7 +17,7 @@ use ops::api::shapes::{Document, Imported};
 use std::sync::Arc;
 
 pub const PLUG: Plug = Plug {
-    dialects: |_, _| vec![queues()],
+    dialects: |_, _| vec![queues(), Dialect::Messages(Box::new(records::AmqpRecords))],
     endpoints: ENDPOINTS,
     foreign_api: Some(ForeignApi {
         title: "the RabbitMQ management API",

@@ -216,7 +216,10 @@ async fn prepare_topic(admin: &Admin, scope: &Scope, name: &str, action: Action,
     if exists() {
         return Ok(());
     }
-    match admin.create_topic(&scope.name, name, TopicChange { partition_count: count, settings: None }).await {
+    match admin
+        .create_topic(&scope.name, name, TopicChange { partition_count: count, settings: None, indexed: None })
+        .await
+    {
         Err(AdminError { kind: ErrorKind::Conflict, .. }) if exists() => Ok(()),
         created => created,
     }

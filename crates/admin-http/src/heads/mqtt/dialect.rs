@@ -37,6 +37,10 @@ impl KeyDialect for MqttDialect {
         topic::of_key(key.as_bytes())
     }
 
+    fn read_filter(&self, filter: &str) -> Option<(&'static str, Vec<u8>)> {
+        topic::is_filter(filter).then(|| (topic::exchange(filter.as_bytes()), topic::key(filter)))
+    }
+
     fn definition_parts(&self) -> &'static [&'static str] {
         &conversions::PARTS
     }

@@ -4,6 +4,7 @@
 mod conversions;
 mod dialect;
 mod lists;
+mod records;
 mod retained;
 mod rules;
 mod sessions;
@@ -22,7 +23,9 @@ use sessions::{MqttSession, MqttShare, MqttSubscription, SESSIONS, SUBSCRIPTIONS
 use totals::{MqttTotals, TotalsExporter};
 
 pub const PLUG: Plug = Plug {
-    dialects: |_, _| vec![Dialect::Keys(Box::new(dialect::MqttDialect))],
+    dialects: |_, _| {
+        vec![Dialect::Keys(Box::new(dialect::MqttDialect)), Dialect::Messages(Box::new(records::MqttRecords))]
+    },
     endpoints: ENDPOINTS,
     exporter: Some(|_| Box::new(TotalsExporter::default())),
     foreign_api: None,

@@ -4,6 +4,7 @@
 pub(super) mod census;
 mod count;
 mod dialect;
+mod records;
 mod runner;
 
 use crate::host::dialects::Dialect;
@@ -13,7 +14,12 @@ use dialect::RocketMqDialect;
 use runner::Runner;
 
 pub const PLUG: Plug = Plug {
-    dialects: |values, _| vec![Dialect::Groups(Box::new(RocketMqDialect::new(Runner::new(values))))],
+    dialects: |values, _| {
+        vec![
+            Dialect::Groups(Box::new(RocketMqDialect::new(Runner::new(values)))),
+            Dialect::Messages(Box::new(records::RocketMqRecords)),
+        ]
+    },
     exporter: Some(|values| Box::new(CensusExporter::new(Runner::new(values)))),
     ..Plug::NONE
 };

@@ -122,6 +122,26 @@ fn only_a_right_password_opens_the_console() {
 }
 
 #[test]
+fn a_hostile_message_is_found_shown_as_text_and_downloaded_as_an_attachment() {
+    let broker = Broker::start();
+    let (node, hostile) = (&broker.node, "<img src=x>\u{202e}".to_owned() + &"w".repeat(70_000));
+    broker.ok("PUT /v1/topics/t {}");
+    let record = json!({ "key": hostile, "value": hostile, "headers": { &hostile: hostile } });
+    broker.ok(&format!("POST /v1/topics/t/records {record}"));
+    let (browser, place) = (Browser::log_in(node, "guest"), "topic=t&partition=0&offset=0");
+    for page in ["messages?name=t&terms=img", "messages?name=t&tab=tail", &format!("message?{place}")] {
+        let Answer { status, body, .. } = browser.get(node, page);
+        assert!(status == 200 && body.contains("&lt;img src=x") && body.len() < 100_000, "{page}");
+        assert!(!body.contains("<img src=x") && !body.contains('\u{202e}'), "{page}");
+    }
+    let file = browser.get(node, &format!("download?{place}"));
+    assert!(file.body == hostile && file.header("content-disposition").starts_with("attachment"));
+    assert_eq!(file.header("content-type"), "application/octet-stream");
+    assert_eq!(browser.post(node, "do/copy-record?name=t&partition=0&offset=0", "").status, 303);
+    assert!(browser.get(node, "messages?name=t&terms=img").body.contains("Matches: 2."));
+}
+
+#[test]
 fn the_public_url_admits_a_proxys_forms_but_not_guest() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_HTTP_PUBLIC_URL", "https://mq.internal")]);

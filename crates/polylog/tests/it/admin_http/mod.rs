@@ -8,3 +8,4 @@ mod http;
 mod https;
 mod looks;
 pub mod management;
+mod messages;

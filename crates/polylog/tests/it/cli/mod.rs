@@ -5,6 +5,7 @@ mod addresses;
 mod demo;
 mod groups;
 mod help;
+mod messages;
 mod mqtt_sessions;
 mod mqtt_words;
 mod queues;

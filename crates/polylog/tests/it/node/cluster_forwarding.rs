@@ -7,7 +7,7 @@ use crate::node::cluster_members::{cli, column, counts, member, until};
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;
-use crate::support::process::{Node, TestDir};
+use crate::support::process::{Node, TestDir, polylog};
 use crate::support::s3::Bucket;
 use head_amqp::wire::Method;
 use serde_json::json;
@@ -150,6 +150,13 @@ fn records_cross_between_protocols_and_nodes([owner, second, third]: &[Node; 3])
         let value = topic.repeat(100_000);
         Client::connect(third.kafka).produce(topic, &[value.as_bytes()]);
         assert!(matches!(consumer.hear(), Received::Content(_, body) if body == value));
+    }
+    must(owner, "PUT queues/%2F/waiting {}");
+    AmqpClient::connect(third.amqp()).publish("waiting", b"twotwo");
+    for source in ["--topic two", "--queue waiting"] {
+        let arguments = format!("message find {source} twotwo");
+        let found = polylog().args(arguments.split(' ')).env("POLYLOG_API", second.http.to_string()).output().unwrap();
+        assert!(found.status.success(), "{found:?}");
     }
     let mut subscriber = MqttClient::connect(second, "id=subscriber");
     assert_eq!(subscriber.ask("subscribe 1 t:0"), "suback 1 00");

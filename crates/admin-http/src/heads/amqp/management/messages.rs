@@ -45,7 +45,8 @@ fn encoding(name: Option<&str>) -> Result<Option<Encoding>> {
 
 fn read_take(body: Body<'_>) -> Result<Take> {
     let settlement = match body.text("ackmode") {
-        Some("ack_requeue_true" | "reject_requeue_true") => Settlement::Redeliver,
+        // RabbitMQ delivers and requeues here, which spends a delivery limit and lets later messages overtake.
+        Some("ack_requeue_true" | "reject_requeue_true") => Settlement::Requeue,
         Some("ack_requeue_false") => Settlement::Ack,
         Some("reject_requeue_false") => Settlement::Reject,
         _ => {

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog message`: finds, shows and follows the messages of any protocol, and consumes none of them.
+
+use super::flags::InVhost;
+use crate::outcome::CommandError;
+use crate::remote::api::{cell, parse};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Column, Output, Progress, Table, counted, facts, plain};
+use clap::{ArgGroup, Args, Subcommand};
+use ops::admin::looks::{Matches, MessageAnswer, StoredMessage, Tailed};
+use ops::admin::messages::{Encoding, Payload};
+use ops::text::body;
+use ops::text::moment::{read_time, write_rfc3339};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const POLL: Duration = Duration::from_millis(500);
+/// A quota or a full line of searches refuses a step. The command repeats that step this often, a second apart.
+const RETRIES_MAX: u32 = 60;
+const BAR_WIDTH: u64 = 24;
+const LINE_BODY_BYTES_MAX: u32 = 1024;
+const JSON_BODY_BYTES_MAX: u32 = 64 * 1024;
+
+#[derive(Subcommand, Debug)]
+pub enum MessageCommand {
+    /// Search a topic or a queue, and print one line for each match
+    Find(Find),
+    /// Print one message with its headers and each group's status
+    Show(Show),
+    /// Print new messages until Ctrl-C, at most 100 in a second
+    Tail(Tail),
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("source").required(true).args(["topic", "queue"]))]
+pub struct Find {
+    /// key:VALUE, id:VALUE, header.NAME:VALUE, $.PATH:VALUE, or plain text; all must match
+    #[arg(value_name = "TERM")]
+    terms: Vec<String>,
+    #[command(flatten)]
+    source: Stored,
+    /// The earliest time, such as 2026-11-25T08:00:00Z, or an age such as 10m
+    #[arg(long, value_name = "TIME", value_parser = read_moment)]
+    since: Option<i64>,
+    /// The latest time
+    #[arg(long, value_name = "TIME", value_parser = read_moment)]
+    until: Option<i64>,
+    /// Stop after this many matches
+    #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("source").required(true).args(["topic", "queue"]))]
+pub struct Show {
+    /// The message's offset, as `message find` prints it
+    offset: u64,
+    #[command(flatten)]
+    source: Stored,
+    /// Print only the whole body, byte for byte
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("source").required(true).args(["topic", "queue", "exchange", "filter"]))]
+pub struct Tail {
+    #[command(flatten)]
+    source: Stored,
+    /// The exchange
+    #[arg(long, value_name = "NAME")]
+    exchange: Option<String>,
+    /// The binding key for the exchange [default: #]
+    #[arg(long, value_name = "KEY", requires = "exchange")]
+    key: Option<String>,
+    /// The MQTT topic filter
+    #[arg(long, value_name = "FILTER")]
+    filter: Option<String>,
+    /// Begin with up to this many earlier messages of the topic or queue
+    #[arg(long, value_name = "COUNT", default_value = "0", value_parser = clap::value_parser!(u32).range(..=100))]
+    last: u32,
+    /// Stop after this many messages
+    #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
+struct Stored {
+    /// The topic
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// One partition of the topic
+    #[arg(long, short, value_name = "NUMBER", requires = "topic")]
+    partition: Option<u32>,
+    /// The queue
+    #[arg(long, value_name = "NAME")]
+    queue: Option<String>,
+}
+
+impl MessageCommand {
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            MessageCommand::Find(command) => command.run(),
+            MessageCommand::Show(command) => command.run(),
+            MessageCommand::Tail(command) => command.run(),
+        }
+    }
+}
+
+impl Stored {
+    fn request(&self, place: &InVhost) -> Value {
+        let bytes_max = if place.api.json { JSON_BODY_BYTES_MAX } else { LINE_BODY_BYTES_MAX };
+        json!({ "topic": self.topic, "partition": self.partition, "queue": self.queue, "value_bytes_max": bytes_max })
+    }
+}
+
+impl Find {
+    fn run(&self) -> Result<(), CommandError> {
+        let mut request = self.source.request(&self.place);
+        request["terms"] = json!(self.terms);
+        (request["since_ms"], request["until_ms"]) = (self.since.into(), self.until.into());
+        let (mut output, mut progress) = (Output::new(self.place.api.json), Progress::new(true));
+        let (count_max, mut count) = (self.count.unwrap_or(u64::MAX), 0);
+        loop {
+            request["limit"] = (count_max - count).min(1_000).into();
+            let found: Matches = step(&self.place, "search", &request)?;
+            if !found.messages.is_empty() || found.unreadable > 0 || found.cursor.is_none() {
+                progress.end();
+            }
+            print(&mut output, &self.place, &found.messages)?;
+            count += found.messages.len() as u64;
+            if found.unreadable > 0 {
+                tell!("skipped {} that cannot be decompressed", counted(found.unreadable, "record"));
+            }
+            match found.cursor {
+                None if count == 0 => {
+                    let text = format!("no match among {}", counted(found.total, "message"));
+                    return Err(CommandError::new(crate::outcome::NOT_FOUND, text));
+                }
+                Some(cursor) if count < count_max => request["cursor"] = cursor.into(),
+                _ => return Ok(()),
+            }
+            progress.show(|| {
+                let share = found.searched as f64 / found.total.max(1) as f64;
+                let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
+                format!("[{bar:width$}] {:.0} %, matches: {count}", 100.0 * share, width = BAR_WIDTH as usize)
+            });
+        }
+    }
+}
+
+impl Tail {
+    fn run(&self) -> Result<(), CommandError> {
+        interrupt::listen()?;
+        let mut request = self.source.request(&self.place);
+        (request["exchange"], request["key"]) = (json!(self.exchange), json!(self.key));
+        (request["filter"], request["last"]) = (json!(self.filter), self.last.into());
+        let (mut output, mut left) = (Output::new(self.place.api.json), self.count.unwrap_or(u64::MAX));
+        while !interrupt::happened() {
+            let mut polled: Tailed = step(&self.place, "tail", &request)?;
+            if polled.skipped > 0 {
+                tell!("skipped {}", counted(polled.skipped, "message"));
+            }
+            polled.messages.truncate(left.try_into().unwrap_or(usize::MAX));
+            print(&mut output, &self.place, &polled.messages)?;
+            left -= polled.messages.len() as u64;
+            if left == 0 {
+                break;
+            }
+            request["cursor"] = polled.cursor.into();
+            std::thread::sleep(POLL);
+        }
+        Ok(())
+    }
+}
+
+impl Show {
+    fn run(&self) -> Result<(), CommandError> {
+        let (Show { offset, source, place, .. }, whole) =
+            (self, if self.raw { "&value_bytes_max=4294967295" } else { "" });
+        let path = match (&source.topic, &source.queue) {
+            (Some(topic), _) => {
+                let path = place.path("topic", topic, &format!("/records/{offset}"));
+                format!("{path}&partition={}", source.partition.unwrap_or(0))
+            }
+            (None, queue) => place.path("queue", queue.as_deref().unwrap_or_default(), &format!("/messages/{offset}")),
+        };
+        let answer: MessageAnswer = parse(place.api.call("the message", "GET", &(path + whole), None)?)?;
+        let mut output = Output::new(place.api.json);
+        if self.raw {
+            output.bytes(&answer.message.value.map(|value| value.to_bytes()).unwrap_or_default())?;
+            return output.flush();
+        }
+        output.document_or_texts(&answer, describe(&answer).into_iter().filter(|part| !part.is_empty()))
+    }
+}
+
+fn read_moment(text: &str) -> Result<i64, String> {
+    read_time(text, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64)
+}
+
+/// A refused step keeps its cursor, so a repetition loses nothing.
+fn step<T: DeserializeOwned>(place: &InVhost, verb: &str, request: &Value) -> Result<T, CommandError> {
+    let (path, mut retries) = (format!("{verb}?{}", place.parameter()), 0);
+    loop {
+        match place.api.call(&format!("the {verb}"), "POST", &path, Some(request)) {
+            Err(error) if error.text.contains("; try again") && retries < RETRIES_MAX && !interrupt::happened() => {
+                retries += 1;
+                std::thread::sleep(Duration::from_secs(1));
+            }
+            answer => return parse(answer?),
+        }
+    }
+}
+
+/// Prints place, time, key and body, separated by tabs.
+fn print(output: &mut Output, place: &InVhost, messages: &[StoredMessage]) -> Result<(), CommandError> {
+    for message in messages {
+        if place.api.json {
+            output.line(message)?;
+            continue;
+        }
+        let partition = message.partition.map(|partition| format!("{partition}:")).unwrap_or_default();
+        let (key, value) = (plain(&shown(message.key.as_ref())), plain(&shown(message.value.as_ref())));
+        output.text(&format!("{partition}{}\t{}\t{key}\t{value}\n", message.offset, time(message.timestamp_ms)))?;
+    }
+    output.flush()
+}
+
+fn shown(payload: Option<&Payload>) -> String {
+    let Some(payload) = payload else { return "-".to_owned() };
+    let mark = if payload.encoding == Encoding::Base64 { "base64:" } else { "" };
+    let cut = if (payload.to_bytes().len() as u64) < payload.bytes { "…" } else { "" };
+    format!("{mark}{}{cut}", payload.data)
+}
+
+fn time(ms: i64) -> String {
+    write_rfc3339(ms).unwrap_or_else(|| ms.to_string())
+}
+
+fn describe(answer: &MessageAnswer) -> [String; 5] {
+    let message = &answer.message;
+    let position = facts([
+        ("protocol", message.protocol.clone()),
+        ("partition", message.partition.map(|number| number.to_string()).unwrap_or_default()),
+        ("offset", message.offset.to_string()),
+        ("time", time(message.timestamp_ms)),
+        ("key", message.key.as_ref().map(|key| shown(Some(key))).unwrap_or_default()),
+        ("id", message.id.clone().unwrap_or_default()),
+        ("state", message.state.map(|state| cell(&json!(state))).unwrap_or_default()),
+        ("held by", answer.holder.as_ref().map(|it| format!("connection {}, {}", it.id, it.name)).unwrap_or_default()),
+        ("due", message.due_at_ms.map(|ms| time(ms as i64)).unwrap_or_default()),
+    ]);
+    let pairs = |title, pairs: Vec<[String; 2]>| {
+        let (mut table, is_empty) = (Table::new(&[Column::Text(title), Column::Text("VALUE")]), pairs.is_empty());
+        pairs.into_iter().for_each(|pair| table.row(pair));
+        if is_empty { String::new() } else { table.to_text() }
+    };
+    let properties = message.properties.iter().map(|(name, value)| [name.clone(), cell(value)]);
+    let headers = message.headers.iter().map(|header| [header.name.clone(), shown(header.value.as_ref())]);
+    let mut groups = Table::new(&["GROUP", "PROTOCOL", "STATUS"].map(Column::Text));
+    for group in &answer.groups {
+        groups.row([group.group_id.clone(), group.protocol.clone(), cell(&json!(group.status))]);
+    }
+    let groups = if answer.groups.is_empty() { String::new() } else { groups.to_text() };
+    let missing = if answer.groups_complete { "" } else { "some groups may be missing\n" };
+    let bytes = message.value.as_ref().map(Payload::to_bytes).unwrap_or_default();
+    let form = body::forms(&bytes).first().copied().unwrap_or(body::Form::Hex);
+    let mut text: String = body::show(&bytes, form).lines().map(|line| plain(line) + "\n").collect();
+    if let Some(value) = message.value.as_ref().filter(|value| (bytes.len() as u64) < value.bytes) {
+        text += &format!("(the start of {}; --raw prints all)\n", ops::text::bytes(value.bytes));
+    }
+    [position, pairs("PROPERTY", properties.collect()), pairs("HEADER", headers.collect()), groups + missing, text]
+}
