@@ -26,6 +26,7 @@ LOOKS = [
 ]
 LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
+DETAILS += ["settings history", "revision"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
     "",

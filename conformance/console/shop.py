@@ -64,6 +64,8 @@ def add_objects(broker):
     operate("POST", "rules", rule)
     operate("PUT", "policies/short-logs", {"pattern": "^log\\.", "definition": {"max-length": 1000}})
     operate("POST", "quotas", {"user": "billing", "limits": {"in_bytes_per_s": 10 << 20}})
+    values = {"kafka.default_partitions": "6", "console.clusters": "staging=https://staging.example.com"}
+    operate("POST", "settings", {"revision": 0, "values": values, "comment": "Ready for the sale"})
     operate("POST", "quotas", {"namespace": "/", "limits": {"queues_max": 20}})
     leave_mqtt_session(broker, "valve-7", "site/north/state", "open")
     open_transaction(broker, "invoicer-1", "invoices")

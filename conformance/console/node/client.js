@@ -146,6 +146,28 @@ async function journeys(browser) {
   await press('Reset offsets');
   await see('.state', 'no lag');
 
+  // A setting is found, refused, changed, and rolled back.
+  await page.goto(`${ROOT}/settings`);
+  await page.getByLabel('Filter by name').fill('connections.per_address');
+  await Promise.all([page.waitForURL(/q=connections/), page.keyboard.press('Enter')]);
+  await act('Change');
+  await dialog.getByLabel('Value').fill('many');
+  await press('Change');
+  await see('#note-value .error', 'whole number');
+  await dialog.getByLabel('Value').fill('900');
+  await dialog.getByLabel('Comment').fill('a flood');
+  await see('#equal', "polylog settings set connections.per_address_max=900 --comment 'a flood'");
+  await press('Change');
+  await see('tr', /connections.per_address_max.*900.*Central/s);
+  await act('History');
+  await act('Undo…');
+  await see('tr', /connections.per_address_max.*900.*unset/s);
+  await act('Roll back to this revision');
+  await press('Roll back to this revision');
+  await see('tr', /900.*unset.*Rollback to 1.*guest/s);
+  await act('Central');
+  await see('tr', /connections.per_address_max.*auto.*Default/s);
+
   // A user for one topic.
   await page.goto(`${ROOT}/access`);
   await act('Create user');

@@ -10,6 +10,7 @@ use model::ShardId;
 use node::Node;
 use ops::metrics::{CONTENT_TYPE, DiskLevels, Levels};
 use std::fmt;
+use std::sync::Arc;
 
 pub async fn scrape(pages: &Pages) -> Response {
     match text(pages).await {
@@ -22,7 +23,9 @@ async fn text(pages: &Pages) -> Result<String, fmt::Error> {
     let levels = levels(pages).await;
     let mut text = pages.metrics.text(levels.clone())?;
     let host = pages.host.get().filter(|_| pages.node.get().is_some_and(|node| owns_default_namespace(node)));
-    let scrape = Scrape { metrics: &pages.metrics, levels: &levels, host, series_max: pages.about.series_max };
+    let series_max = |node: &Arc<Node>| node.settings.current().loaded.settings.metrics_group_lag_series_max as usize;
+    let series_max = pages.node.get().map_or(0, series_max);
+    let scrape = Scrape { metrics: &pages.metrics, levels: &levels, host, series_max };
     for exporter in &pages.exporters {
         text += &exporter.text(&scrape).await?;
     }

@@ -42,9 +42,6 @@ pub struct About {
     /// Pays for request heads, bodies and answers.
     pub memory: Budget,
     pub limits: Limits,
-    /// A family of metrics whose labels clients choose has at most this many series.
-    pub series_max: usize,
-    pub history_bytes_max: usize,
 }
 
 pub struct Pages {

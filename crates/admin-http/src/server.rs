@@ -100,8 +100,9 @@ impl Server {
         let dialects = Dialects::sort(self.plugs.iter().flat_map(|plug| (plug.dialects)(values, info)))?;
         self.pages.node_id.get_or_init(|| info.node_id);
         self.pages.node.get_or_init(|| node.clone());
-        let About { cluster_id, history_bytes_max, data_dir, .. } = &self.pages.about;
-        let host: Arc<dyn ops::admin::host::Host> = Arc::new(NodeHost::new(node.clone(), dialects, *history_bytes_max));
+        let About { cluster_id, data_dir, .. } = &self.pages.about;
+        let history_bytes_max = values.get::<u64>("history.bytes_max") as usize;
+        let host: Arc<dyn ops::admin::host::Host> = Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max));
         let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());

@@ -32,7 +32,9 @@ pub mod outcome;
 mod remote;
 mod terminal;
 
+pub use commands::settings::SettingsCommand;
 pub use commands::{Command, OVERVIEW, ready};
+pub use remote::contexts::parse_arguments;
 
 use std::net::{Ipv4Addr, SocketAddr};
 

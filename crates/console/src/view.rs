@@ -3,6 +3,7 @@
 
 use crate::fields::Fields;
 use crate::words::{Look, Words};
+use ops::admin::consoles::ClusterLink;
 use ops::admin::host::Pending;
 use ops::admin::namespaces::Namespace;
 use ops::admin::users::User;
@@ -71,6 +72,8 @@ pub struct View<'a> {
     pub namespace: String,
     /// The first namespaces that the viewer may see.
     pub namespaces: Vec<String>,
+    /// The consoles of other clusters.
+    pub clusters: Vec<ClusterLink>,
 }
 
 impl<'a> Deref for View<'a> {
@@ -98,7 +101,9 @@ pub struct Ask<'a> {
 impl<'a> View<'a> {
     /// Chooses the namespace. A foreign namespace and a missing namespace give the same error.
     pub async fn open(visit: Visit<'a>) -> (View<'a>, Result<()>) {
-        let mut view = View { visit, namespace: DEFAULT_NAMESPACE.to_owned(), namespaces: Vec::new() };
+        let mut view =
+            View { visit, namespace: DEFAULT_NAMESPACE.to_owned(), namespaces: Vec::new(), clusters: Vec::new() };
+        view.clusters = view.ask("cluster_links").rows().await.unwrap_or_default();
         let listed = view.ask("namespaces").rows::<Namespace>().await;
         view.namespaces = listed.into_iter().flatten().map(|namespace| namespace.name).collect();
         let Some(wanted) = view.query.find("ns").map(str::to_owned) else {

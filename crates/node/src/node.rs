@@ -15,6 +15,8 @@ use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
+use crate::settings::Loaded;
+use crate::settings::central::{Current, Effective};
 use crate::shards::damage::Damage;
 use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
@@ -30,6 +32,7 @@ use std::sync::{Arc, OnceLock};
 /// Handles to all parts of a running node.
 pub struct Node {
     pub heads: Heads,
+    pub settings: Effective,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -63,7 +66,7 @@ pub struct Node {
 
 /// The parts that exist before recovery.
 pub struct Parts {
-    pub heads: Heads,
+    pub loaded: Loaded,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -78,7 +81,8 @@ impl Node {
     pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         Arc::new(Node {
-            heads: parts.heads,
+            heads: parts.loaded.heads,
+            settings: Effective::new(parts.loaded),
             clock: parts.clock,
             metrics: parts.metrics,
             health: parts.health,
@@ -105,6 +109,11 @@ impl Node {
             logins,
             connection_limits: Arc::default(),
         })
+    }
+
+    /// The settings under the newest revision that the catalog holds.
+    pub fn newest_settings(&self) -> Arc<Current> {
+        self.settings.refresh(|| self.catalog.load().access.documents.clone())
     }
 
     /// The router of a cluster member.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The cookie that proves a login to the console: `USER.ID.EXPIRY.SIGNATURE`.
+//! The cookie that proves a login to the console, and the code of a login address: `USER.ID.EXPIRY.SIGNATURE`.
 //!
 //! The signature also covers the user's password hashes, so a new password or a deleted user ends every login. The key
 //! derives from the master key, so every node accepts the cookie.
@@ -14,7 +14,31 @@ use ops::admin::logouts::LoginId;
 use secrets::{passwords, random};
 use std::sync::Arc;
 
-pub const LIFETIME_S: u64 = 12 * 3600;
+/// The purpose of a signed text. A signature for one purpose serves no other purpose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Proof {
+    /// The cookie after a password.
+    Password,
+    /// The code of a login address.
+    Code,
+    /// The cookie after a code. A key or a token may have got that code, so the signature covers keys and tokens too.
+    SpentCode,
+}
+
+impl Proof {
+    /// The lifetime of a cookie. A cookie after a code may outlast an expiring token, and is short for that reason.
+    pub fn cookie_lifetime_s(self) -> u64 {
+        if self == Proof::Password { 12 * 3600 } else { 3600 }
+    }
+
+    fn purpose(self) -> &'static str {
+        match self {
+            Proof::Password => "cookie",
+            Proof::Code => "code",
+            Proof::SpentCode => "cookie of a code",
+        }
+    }
+}
 
 pub struct Login {
     pub user: Arc<str>,
@@ -23,23 +47,22 @@ pub struct Login {
 }
 
 impl Login {
-    /// Returns the cookie of a new login.
-    pub fn issue(node: &Node, user: &str, account: &Account) -> String {
-        let expires_at_ms = node.clock.now().wall_ms + LIFETIME_S * 1000;
+    /// Returns the cookie or the code of a new login.
+    pub fn issue(node: &Node, proof: Proof, user: &str, account: &Account, expires_at_ms: u64) -> String {
         let (user, id) = (base64::write_id(user.as_bytes()), base64::write_id(&random::bytes::<16>()));
         let claim = format!("{user}.{id}.{expires_at_ms}");
-        format!("{claim}.{}", signature(node, &claim, account))
+        format!("{claim}.{}", signature(node, proof, &claim, account))
     }
 
     /// Returns `None` for a forged, expired or ended login.
-    pub fn verify(node: &Node, cookie: &str) -> Option<Login> {
-        let (claim, given) = cookie.rsplit_once('.')?;
+    pub fn verify(node: &Node, proof: Proof, text: &str) -> Option<Login> {
+        let (claim, given) = text.rsplit_once('.')?;
         let [user, id, expiry] = claim.splitn(3, '.').collect::<Vec<_>>()[..] else { return None };
         let user = String::from_utf8(base64::read_id(user)?).ok()?;
         let login = Login { user: user.into(), id: id.to_owned(), expires_at_ms: expiry.parse().ok()? };
         let account = node.catalog.load().access.user(&login.user).cloned();
         // An unknown user costs a signature too, so timing reveals no names.
-        let wanted = signature(node, claim, account.as_deref().unwrap_or(&Account::default()));
+        let wanted = signature(node, proof, claim, account.as_deref().unwrap_or(&Account::default()));
         let is_valid = passwords::is_same(given.as_bytes(), wanted.as_bytes())
             && login.expires_at_ms > node.clock.now().wall_ms
             && account.is_some_and(|account| !login.id().has_ended(&account));
@@ -56,7 +79,8 @@ impl Login {
     }
 }
 
-fn signature(node: &Node, claim: &str, account: &Account) -> String {
-    let hashes = account.credentials.iter().filter(|text| users::key_name(text).is_none()).map(|text| &**text);
-    node.logins.keyring.sign(["cookie", claim].into_iter().chain(hashes))
+fn signature(node: &Node, proof: Proof, claim: &str, account: &Account) -> String {
+    let credentials = account.credentials.iter().map(|text| &**text);
+    let hashes = credentials.filter(|text| proof != Proof::Password || users::key_name(text).is_none());
+    node.logins.keyring.sign([proof.purpose(), claim].into_iter().chain(hashes))
 }

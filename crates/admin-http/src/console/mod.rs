@@ -25,18 +25,20 @@ use axum::routing::any;
 use backend::Endpoints;
 use console::{Fields, LoginTrouble, Look, Outcome, ROOT, Visit};
 use contract::users::GUEST;
-use cookie::Login;
+use cookie::{Login, Proof};
+use kernel::auth::facts::Account;
 use kernel::refusal::Requester;
 use node::Node;
 use node::access::failures::LoginFailure;
 use ops::admin::host::Host;
-use ops::admin::{Admin, AdminError, Result, Right};
+use ops::admin::{Admin, AdminError, ErrorKind, Result, Right};
 use ops::text::query;
 use secrets::passwords;
 use std::sync::Arc;
 use std::time::Duration;
 
 const LOGIN: &str = "/console/login";
+const ENTER: &str = "/console/enter";
 const LOOK_COOKIE: &str = "polylog-look";
 const LOOK_LIFETIME_S: u64 = 365 * 24 * 3600;
 /// Nobody pays for a form before the login, so such a form is small and must arrive soon.
@@ -77,7 +79,12 @@ pub fn owns(path: &str) -> bool {
 }
 
 pub fn is_login(request: &Request) -> bool {
-    request.method() == Method::POST && request.uri().path() == LOGIN
+    request.method() == Method::POST && matches!(request.uri().path(), LOGIN | ENTER)
+}
+
+/// Returns the path of a login address. Opening the path spends nothing, so a link preview cannot use the code up.
+pub fn login_path(node: &Node, user: &str, account: &Account, expires_at_ms: u64) -> String {
+    format!("{ENTER}?code={}", query::encoded(&Login::issue(node, Proof::Code, user, account, expires_at_ms)))
 }
 
 /// One request to the console.
@@ -114,8 +121,14 @@ impl Exchange<'_> {
                 false => Ok(self.login_page(node, &query, None).await),
             };
         }
+        if path == ENTER {
+            let given = if is_post { open_form(body).await? } else { query };
+            return self.enter(node, host, given.get("code")).await;
+        }
         let name = self.cookie_name();
-        let login = cookies(head, &name).find_map(|cookie| Login::verify(node, cookie));
+        let verify =
+            |cookie| [Proof::Password, Proof::SpentCode].into_iter().find_map(|it| Login::verify(node, it, cookie));
+        let login = cookies(head, &name).find_map(verify);
         let Some(login) = login.filter(|login| self.may_enter(node, host, &login.user)) else {
             let here = head.uri.path_and_query().map_or(ROOT, |here| here.as_str());
             return Ok(Redirect::to(&format!("{LOGIN}?next={}", query::encoded(here))).into_response());
@@ -179,13 +192,44 @@ impl Exchange<'_> {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
+        self.begin_login(node, Proof::Password, &user, form.get("next"))
+    }
+
+    /// A GET shows the button that sends `code`, and a POST spends `code`.
+    async fn enter(&self, node: &Arc<Node>, host: &Arc<dyn Host>, code: &str) -> Result<Response> {
+        let (peer, nothing) = (login::peer(self.head), Fields::default());
+        node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
+        let Some(login) = Login::verify(node, Proof::Code, code).filter(|it| self.may_enter(node, host, &it.user))
+        else {
+            LoginFailure::Wrong.report(Requester {
+                address: Some(peer),
+                protocol: Some("http"),
+                ..Requester::default()
+            });
+            return Ok(self.login_page(node, &nothing, Some(LoginTrouble::Spent)).await);
+        };
+        if self.head.method != Method::POST {
+            return Ok(Html(console::enter_page(self.look, &login.user, code)).into_response());
+        }
+        match Admin::new(host.clone(), login.user.clone(), peer).end_login(login.id()).await {
+            Ok(()) => self.begin_login(node, Proof::SpentCode, &login.user, ROOT),
+            Err(error) if error.kind == ErrorKind::Conflict => {
+                Ok(self.login_page(node, &nothing, Some(LoginTrouble::Spent)).await)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn begin_login(&self, node: &Node, proof: Proof, user: &str, next: &str) -> Result<Response> {
         // A full disk must not lock the operator out.
         if let Err(error) = tokio::task::block_in_place(|| node.logins.keyring.save()) {
             tracing::warn!(%error, "logins to the console end with this process");
         }
-        let account = account().ok_or_else(|| AdminError::not_found("user", &user))?;
-        let cookie = Login::issue(node, &user, &account);
-        Ok(self.redirect_with(form.get("next"), &self.cookie_name(), &cookie, cookie::LIFETIME_S))
+        let account = node.catalog.load().access.user(user).cloned();
+        let account = account.ok_or_else(|| AdminError::not_found("user", user))?;
+        let lifetime_s = proof.cookie_lifetime_s();
+        let cookie = Login::issue(node, proof, user, &account, node.clock.now().wall_ms + lifetime_s * 1000);
+        Ok(self.redirect_with(next, &self.cookie_name(), &cookie, lifetime_s))
     }
 
     async fn login_page(&self, node: &Arc<Node>, given: &Fields, trouble: Option<LoginTrouble>) -> Response {

@@ -8,10 +8,11 @@ pub mod dialects;
 pub mod history;
 mod nodes;
 
+use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use dialects::Dialects;
 use kernel::auth::Principal;
-use kernel::auth::facts::Namespace;
+use kernel::auth::facts::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
@@ -23,6 +24,7 @@ use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
+use ops::admin::settings::NodeSettings;
 use ops::history::Recorder;
 use secrets::{passwords, random};
 use std::sync::Arc;
@@ -83,6 +85,18 @@ impl Host for NodeHost {
         Box::pin(
             async move { changes::change_access_as(&self.node, (by, NamespaceId::DEFAULT), &seen, &changes).await },
         )
+    }
+
+    fn declared_settings(&self) -> Vec<&'static Declaration> {
+        self.node.heads.settings().collect()
+    }
+
+    fn settings(&self) -> Arc<NodeSettings> {
+        self.node.newest_settings().report.clone()
+    }
+
+    fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String {
+        crate::console::login_path(&self.node, user, account, expires_at_ms)
     }
 
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {

@@ -94,6 +94,10 @@ pub const ENDS: Group = &[
     Parameter::of::<String>("to_exchange", "Only bindings to this exchange."),
     Parameter::of::<String>("to_route", "The former name of `to_exchange`."),
 ];
+pub const REVISIONS: Group = &[
+    Parameter::of::<u64>("from", "The revision with the old values. The default is the revision before `to`."),
+    Parameter::of::<u64>("to", "The revision with the new values. The default is the newest revision."),
+];
 pub const IF_UNUSED: Group =
     &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or an exchange with bindings.")];
 pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];

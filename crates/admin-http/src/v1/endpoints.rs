@@ -9,6 +9,7 @@ use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
 use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
+use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::history::{Busiest, History};
@@ -22,6 +23,7 @@ use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Pe
 use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
+use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::transactions::Transaction;
 use ops::admin::users::{User, UserChange};
@@ -245,6 +247,25 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Sets or removes limits of one subject.
     change_quota: POST "/v1/quotas", Administer, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
+
+    /// Lists the settings of the answering node, each with its source and its central value.
+    settings: GET "/v1/settings", Administer, [] -> NodeSettings = call.admin()?.settings();
+    /// Sets or removes central values, as one new revision.
+    change_settings: POST "/v1/settings", Administer, [] (change: SettingsChange) -> SettingsDiff =
+        call.admin()?.change_settings(&change).await;
+    /// Lists the last 100 revisions of the central settings.
+    settings_revisions: GET "/v1/settings/revisions", Administer, [] -> Revisions = call.admin()?.settings_revisions();
+    /// Compares two revisions of the central settings.
+    diff_settings: GET "/v1/settings/diff", Administer, [REVISIONS] -> SettingsDiff =
+        call.admin()?.diff_settings(call.parsed("from")?, call.parsed("to")?);
+    /// Restores the central values of an earlier revision, as one new revision.
+    roll_back_settings: POST "/v1/settings/rollback", Administer, [] (rollback: SettingsRollback) -> SettingsDiff =
+        call.admin()?.roll_back_settings(&rollback).await;
+    /// Lists the consoles of other clusters.
+    cluster_links: GET "/v1/console/clusters", Manage, [] -> ClusterLinks = call.admin()?.cluster_links();
+    /// Makes an address that logs a browser in to the console once, within a minute.
+    console_login: POST "/v1/console/logins", Manage, [] (new: NewConsoleLogin) -> ConsoleLogin =
+        call.admin()?.console_login(&new);
 
     /// Lists permissions. The name filters test the user.
     permissions: GET "/v1/permissions", Administer, [ANY_NAMESPACE, USER, LIST] -> Page<Permission> =

@@ -3,7 +3,9 @@
 
 mod binding;
 mod connection;
+mod console;
 mod consume;
+mod context;
 mod definitions;
 mod demo;
 mod exchange;
@@ -22,6 +24,7 @@ pub mod ready;
 mod record_text;
 mod rocketmq_acl;
 mod rule;
+pub mod settings;
 mod status;
 mod topic;
 mod transaction;
@@ -73,6 +76,11 @@ pub enum Command {
     Status(status::Status),
     /// Run a small shop against the broker until Ctrl-C, to try the console
     Demo(demo::Demo),
+    /// Print an address that logs a browser in to the console, once
+    Console(console::Console),
+    /// Store the addresses and tokens of several clusters under names
+    #[command(subcommand)]
+    Context(context::ContextCommand),
     /// List and close the connections of clients
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
@@ -109,7 +117,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "demo"], "Say whether the broker is well; run a sample shop"),
     Row::new(Task::Operation, &["connection"], "List and close the connections of clients"),
-    Row::new(Task::Operation, &["node", "shard"], "See a cluster, drain a node, move a shard"),
+    Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
     Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];
@@ -133,6 +141,8 @@ impl Command {
             Command::Mqtt(command) => command.run(),
             Command::Status(command) => command.run(),
             Command::Demo(command) => command.run(),
+            Command::Console(command) => command.run(),
+            Command::Context(command) => command.run(),
             Command::Connection(command) => command.run(),
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),

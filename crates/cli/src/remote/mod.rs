@@ -4,6 +4,7 @@
 pub mod amqp;
 pub mod api;
 pub mod clients;
+pub mod contexts;
 pub mod http;
 pub mod kafka;
 pub mod mqtt;

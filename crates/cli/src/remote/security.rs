@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug)]
 pub struct Security {
+    /// Stored addresses and token; see `polylog context`
+    #[arg(long, value_name = "NAME", env = "POLYLOG_CONTEXT", hide_env_values = true, help_heading = HEADING)]
+    context: Option<String>,
     /// User with password or access key
     #[arg(long, value_name = "USER:SECRET", env = "POLYLOG_LOGIN", hide_env_values = true, help_heading = HEADING)]
     login: Option<String>,

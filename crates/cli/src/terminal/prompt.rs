@@ -3,12 +3,16 @@
 
 use super::output::plain;
 use crate::outcome::CommandError;
+use crate::remote::contexts;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks for a confirmation. Without a terminal the command fails, so a script must pass `--yes`.
 pub fn confirm(question: &str) -> Result<(), CommandError> {
-    let question = plain(question);
+    let question = plain(&match contexts::chosen() {
+        Some(context) => format!("In the context {context}: {question}"),
+        None => question.to_owned(),
+    });
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Err(CommandError::usage(format!("{question} Pass --yes to confirm without a terminal")));
     }

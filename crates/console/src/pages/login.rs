@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The pages without a frame: the login, and a failure before any login.
+//! The pages without a frame: the login, a login address, and a failure before any login.
 
 use crate::parts::frame::{document, logo, look_buttons};
-use crate::parts::{PROTOCOLS, failure, hidden, protocol};
+use crate::parts::{PROTOCOLS, failure, hidden, protocol, text};
 use crate::{Fields, Look, ROOT};
 use maud::html;
 use ops::admin::AdminError;
@@ -13,6 +13,8 @@ pub enum LoginTrouble {
     Wrong,
     /// The password is right, but the user has no administrative tag.
     NoTag,
+    /// A login address is used, expired or forged, or its user may not enter from here.
+    Spent,
 }
 
 /// The login form. `given` holds the fields `user` and `next` of the previous attempt or of the address.
@@ -21,6 +23,10 @@ pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option
     let error = trouble.map(|trouble| match trouble {
         LoginTrouble::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
         LoginTrouble::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),
+        LoginTrouble::Spent => (
+            "This login address does not work. It works only once, within a minute.",
+            "此登录地址无效。登录地址只能在一分钟内使用一次。",
+        ),
     });
     let body = html! { main.gate {
         (look_buttons(look, &format!("{ROOT}/login?next={}", encoded(next))))
@@ -48,6 +54,20 @@ pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option
             }
         }
         p.pairs { @for (name, _) in PROTOCOLS { (protocol(name)) } }
+    } };
+    document(look, title, body)
+}
+
+/// The page of a login address. Only the button spends the `code`.
+pub fn enter_page(look: Look, user: &str, code: &str) -> String {
+    let title = look.t(("Log in", "登录"));
+    let body = html! { main.gate {
+        form.card.form method="post" action="/console/enter" {
+            div.welcome { (logo()) h1 { (look.t(("Log in to Polylog", "登录 Polylog"))) } }
+            (hidden(&[("code", code)]))
+            p.hint { (look.t(("This address works once, for the user ", "此地址只能使用一次，登录的用户为 "))) (text::code(user)) }
+            button.button.primary autofocus { (title) }
+        }
     } };
     document(look, title, body)
 }

@@ -15,6 +15,7 @@ mod queues;
 mod quotas;
 mod routing;
 mod search;
+mod settings;
 mod start;
 mod topics;
 mod transactions;
@@ -49,6 +50,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "session" => clients::session(view).await,
         "nodes" => nodes::show(view).await,
         "access" => access::list(view).await,
+        "settings" => settings::show(view).await,
+        "revision" => settings::revision(view).await,
         "user" => access::user(view).await,
         "quotas" => quotas::list(view).await,
         other => Err(AdminError::not_found("page", other)),

@@ -35,6 +35,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
         ("Administer", "管理"),
         &[
             ("access", ("Access", "访问控制"), lu::LuShieldCheck, "policies"),
+            ("settings", ("Settings", "配置"), lu::LuSlidersHorizontal, "settings"),
             ("quotas", ("Quotas", "配额"), lu::LuGauge, "quotas"),
         ],
     ),
@@ -161,6 +162,12 @@ fn sidebar(view: &View, current: &str) -> Markup {
         a.brand href=(view.link("", &[])) {
             (logo()) span { strong { "Polylog" } small title=(view.t(("Cluster id", "集群 ID"))) { (view.cluster_id) } }
         }
+        @if !view.clusters.is_empty() { details.picker {
+            summary { span { (view.t(("Switch cluster", "切换集群"))) } (icon(lu::LuChevronsUpDown)) }
+            div { @for cluster in &view.clusters {
+                a href=(cluster.url) rel="noreferrer" { (icon(lu::LuExternalLink)) (text::name(&cluster.name)) }
+            } }
+        } }
         details.picker {
             summary {
                 span { small { (view.t(("Namespace", "命名空间"))) } (text::name(&view.namespace)) }

@@ -10,7 +10,7 @@
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 pub const CONNECTIONS_SETTING: &str = "connections.max";
 pub const PER_ADDRESS_SETTING: &str = "connections.per_address_max";
@@ -48,7 +48,7 @@ pub enum LimitReached {
 #[derive(Debug, Default)]
 pub struct ConnectionLimits {
     /// Set before the listeners open.
-    pub of_node: OnceLock<Counts>,
+    pub of_node: Mutex<Option<Counts>>,
     counts: Mutex<HashMap<LimitKey, usize>>,
 }
 
@@ -102,7 +102,7 @@ impl ConnectionLimits {
         if let Some(limit) = user_limit.filter(|limit| user as u64 >= *limit) {
             return Err(LimitReached::User { limit });
         }
-        if let Some(limits) = self.of_node.get() {
+        if let Some(limits) = *self.of_node.lock() {
             let free = limits.total.saturating_sub(total);
             // The last free connection goes only to a user who has none in that protocol.
             if free == 0 || pair > PAIR_FACTOR * (free - 1) || user.max(protocol) >= SINGLE_FACTOR * free {
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn no_protocol_and_no_user_takes_all_connections() {
         let connection_limits = Arc::new(ConnectionLimits::default());
-        connection_limits.of_node.get_or_init(|| Counts { total: 6_400, of_address: 6_400 });
+        *connection_limits.of_node.lock() = Some(Counts { total: 6_400, of_address: 6_400 });
         let fill = |user, protocol| -> Vec<_> {
             std::iter::from_fn(|| connection_limits.enter(parties(user, protocol), None, None).ok()).collect()
         };

@@ -33,7 +33,7 @@ pub struct Logins {
     admits_remote_guest: bool,
     admits_remote_anonymous: bool,
     upgrades_mosquitto_hashes: bool,
-    failure_delay: Duration,
+    failure_delay: Mutex<Duration>,
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
     pub(super) queue: LoginQueue,
@@ -61,7 +61,7 @@ impl Logins {
             admits_remote_guest: settings.insecure_allow_remote_guest,
             admits_remote_anonymous: settings.insecure_allow_anonymous,
             upgrades_mosquitto_hashes: settings.auth_upgrade_mosquitto_hashes,
-            failure_delay: Duration::from_millis(settings.auth_failure_delay_ms),
+            failure_delay: Duration::from_millis(settings.auth_failure_delay_ms).into(),
             key: random::bytes(),
             right: Mutex::default(),
             queue: LoginQueue::default(),
@@ -85,7 +85,11 @@ impl Logins {
 
     /// The time at which a login that starts now gets its refusal, whatever the cause.
     pub fn refusal_time(&self) -> Instant {
-        Instant::now() + self.failure_delay
+        Instant::now() + *self.failure_delay.lock()
+    }
+
+    pub fn set_failure_delay(&self, delay: Duration) {
+        *self.failure_delay.lock() = delay;
     }
 
     /// Returns the user of a valid bearer token, and the token's expiry in Unix milliseconds.

@@ -46,8 +46,6 @@ pub struct Shared {
     pub sessions: Budget,
     pub memory: Arc<RequestMemory>,
     pub info: NodeInfo,
-    pub write_stall_us: u64,
-    pub request_us_max: u64,
     /// One permit for each socket that may linger after its connection.
     pub lingering: Semaphore,
     /// Turns true when the listeners must close.
@@ -72,11 +70,7 @@ pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Share
 
 /// Serves the stream layer of a head on each listener.
 pub(super) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
-    let bounds = Bounds {
-        output_bytes_max: head.unsent_bytes_max(),
-        write_stall_us: shared.write_stall_us,
-        request_us_max: shared.request_us_max,
-    };
+    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max() };
     for listener in listeners {
         let tls = listener.endpoint.tls.clone();
         let serve = move |accepted| start(accepted, tls.as_ref(), bounds);

@@ -41,12 +41,12 @@ pub struct Entrant {
 /// Connection counts and eviction candidates.
 #[derive(Debug)]
 pub struct Admission {
-    limits: Counts,
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
+    limits: Counts,
     count: usize,
     silent: SilentConnections,
     by_address: HashMap<IpAddr, AddressState>,
@@ -134,7 +134,12 @@ impl Inner {
 impl Admission {
     /// Sets the total and per-address limits.
     pub fn new(limits: Counts) -> Admission {
-        Admission { limits, inner: Mutex::default() }
+        Admission { inner: Mutex::new(Inner { limits, ..Inner::default() }) }
+    }
+
+    /// Changes the limits for the connections to come.
+    pub fn set_limits(&self, limits: Counts) {
+        self.inner.lock().limits = limits;
     }
 
     /// Admits or refuses a connection. Call `leave` once for each admitted connection.
@@ -143,9 +148,9 @@ impl Admission {
     pub fn enter(&self, entrant: &Entrant, logged_in: Counts, blamed: Option<IpAddr>) -> Verdict {
         let mut inner = self.inner.lock();
         let address_count = inner.by_address.get(&entrant.network).map_or(0, |of_address| of_address.count);
-        let at_limit = if address_count >= self.limits.of_address.max(logged_in.of_address + SPARE_COUNT) {
+        let at_limit = if address_count >= inner.limits.of_address.max(logged_in.of_address + SPARE_COUNT) {
             Some((PER_ADDRESS_SETTING, inner.pop(Some(entrant.network))))
-        } else if inner.count >= self.limits.total.max(logged_in.total + SPARE_COUNT) {
+        } else if inner.count >= inner.limits.total.max(logged_in.total + SPARE_COUNT) {
             Some((CONNECTIONS_SETTING, inner.pop_preferring(blamed)))
         } else {
             None

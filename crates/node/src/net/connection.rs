@@ -85,8 +85,6 @@ const ANSWER_BYTES_MIN: u64 = 96 * 1024 * 1024;
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub output_bytes_max: usize,
-    pub write_stall_us: u64,
-    pub request_us_max: u64,
 }
 
 /// The reason that a connection ended, for the log and the metrics.
@@ -660,7 +658,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn request_end_us(&self) -> Option<u64> {
-        let (since_us, us_max) = (self.unfinished.since_us()?, self.bounds.request_us_max);
+        let (since_us, us_max) = (self.unfinished.since_us()?, self.node.settings.request_us_max());
         let is_client = self.driver.session.is_established();
         Some(since_us.saturating_add(if is_client { us_max } else { us_max.min(STRANGER_REQUEST_US_MAX) }))
     }
@@ -722,7 +720,7 @@ impl<S: Stream> Connection<S> {
         }
         let mut next_us = self.driver.session.poll_timeout().unwrap_or(u64::MAX);
         if !self.output.is_empty() {
-            next_us = next_us.min(self.output_moved_us.saturating_add(self.bounds.write_stall_us));
+            next_us = next_us.min(self.output_moved_us.saturating_add(self.node.settings.write_stall_us()));
         }
         if let Some(end_us) = self.unsent.round_end_us() {
             next_us = next_us.min(end_us);
@@ -747,7 +745,7 @@ impl<S: Stream> Connection<S> {
         }
         let (is_wanted, is_privileged) = (self.driver.fetches.is_wanted(), self.driver.fetches.is_privileged());
         let stalled_us = now.mono_us.saturating_sub(self.output_moved_us);
-        if !self.output.is_empty() && stalled_us >= self.bounds.write_stall_us {
+        if !self.output.is_empty() && stalled_us >= self.node.settings.write_stall_us() {
             let reason = format!("the client read no output for {} ms", stalled_us / 1000);
             self.expel(now, "connections.write_stall_ms", reason);
         } else if self.unsent.is_too_slow(now.mono_us, is_wanted, is_privileged) {

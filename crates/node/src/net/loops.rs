@@ -320,8 +320,6 @@ mod tests {
             sessions: Budget::new("test", usize::MAX),
             memory: RequestMemory::new(1 << 20, node.metrics.clone()),
             info: NodeInfo::default(),
-            write_stall_us: u64::MAX,
-            request_us_max: u64::MAX,
             lingering: Semaphore::new(1),
             stop: watch::Sender::new(false),
         };

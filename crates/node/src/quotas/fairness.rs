@@ -112,6 +112,19 @@ impl Publisher {
 }
 
 impl Fairness {
+    /// Lifts all limits, and stops counting until the next round.
+    pub fn switch_off(&self) {
+        self.is_on.store(false, Relaxed);
+        for (_, (share, _)) in self.users.lock().drain() {
+            share.is_forgotten.store(true, Relaxed);
+        }
+    }
+
+    /// The number of users who have published lately.
+    pub fn user_count(&self) -> u64 {
+        self.users.lock().len() as u64
+    }
+
     /// Ends a round that took `seconds`, and returns the number of limited users. Counting starts with the first call.
     pub fn end_round(&self, seconds: f64) -> u64 {
         self.is_on.store(true, Relaxed);

@@ -29,6 +29,10 @@ contract::declare_settings! {
     insecure_allow_remote_guest: bool = "insecure_allow_remote_guest", Kind::Switch, "false", None,
         "Allow the user guest, whose initial password is public, to log in from other machines.";
 
+    ignore_central_settings: bool = "ignore_central_settings",
+        Kind::Switch, "false", Some(("ignore-central-settings", "")),
+        "Start without the central settings. Administrators can still change them, to mend a harmful value.";
+
     admin_user: String = "admin.user", Kind::Text, "", None,
         "The first administrator of a new data directory, in place of guest. The password comes from \
          admin.password_file or POLYLOG_ADMIN_PASSWORD.";
@@ -36,6 +40,7 @@ contract::declare_settings! {
         "File that holds the password of admin.user.";
     auth_require_login: bool = "auth.require_login", Kind::Switch, "false", None,
         "Refuse clients without credentials on every listener, even on loopback.";
+    #[scope(Live)]
     auth_failure_delay_ms: u64 = "auth.failure_delay_ms", Kind::Time { min_ms: 0, max_ms: 5 * SECOND }, "250ms", None,
         "The node answers every failed login this long after the attempt.";
     auth_upgrade_mosquitto_hashes: bool = "auth.upgrade_mosquitto_hashes", Kind::Switch, "false", None,
@@ -72,14 +77,18 @@ contract::declare_settings! {
         Kind::Count { min: 0, max: 1_000_000_000 }, "2355", None,
         "Price of one TiB for a month, for the cost estimate.";
 
+    #[scope(Live)]
     connections_max: Option<u64> = "connections.max", Kind::CountOrAuto { min: 1, max: 10_000_000 }, "auto", None,
         "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts a connection \
          without a login, or refuses the login. auto = one for each 6KiB of memory.session_bytes_max.";
+    #[scope(Live)]
     connections_per_address_max: Option<u64> = "connections.per_address_max",
         Kind::CountOrAuto { min: 1, max: 10_000_000 }, "auto", None,
         "Open connections from one address or IPv6 /64, enforced like connections.max. auto = connections.max.";
+    #[scope(Live)]
     connections_request_ms_max: u64 = "connections.request_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "5m", None,
         "The node disconnects a client whose request takes longer to arrive. Before the login, at most 30s applies.";
+    #[scope(Live)]
     connections_write_stall_ms: u64 = "connections.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
         "The node disconnects a client that reads none of its pending output for this long.";
 
@@ -96,6 +105,10 @@ contract::declare_settings! {
         "The origin at which browsers reach the console through a reverse proxy, such as https://mq.example.com.";
     http_proxy_protocol_from: String = "http.proxy_protocol_from", Kind::Text, "", None,
         "Addresses and ranges, with commas between them, whose HTTP connections must begin with a PROXY header.";
+
+    #[scope(Live)]
+    console_clusters: String = "console.clusters", Kind::Text, "", None,
+        "Consoles of other clusters for the sidebar's switcher, as NAME=URL with commas between them.";
 
     node_id: Option<u64> = "node.id", Kind::CountOrAuto { min: 0, max: 65_535 }, "auto", Some(("node-id", "N")),
         "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";
@@ -117,13 +130,16 @@ contract::declare_settings! {
         "Running nodes hand shards to this node only this long after its start. After losing a shard or the bucket, \
          this node waits ten times as long.";
 
+    #[scope(Live)]
     metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max",
         Kind::Count { min: 0, max: 100_000 }, "1000", None,
         "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
 
+    #[scope(Restart)]
     history_bytes_max: u64 = "history.bytes_max", Kind::Size { min: MIB, max: GIB }, "32MiB", None,
         "Memory for the history behind charts and rates. At the limit, the quietest objects lose their history.";
 
+    #[scope(Live)]
     fairness: bool = "fairness", Kind::Switch, "true", None,
         "Slow a user whose surge of publishes takes throughput from lighter users.";
 
@@ -186,12 +202,14 @@ contract::declare_settings! {
 
     threads_cold_read: u64 = "threads.cold_read", Kind::Count { min: 1, max: 256 }, "2", None,
         "Threads that read stored segments.";
+    #[scope(Restart)]
     shutdown_drain_ms: u64 = "shutdown.drain_ms", Kind::Time { min_ms: 0, max_ms: 3 * SECOND }, "2s", None,
         "How long a stopping node waits for in-flight requests. The whole shutdown, including the checkpoint, takes \
          at most 5s.";
 
     log_format: String = "log.format", Kind::Choice(&["text", "json"]), "text", Some(("log-format", "FORMAT")),
         "Format of the log on standard error.";
+    #[scope(Live)]
     log_level: String = "log.level",
         Kind::Choice(&["error", "warn", "info", "debug", "trace"]), "info", Some(("log-level", "LEVEL")),
         "Minimum severity to log.";

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Merges settings from four sources: a flag beats the environment, then the file, then the default.
+//! Merges a node's own sources of settings: a flag beats the environment, then the file, then the default.
+//! `central.rs` later puts the central values between the file and the default.
 //!
 //! Owns: that precedence, and the list of listeners. An error names its location and the nearest valid setting.
 //! Must not know: how the node and the heads use the values.
 
+pub mod central;
 pub mod file;
 mod list;
 mod mode;
@@ -16,6 +18,7 @@ use crate::heads::Heads;
 use contract::Protocol;
 use contract::settings::{Declaration, Kind, Value, Values, read_host};
 use kernel::auth::Network;
+use ops::admin::consoles::{CLUSTERS_SETTING, read_clusters};
 use ops::text::nearest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,13 +29,15 @@ use std::path::{Path, PathBuf};
 pub const ADMIN_PASSWORD: &str = "POLYLOG_ADMIN_PASSWORD";
 
 /// `POLYLOG_` variables that are not settings.
-const OTHER_VARIABLES: [&str; 16] = [
+const OTHER_VARIABLES: &[&str] = &[
     ADMIN_PASSWORD,
     "POLYLOG_AMQP_SERVER",
     "POLYLOG_API",
     "POLYLOG_CA_FILE",
     "POLYLOG_CERT_FILE",
     "POLYLOG_CONFIG",
+    "POLYLOG_CONTEXT",
+    "POLYLOG_CONTEXTS_FILE",
     "POLYLOG_KEY_FILE",
     "POLYLOG_LOGIN",
     "POLYLOG_MECHANISM",
@@ -69,6 +74,7 @@ impl std::error::Error for SettingsError {}
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Default,
+    Central,
     File { line: usize },
     Env,
     Flag,
@@ -78,6 +84,7 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Source::Default => f.write_str("default"),
+            Source::Central => f.write_str("central"),
             Source::File { line } => write!(f, "file, line {line}"),
             Source::Env => f.write_str("environment"),
             Source::Flag => f.write_str("flag"),
@@ -236,6 +243,8 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
         .map_err(|why| SettingsError { place: "http.proxy_protocol_from".to_owned(), why })?;
     let https = https(&settings)?;
     check_public_url(&settings.http_public_url)?;
+    read_clusters(&settings.console_clusters)
+        .map_err(|why| SettingsError { place: CLUSTERS_SETTING.to_owned(), why })?;
     let mut loaded = Loaded { heads, settings, listeners: Vec::new(), http_proxies, https, values, sources };
     for protocol in heads.protocols() {
         loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);

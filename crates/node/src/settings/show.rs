@@ -2,7 +2,7 @@
 //! `polylog settings` prints all settings as a table or as JSON.
 
 use super::{Loaded, Settings};
-use contract::settings::Declaration;
+use contract::settings::{Declaration, Scope};
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -37,10 +37,14 @@ pub fn table(loaded: &Loaded) -> String {
     };
     line(&headings, "");
     for (row, setting) in rows.iter().zip(shown(loaded)) {
-        line(row, setting.meaning);
+        match setting.scope {
+            Scope::Local => line(row, setting.meaning),
+            scope => line(row, &format!("{} [{}]", setting.meaning, scope.name())),
+        }
     }
     text.push_str(
-        "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), defaults.\nThe environment \
+        "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), central, defaults.\nThis list lacks \
+         the central values of the settings marked [live] or [restart]; see `polylog settings show`.\nThe environment \
          variable for kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS.\nDeclare further listeners in the \
          file as [[PROTOCOL.listener]], with name, bind and, where supported, advertise.\ntls_certificate and tls_key \
          (PEM files) turn on TLS. tls_client_ca requires client certificates.\nnamespace sets the vhost of \
@@ -53,7 +57,7 @@ pub fn table(loaded: &Loaded) -> String {
 }
 
 /// Leaves out the example protocol, so that debug and release builds show the same list.
-fn shown(loaded: &Loaded) -> impl Iterator<Item = &'static Declaration> {
+pub(super) fn shown(loaded: &Loaded) -> impl Iterator<Item = &'static Declaration> {
     let protocols = loaded.heads.protocols().filter(|protocol| !protocol.is_example);
     Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings))
 }
@@ -69,6 +73,7 @@ struct Row {
     default: &'static str,
     value: String,
     source: String,
+    scope: &'static str,
     allowed: String,
     flag: Option<String>,
     env: String,
@@ -89,6 +94,7 @@ pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
                 default: setting.default,
                 value: setting.kind.write(value),
                 source: source.to_string(),
+                scope: setting.scope.name(),
                 allowed: setting.kind.range(),
                 flag: setting.flag.map(|(flag, _)| format!("--{flag}")),
                 env: setting.env(),

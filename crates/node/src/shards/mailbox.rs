@@ -610,7 +610,7 @@ pub mod tests {
         shard.hello(clock.now(), epochs);
         let health = Arc::new(Health::default());
         let parts = Parts {
-            heads: Heads(&[]),
+            loaded: crate::settings::load(Heads(&[]), &Default::default()).unwrap(),
             clock,
             metrics: Arc::new(Metrics::default()),
             failure: Failure::new(health.clone()),

@@ -6,10 +6,12 @@
 use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
+use super::settings::NodeSettings;
 use crate::history::Recorder;
+use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
-use kernel::auth::facts::Namespace;
+use kernel::auth::facts::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, NodeId, Now, ShardId};
@@ -50,6 +52,15 @@ pub trait Host: Send + Sync {
         seen: Vec<Change>,
         changes: Vec<Change>,
     ) -> Pending<'_, Result<Vec<Changed>>>;
+
+    /// The declarations of the node's and the heads' settings.
+    fn declared_settings(&self) -> Vec<&'static Declaration>;
+
+    /// This node's settings under the newest revision that its catalog holds.
+    fn settings(&self) -> Arc<NodeSettings>;
+
+    /// Returns the path of the console's page that logs `user` in once.
+    fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String;
 
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;

@@ -4,7 +4,7 @@
 //! Owns: one setting of an account: `EXPIRY:ID` for each ended login, with spaces between. The id `*` ends every login
 //! up to its expiry. Must not know: how a cookie is signed.
 
-use super::{Admin, Result, registry};
+use super::{Admin, AdminError, Result, registry};
 use kernel::auth::facts::Account;
 
 const SETTING: &str = "ended_logins";
@@ -38,9 +38,20 @@ impl LoginId<'_> {
 
 impl Admin {
     /// Ends one of the caller's own logins on every node. The caller needs no right.
+    ///
+    /// # Errors
+    /// `Conflict` if the login has ended before. Of several requests for one login, exactly one succeeds.
     pub async fn end_login(&self, login: LoginId<'_>) -> Result<()> {
         let now_ms = self.host.now().wall_ms;
-        registry::update_own_account(self, |account| login.end(account, now_ms)).await
+        let end = |account: &mut Account| {
+            // The account forgets an expired login, so an expired login could otherwise end twice.
+            if login.has_ended(account) || login.expires_at_ms <= now_ms {
+                return Err(AdminError::conflict("the login has already ended"));
+            }
+            login.end(account, now_ms);
+            Ok(())
+        };
+        registry::update_own_account(self, end).await
     }
 }
 

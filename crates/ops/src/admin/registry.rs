@@ -67,10 +67,10 @@ pub(super) async fn update<R: Record, T>(
 }
 
 /// Edits the caller's own account, whatever the caller's tags. The edit must not add a right.
-pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut Account)) -> Result<()> {
+pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut Account) -> Result<()>) -> Result<()> {
     let store = |seen, changes| admin.host.change_registry(admin.trusted(""), seen, changes);
     let edit = move |account: &mut Option<Account>| {
-        account.as_mut().map(&edit).ok_or_else(|| AdminError::not_found("user", &admin.user))
+        edit(account.as_mut().ok_or_else(|| AdminError::not_found("user", &admin.user))?)
     };
     update_with(&*admin.host, store, FactKey::User(admin.user.clone()), edit).await
 }

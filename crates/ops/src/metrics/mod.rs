@@ -194,6 +194,11 @@ pub struct Metrics {
     pub tier: tier::TierMetrics,
     /// Users that the node slows for the sake of other users.
     pub slowed_users: Gauge,
+    /// Users whose publishes fairness compares.
+    pub fairness_users: Gauge,
+    /// The revision of the central settings that the node has acted on, and the settings that wait for a restart.
+    pub settings_revision: Gauge,
+    pub settings_pending: Gauge,
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     scrapes: Counter,

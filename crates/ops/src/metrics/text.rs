@@ -191,6 +191,12 @@ impl Scrape {
         page.levels("vhost_stored_limit", Measure::Bytes, "The quota stored_bytes_max", quotas)?;
         let help = "Users that the node slows for the sake of other users";
         page.levels("slowed_users", Measure::Count, help, one(metrics.slowed_users.get()))?;
+        let help = "Users whose publishes fairness compares; 0 while fairness is off";
+        page.levels("fairness_users", Measure::Count, help, one(metrics.fairness_users.get()))?;
+        let help = "The newest revision of the central settings that the node has acted on";
+        page.levels("settings_revision", Measure::Count, help, one(metrics.settings_revision.get()))?;
+        let help = "Central settings that wait for a restart of the node";
+        page.levels("settings_pending", Measure::Count, help, one(metrics.settings_pending.get()))?;
         let waits = [("requests", metrics.request_memory_waits.get()), ("fetch", metrics.fetch_memory_waits.get())];
         page.counts(
             "memory_waits",

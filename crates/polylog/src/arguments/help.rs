@@ -7,8 +7,8 @@ use cli::help::{COLUMNS_MAX, Row, Task, overview};
 
 const USAGE: &str = "polylog [COMMAND]";
 const ROWS: &[Row] = &[
-    Row::new(Task::Operation, &["serve"], "Run the broker; the default without a command"),
-    Row::new(Task::Operation, &["settings", "ready"], "List the settings; probe for a health check"),
+    Row::new(Task::Operation, &["serve", "ready"], "Run the broker, also without a command; probe it"),
+    Row::new(Task::Operation, &["settings", "console"], "Show and change settings; log in to the console"),
     Row::new(Task::Repair, &["fsck", "inspect"], "Verify all checksums; show one file"),
     Row::new(Task::Repair, &["salvage", "restore"], "Rebuild from damaged files, or from a bucket"),
     Row::new(Task::Help, &["help COMMAND"], "Show the verbs and flags of a command"),

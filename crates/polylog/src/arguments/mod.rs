@@ -32,9 +32,12 @@ enum Command {
     /// Run the broker; `polylog` without a command does the same
     #[command(after_help = settings::OTHER_SOURCES, mut_args = |flag| flag.hide(false))]
     Serve(Serve),
-    /// List all settings with their values, defaults and ranges
+    /// List all settings with their values, defaults and ranges; a verb manages the central settings of a broker
     #[command(after_help = settings::SERVE_FLAGS, mut_args = settings::show_flags(&[]))]
+    #[command(args_conflicts_with_subcommands = true)]
     Settings {
+        #[command(subcommand)]
+        verb: Option<Box<cli::SettingsCommand>>,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -68,16 +71,19 @@ struct Serve {
 
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
-    let arguments = Arguments::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
-    outcome::finish(arguments.command.unwrap_or(Command::Serve(arguments.serve)).run())
+    outcome::finish(cli::parse_arguments(help::command).and_then(|matches| {
+        let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        arguments.command.unwrap_or(Command::Serve(arguments.serve)).run()
+    }))
 }
 
 impl Command {
     fn run(&self) -> Result<(), CommandError> {
         match self {
             Command::Serve(serve) => serve.run(),
-            Command::Settings { json: false, flags } => print(&show::table(&flags.load()?)),
-            Command::Settings { json: true, flags } => {
+            Command::Settings { verb: Some(verb), .. } => verb.run(),
+            Command::Settings { json: false, flags, .. } => print(&show::table(&flags.load()?)),
+            Command::Settings { json: true, flags, .. } => {
                 let text = show::json(&flags.load()?).map_err(|error| CommandError::failed(error.to_string()))?;
                 print(&format!("{text}\n"))
             }

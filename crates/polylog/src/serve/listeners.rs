@@ -6,13 +6,14 @@
 use crate::heads::TABLE;
 use contract::memory::Budget;
 use contract::{NodeInfo, Protocol};
+use node::access::connection_limits::Counts;
 use node::net::accept::{self, Shared};
 use node::net::admission::{self, Admission};
 use node::net::linger;
 use node::net::listener::{Bound, Endpoint};
 use node::net::proxy;
 use node::net::request_memory::RequestMemory;
-use node::settings::Loaded;
+use node::settings::{Loaded, Settings};
 use node::{Node, budget};
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
@@ -43,7 +44,29 @@ impl Listening {
     }
 }
 
-/// Sets up the connection limits and memory budgets of all listeners.
+/// The memory and the sockets that the machine has for connections.
+pub struct ConnectionRoom {
+    limits: Limits,
+    sockets_max: u64,
+    open_files_max: u64,
+}
+
+impl ConnectionRoom {
+    /// Fits the settings' limits on connections into this room.
+    pub fn counts(&self, settings: &Settings) -> Counts {
+        let counts = budget::connections(settings, &self.limits, self.sockets_max);
+        if settings.connections_max.is_some_and(|wanted| wanted > counts.total as u64) {
+            tracing::warn!(
+                connections_max = counts.total,
+                open_files_max = self.open_files_max,
+                "lowered the connection limit to fit the open-file limit"
+            );
+        }
+        counts
+    }
+}
+
+/// Sets up the memory budgets of all listeners, and the connection limits, which follow the live settings.
 pub fn share(
     node: &Arc<Node>,
     loaded: &Loaded,
@@ -59,28 +82,17 @@ pub fn share(
     // A flood of clients must not take the sockets that the log needs.
     let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };
     let spare_files = (admission::SPARE_COUNT + linger::SOCKETS_MAX + proxied_count * proxy::WAITING_MAX) as u64;
-    let counts =
-        budget::connections(settings, &limits, open_files_max.saturating_sub(other_files + spare_files).max(16));
-    if settings.connections_max.is_some_and(|wanted| wanted > counts.total as u64) {
-        tracing::warn!(
-            connections_max = counts.total,
-            open_files_max,
-            "lowered the connection limit to fit the open-file limit"
-        );
-    }
-    node.metrics.connections_limit.set(counts.total as u64);
-    node.connection_limits.of_node.get_or_init(|| counts);
+    let sockets_max = open_files_max.saturating_sub(other_files + spare_files).max(16);
     let shared = Arc::new(Shared {
         node: node.clone(),
-        admission: Admission::new(counts),
+        admission: Admission::new(Counts::default()),
         sessions,
         memory: RequestMemory::new(limits.request_bytes_max, node.metrics.clone()),
         info,
-        write_stall_us: settings.connections_write_stall_ms * 1000,
-        request_us_max: settings.connections_request_ms_max * 1000,
         lingering: Semaphore::new(linger::SOCKETS_MAX),
         stop: watch::Sender::new(false),
     });
+    super::live::follow(&shared, ConnectionRoom { limits, sockets_max, open_files_max });
     node.runtime.spawn(accept::reclaim(shared.clone()));
     shared
 }

@@ -7,6 +7,7 @@
 //! Must not know: how the parts work, or any particular protocol.
 
 mod listeners;
+mod live;
 mod member;
 mod report;
 mod stop;
@@ -75,9 +76,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         data_dir: storage.mode().uses_directory().then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
-        series_max: settings.metrics_group_lag_series_max as usize,
         public_url: settings.http_public_url.clone(),
-        history_bytes_max: settings.history_bytes_max as usize,
     };
     let server = Server::new(heads::plugs(), &loaded.values, parts.health.clone(), parts.metrics.clone(), about);
     let http = server.listen(settings.http_bind, &loaded.http_proxies, &loaded.values)?;
@@ -113,6 +112,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         }
     }
     let node_id = info.node_id;
+    // Only the steps from here on see the central values, so only their settings can have the scope `Restart`.
+    let with_central = node.settings.start(&node.catalog.load().access.documents);
+    let loaded = &with_central.loaded;
     server.attach(&node, &loaded.values, &info)?;
 
     let shared = listeners::share(&node, loaded, info, memory, limits, open_files_max);
@@ -168,7 +170,7 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
         }
     });
     Ok(Parts {
-        heads: loaded.heads,
+        loaded: loaded.clone(),
         fetch_bytes_max: budget::divide(&loaded.settings).limits.fetch_bytes_max,
         clock: Clock::start(),
         metrics: Arc::new(Metrics::default()),
@@ -236,9 +238,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
 
 /// Starts the periodic tasks, and carries out the effects that the shards queued during recovery.
 fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
-    if settings.fairness {
-        node.runtime.spawn(share_fairly(node.clone()));
-    }
+    node.runtime.spawn(share_fairly(node.clone()));
     if storage.has_local_log() {
         directory_watch::start(node, &settings.data_dir);
     }
@@ -265,7 +265,13 @@ async fn share_fairly(node: Arc<Node>) {
     loop {
         let began = Instant::now();
         tokio::time::sleep(fairness::ROUND).await;
-        let count = node.usage.fairness.end_round(began.elapsed().as_secs_f64());
+        let count = if node.settings.current().loaded.settings.fairness {
+            node.usage.fairness.end_round(began.elapsed().as_secs_f64())
+        } else {
+            node.usage.fairness.switch_off();
+            0
+        };
+        node.metrics.fairness_users.set(node.usage.fairness.user_count());
         node.metrics.slowed_users.change(std::mem::replace(&mut slowed_count, count), count);
     }
 }

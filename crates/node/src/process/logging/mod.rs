@@ -10,33 +10,33 @@ use limit::{Limit, Report, WINDOW};
 use parking_lot::Mutex;
 use std::io::IsTerminal;
 use std::sync::LazyLock;
-use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The limit is global because the subscriber is global.
 static LIMIT: LazyLock<Mutex<Limit>> = LazyLock::new(Mutex::default);
 
+/// The subscriber reads the level when a line of code first logs, and again after each change.
+static LEVEL: Mutex<LevelFilter> = Mutex::new(LevelFilter::INFO);
+
 /// Starts logging for the process.
 pub fn start(format: &str, level: &str) {
-    let level = match level {
-        "error" => LevelFilter::ERROR,
-        "warn" => LevelFilter::WARN,
-        "debug" => LevelFilter::DEBUG,
-        "trace" => LevelFilter::TRACE,
-        _ => LevelFilter::INFO,
-    };
-    // The metrics count the refusals at every level.
-    let targets = Targets::new().with_default(level).with_target(refusal::TARGET, LevelFilter::WARN);
-    let limiter = Limiter { is_silent: level < LevelFilter::WARN };
+    set_level(level);
     let lines = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_writer(std::io::stderr);
     // Initialization fails only if logging is already on.
     let _ = if format == "json" {
-        lines.json().flatten_event(true).finish().with(targets).with(limiter).try_init()
+        lines.json().flatten_event(true).finish().with(Limiter).try_init()
     } else {
-        lines.with_ansi(std::io::stderr().is_terminal()).finish().with(targets).with(limiter).try_init()
+        lines.with_ansi(std::io::stderr().is_terminal()).finish().with(Limiter).try_init()
     };
+}
+
+/// Changes the minimum severity to a value of `log.level`.
+pub fn set_level(level: &str) {
+    *LEVEL.lock() = level.parse().unwrap_or(LevelFilter::INFO);
+    tracing::callsite::rebuild_interest_cache();
 }
 
 /// Begins a new window of the rate limit each minute, and says how many lines the last window left out.
@@ -55,17 +55,20 @@ pub fn refusal_counts() -> Vec<(String, u64)> {
     LIMIT.lock().totals()
 }
 
-struct Limiter {
-    is_silent: bool,
-}
+struct Limiter;
 
 impl<S: Subscriber> Layer<S> for Limiter {
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        // The metrics count the refusals at every level.
+        metadata.target() == refusal::TARGET || *metadata.level() <= *LEVEL.lock()
+    }
+
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         if event.metadata().target() != refusal::TARGET {
             return true;
         }
         let mut report = Report::default();
         event.record(&mut report);
-        LIMIT.lock().admits(&report) && !self.is_silent
+        LIMIT.lock().admits(&report) && *LEVEL.lock() >= LevelFilter::WARN
     }
 }

@@ -105,6 +105,8 @@ const UNAUDITED: &[&str] = &[
     "declare_exchange",
     "bind",
     "unbind",
+    "test_routing",
+    "check_access",
     "import_definitions",
 ];
 

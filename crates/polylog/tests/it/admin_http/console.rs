@@ -9,7 +9,7 @@ use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-const LISTS: [&str; 12] = [
+const LISTS: &[&str] = &[
     "",
     "topics",
     "queues",
@@ -18,6 +18,7 @@ const LISTS: [&str; 12] = [
     "transactions",
     "clients",
     "nodes",
+    "settings",
     "access",
     "quotas",
     "start",
@@ -142,6 +143,61 @@ fn a_hostile_message_is_found_shown_as_text_and_downloaded_as_an_attachment() {
 }
 
 #[test]
+fn a_login_address_works_once_even_after_a_kill_and_only_its_button_spends_it() {
+    let mut broker = Broker::start();
+    broker.add_user("ann", "management", EVERYTHING);
+    broker.ok("PUT /v1/users/ann/tokens/t {}");
+    let path = broker.ok_as("ann", "POST /v1/console/logins {}")["path"].as_str().unwrap().to_owned();
+    let form = path.split_once('?').unwrap().1;
+    let enter = |node: &Node, headers: &str, form: &str| send(node, "/console/enter", headers, Some(form));
+    for _ in 0..2 {
+        let page = send(&broker.node, &path, "", None);
+        assert_eq!((page.status, page.header("set-cookie")), (200, ""));
+    }
+    assert_eq!(enter(&broker.node, "Origin: http://evil.example\r\n", form).status, 403);
+    assert_eq!(enter(&broker.node, "", &form.replace("=YW5u.", "=Z3Vlc3Q.")).status, 401);
+    let answers = std::thread::scope(|scope| {
+        [(); 4].map(|()| scope.spawn(|| enter(&broker.node, "", form))).map(|thread| thread.join().unwrap())
+    });
+    let cookies: Vec<_> = answers.iter().map(|it| it.header("set-cookie")).filter(|it| !it.is_empty()).collect();
+    let [cookie] = cookies[..] else { panic!("{cookies:?}") };
+    let (name, value) = cookie.split(';').next().unwrap().split_once('=').unwrap();
+    let fresh = broker.ok_as("ann", "POST /v1/console/logins {}");
+    let fresh = fresh["path"].as_str().unwrap().split_once('=').unwrap().1;
+    broker.node.kill();
+    broker.node = Node::start(&broker.dir.data());
+    let topics = |value: &str| send(&broker.node, "/console/topics", &format!("Cookie: {name}={value}\r\n"), None);
+    assert_eq!(enter(&broker.node, "", form).status, 401);
+    assert_eq!(topics(value).status, 200);
+    assert!(topics(fresh).asks_for_login(), "a code is no cookie");
+    assert_eq!(enter(&broker.node, "", &format!("code={value}")).status, 401, "a cookie is no code");
+    broker.ok("DELETE /v1/users/ann/keys/t");
+    assert!(topics(value).asks_for_login());
+}
+
+#[test]
+fn the_switcher_links_to_other_clusters_and_a_stale_form_changes_no_setting() {
+    let broker = Broker::start();
+    let (node, form) = (&broker.node, "do/set-setting?name=console.clusters&revision=0");
+    broker.add_user("ann", "management", EVERYTHING);
+    let [guest, ann] = ["guest", "ann"].map(|user| Browser::log_in(node, user));
+    for wrong in ["a=javascript:alert(1)", "a=https://ann:secret@host", "a=https://host/?token=secret", "https://host"]
+    {
+        assert_eq!(guest.post(node, form, &format!("value={}", encoded(wrong))).status, 400, "{wrong}");
+    }
+    let right = format!("value={}&comment=%3Cb%3E", encoded("<b>=https://eu.example:8443"));
+    assert_eq!([&ann, &guest, &guest].map(|browser| browser.post(node, form, &right).status), [403, 303, 409]);
+    assert_eq!(ann.get(node, "settings").status, 403);
+    for page in [ann.get(node, "topics"), guest.get(node, "settings?tab=history"), guest.get(node, "revision?name=1")] {
+        assert!(
+            page.body.contains(r#"href="https://eu.example:8443""#) && !page.body.contains("<b><"),
+            "{}",
+            page.body
+        );
+    }
+}
+
+#[test]
 fn the_public_url_admits_a_proxys_forms_but_not_guest() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_HTTP_PUBLIC_URL", "https://mq.internal")]);
@@ -240,7 +296,7 @@ fn a_tenant_learns_no_foreign_name_and_loses_a_right_at_once() {
     let ann = Browser::log_in(node, "ann");
     for page in LISTS.iter().chain(&["access?tab=namespaces", "access?tab=users", "queue?name=ann-queue"]) {
         let answer = ann.get(node, page);
-        assert_eq!(answer.status, if matches!(*page, "nodes" | "quotas") { 403 } else { 200 }, "{page}");
+        assert_eq!(answer.status, if matches!(*page, "nodes" | "settings" | "quotas") { 403 } else { 200 }, "{page}");
         assert!(!answer.body.contains("secret-"), "{page}");
     }
     for (page, existing) in [("queues?ns=", "secret-space"), ("topic?name=", "secret-topic")] {

@@ -231,7 +231,7 @@ fn text(text: &str) -> StrBytes {
 }
 
 /// Commits an offset of partition 0 without being a member.
-fn commit(client: &mut Client, group: &str, topic: &str, offset: i64) {
+pub(super) fn commit(client: &mut Client, group: &str, topic: &str, offset: i64) {
     let partition = OffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default().with_name(text(topic).into()).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()

@@ -2,6 +2,7 @@
 //! Runs the client commands as a script would, and checks their output and exit codes.
 
 mod addresses;
+mod contexts;
 mod demo;
 mod groups;
 mod help;

@@ -43,13 +43,13 @@ impl Drop for TestDir {
     }
 }
 
-/// A command for the binary, without inherited `POLYLOG_` variables.
+/// A command for the binary, without inherited `POLYLOG_` variables and without the user's contexts.
 pub fn polylog() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_polylog"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("POLYLOG_")) {
         command.env_remove(name);
     }
-    command.stdin(Stdio::null());
+    command.env("POLYLOG_CONTEXTS_FILE", "/nonexistent/contexts.json").stdin(Stdio::null());
     command
 }
 
