@@ -8,7 +8,7 @@
 //! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ), `mqtt` (with
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
-//!   `bucket` (tiered storage and the cluster).
+//!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace).
 //! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
 //! The crate `rig` has the clients and starts the broker.
@@ -19,6 +19,7 @@ mod bucket;
 mod cells;
 mod chart;
 mod comparison;
+mod console;
 mod cost;
 mod fairness;
 mod floors;
@@ -115,6 +116,8 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
+    /// Measure lists among 100,000 objects, searches among 10 million records, and the price of the trace
+    Console,
     /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
     Cost(cost::Options),
     /// Measure the machine's limits: loopback, disk and memory
@@ -177,6 +180,9 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
         }
         Command::Mqtt(plan) => mqtt::run(mqtt::MqttPlan { root, program, ..plan }).map(|()| true),
         Command::Bucket(options) => bucket::SUITE.run(&options, &root, &program),
+        Command::Console => {
+            console::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string())
+        }
         Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),
         Command::Floors => {
             let folder = root.join("target").join("bench");

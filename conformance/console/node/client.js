@@ -11,6 +11,7 @@ const given = JSON.parse(process.argv[2]);
 const ROOT = `${given.origin}/console`;
 // A quick run gives only these pages to axe, which costs more than all other checks together.
 const QUICK_AXE = ['login', 'overview', 'queues', 'group', 'queue messages'];
+const FIRST_PAGE_BYTES_MAX = 150000;
 const faults = [];
 
 async function open(browser, options = {}) {
@@ -80,7 +81,20 @@ async function pages(browser) {
   }
 }
 
+// The first page with all its assets, before any cache.
+async function weigh(browser) {
+  const page = await open(browser), session = await page.context().newCDPSession(page);
+  await session.send('Network.enable');
+  await session.send('Network.setCacheDisabled', { cacheDisabled: true });
+  await page.reload();
+  const sizes = await page.evaluate(() => performance.getEntries().map(entry => entry.transferSize ?? 0));
+  const bytes = sizes.reduce((sum, size) => sum + size);
+  assert.ok(bytes > 10000 && bytes <= FIRST_PAGE_BYTES_MAX, `the first page takes ${bytes} bytes`);
+  await page.context().close();
+}
+
 async function journeys(browser) {
+  await weigh(browser);
   const page = await open(browser), dialog = page.locator('dialog[open]');
   const act = title => page.getByRole('link', { name: title, exact: true }).first().click();
   const press = title => dialog.getByRole('button', { name: title, exact: true }).click();

@@ -35,33 +35,31 @@ pub use parts::assets::asset;
 pub use view::{Backend, Outcome, ROOT, Request, Visit};
 pub use words::Look;
 
-use ops::admin::ErrorKind;
+use ops::admin::{ErrorKind, Result};
 use view::View;
 
 /// Shows a page, or runs the action of a submitted form. The caller has verified the login and the form's token.
 pub async fn serve(visit: Visit<'_>) -> Outcome {
     let (view, entered) = View::open(visit).await;
-    let shown = match (entered, view.page().strip_prefix("do/")) {
-        (Err(error), _) => Err(error),
-        (Ok(()), Some(action)) => match actions::run(&view, action).await {
-            Ok(outcome) => return outcome,
-            Err(error) => Err(error),
-        },
-        (Ok(()), None) if view.page() == "download" => match pages::message::download(&view).await {
-            Ok(outcome) => return outcome,
-            Err(error) => Err(error),
-        },
-        (Ok(()), None) => pages::show(&view).await,
+    let answered = match entered {
+        Ok(()) => answer(&view).await,
+        Err(error) => Err(error),
     };
-    match shown {
-        Ok(screen) => Outcome::Page { html: parts::frame::page(&view, screen), error: None },
-        Err(error) => {
-            let title = match error.kind {
-                ErrorKind::NotFound => view.t(("Not found", "未找到")),
-                _ => view.t(("This page is not available", "此页面不可用")),
-            };
-            let screen = parts::frame::Screen::new("", title, parts::failure(view.look, &error));
-            Outcome::Page { html: parts::frame::page(&view, screen), error: Some(error) }
-        }
+    answered.unwrap_or_else(|error| {
+        let title = match error.kind {
+            ErrorKind::NotFound => view.t(("Not found", "未找到")),
+            _ => view.t(("This page is not available", "此页面不可用")),
+        };
+        let screen = parts::frame::Screen::new("", title, parts::failure(view.look, &error));
+        Outcome::Page { html: parts::frame::page(&view, screen), error: Some(error) }
+    })
+}
+
+async fn answer(view: &View<'_>) -> Result<Outcome> {
+    match (view.page(), view.page().strip_prefix("do/")) {
+        (_, Some(action)) => actions::run(view, action).await,
+        ("download", _) => pages::message::download(view).await,
+        ("definitions", _) => pages::access::download_definitions(view).await,
+        _ => Ok(Outcome::Page { html: parts::frame::page(view, pages::show(view).await?), error: None }),
     }
 }

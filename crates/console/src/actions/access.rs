@@ -191,7 +191,7 @@ pub static ACTIONS: &[Action] = &[
             serde_json::from_str(it.get("document")).map_err(fault)
         },
         command: |it| it.line("definitions import definitions.json"),
-        then: "access?tab=definitions",
+        then: "access?tab=import_definitions",
         ..GLOBAL
     },
     Action {

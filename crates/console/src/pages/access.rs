@@ -2,6 +2,7 @@
 //! Users, rules, permissions, namespaces, policies and definitions. A viewer sees the tabs that its tags admit.
 
 use super::access_check;
+use crate::Outcome;
 use crate::actions::{button, primary};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -22,7 +23,7 @@ const NAME: Words = ("Name", "名称");
 const USER: Words = ("User", "用户");
 const LIMITS: Words = ("Limits", "限额");
 /// A tab's id is the operation of its list. The tab's title, sentence and main action follow.
-const TABS: [(&str, Words, Words, &str); 5] = [
+const TABS: [(&str, Words, Words, &str); 6] = [
     (
         "users",
         ("Users", "用户"),
@@ -53,6 +54,12 @@ const TABS: [(&str, Words, Words, &str); 5] = [
         ("A policy configures queues and exchanges by name.", "策略按名称配置队列和交换机。"),
         "set-policy",
     ),
+    (
+        "import_definitions",
+        ("Definitions", "定义"),
+        ("One document holds the broker's objects, without messages.", "一份文档包含服务器的全部对象定义，不含消息。"),
+        "import-definitions",
+    ),
 ];
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
@@ -78,6 +85,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
             let list = view.ask(tab).page().await;
             list.map(|list| html! { (policies(view, &list.rows, "false").listing(&list, nothing)) (limits) })
         }
+        "import_definitions" => Ok(definitions(view)),
         _ => view.ask("users").page().await.map(|list| users(view, &list.rows).listing(&list, nothing)),
     };
     let body = html! { (tabs) (parts::or_failure(view, content)) };
@@ -189,6 +197,29 @@ fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace>
         .text(LIMITS, |it| limits(&it.limits))
         .number(("Shard", "分片"), |it| it.shard)
         .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
+}
+
+fn definitions(view: &View) -> Markup {
+    let sentence = (
+        "The export has users with their password hashes, namespaces, rules, policies, exchanges, queues and bindings.",
+        "导出内容包括用户及其密码哈希、命名空间、规则、策略、交换机、队列和绑定。",
+    );
+    let offer = html! {
+        form action="/console/definitions" {
+            button.button { (parts::icon(lu::LuDownload)) (view.t(("Download the definitions", "下载定义"))) }
+        }
+        (parts::command(view.look, "polylog definitions export > definitions.json"))
+    };
+    let title = ("Copy this broker's setup, or move in from RabbitMQ", "复制本服务器的配置，或从 RabbitMQ 迁入");
+    html! { section.card { (parts::nothing(view, lu::LuFileText, title, sentence, offer)) } }
+}
+
+pub async fn download_definitions(view: &View<'_>) -> Result<Outcome> {
+    let mut ask = view.ask("export_definitions");
+    // Without a namespace, the export covers the whole broker.
+    ask.request.parameters.clear();
+    let bytes = format!("{:#}\n", ask.get::<serde_json::Value>().await?).into_bytes();
+    Ok(Outcome::Download { name: "definitions.json".to_owned(), bytes })
 }
 
 async fn key_permissions(view: &View<'_>) -> Result<Markup> {

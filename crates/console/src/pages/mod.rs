@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The pages, one file for each noun. This file maps a path to its page.
 
-mod access;
+pub mod access;
 mod access_check;
 mod clients;
 mod finder;
