@@ -25,6 +25,7 @@ LOOKS = [
     for theme, language, width in itertools.product(("light", "dark"), ("en", "zh-CN"), (1360, 390))
 ]
 LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
+LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
 DETAILS += ["settings history", "revision"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.

@@ -199,6 +199,24 @@ async function journeys(browser) {
   await page.keyboard.press('Enter');
   await see('.answer', /Allowed.*allow read: topic "invoices"/s);
 
+  // A queue's trace shows a publish, and the audit log shows who started the trace.
+  await page.goto(`${ROOT}/queue?name=demo.payments`);
+  await act('Trace');
+  await act('Start trace');
+  await see('#equal', 'polylog trace start --queue');
+  await press('Start trace');
+  await see('.state', 'Running');
+  await page.goto(`${ROOT}/queue?name=demo.payments`);
+  await act('Publish');
+  await dialog.getByLabel('Body').fill('traced');
+  await press('Publish');
+  await see('.toast', 'Publish');
+  await act('Trace');
+  await see('tr', /Published.*guest/s);
+  await act('Audit');
+  await see('tr', /guest.*queue demo.payments.*started a trace/s);
+  await page.goto(`${ROOT}/user?name=reader`);
+
   // The language and the theme stay chosen.
   await page.getByRole('button', { name: 'Use the dark theme' }).click();
   await page.waitForSelector('html.dark');

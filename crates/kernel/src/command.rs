@@ -11,6 +11,7 @@ use crate::queue::{
     RoutedTopicSettings, Settle,
 };
 use crate::queue_ledger::ConsumerId;
+use crate::refusal::Values;
 use crate::survey::Survey;
 use crate::transaction::{self, Identity, InTransaction};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -70,10 +71,22 @@ impl Ctx {
         self.principal.requester().refused(object, setting, outcome);
     }
 
-    /// Writes the audit line of a deletion that a client asked for. The broker's own housekeeping gets no line.
+    /// Writes the audit line of a change that a client asked for. The broker's own housekeeping gets no line.
     pub fn audit(&self, object: impl Display, change: impl Display) {
+        self.audit_values(object, change, &Values::default());
+    }
+
+    /// Like [`Ctx::audit`], with the old and the new values.
+    pub fn audit_values(&self, object: impl Display, change: impl Display, values: &Values) {
         if self.principal != Principal::System {
-            self.principal.requester().changed(object, change);
+            self.principal.requester().changed_values(object, change, values);
+        }
+    }
+
+    /// Like [`Ctx::audit`], but the private objects that a head keeps for its clients get no line either.
+    pub(crate) fn audit_public(&self, object: impl Display, change: impl Display) {
+        if !self.principal.is_housekeeping() {
+            self.audit(object, change);
         }
     }
 
@@ -99,10 +112,7 @@ impl Ctx {
 
     /// The user's name. The broker itself and anonymous clients have none.
     pub fn user(&self) -> Option<&Arc<str>> {
-        match &self.principal {
-            Principal::User(user) => Some(&user.name),
-            Principal::Anonymous | Principal::System => None,
-        }
+        self.principal.owner()
     }
 
     /// Like [`Ctx::as_system`], but declared objects still count against the user's quotas.

@@ -73,6 +73,11 @@ pub enum FindError {
     NotOwner,
 }
 
+/// The value of a record's [`ID_HEADER`].
+pub(crate) fn message_id<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
+    record.headers().find(|(name, _)| *name == ID_HEADER)?.1
+}
+
 /// Calls `visit` with each non-empty term of a record.
 pub(crate) fn each_term(record: &Record<'_>, mut visit: impl FnMut(TermKind, &[u8])) {
     let mut visit = |kind, term: &[u8]| {

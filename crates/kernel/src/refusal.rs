@@ -11,6 +11,7 @@
 
 use core::fmt::{self, Display, Write};
 use core::net::IpAddr;
+use std::collections::BTreeMap;
 
 /// The `tracing` target of all reports.
 pub const TARGET: &str = "refusal";
@@ -27,6 +28,28 @@ pub struct Requester<'a> {
     pub address: Option<IpAddr>,
     /// The protocol's lowercase name, or `http`.
     pub protocol: Option<&'a str>,
+}
+
+/// The values before and after a change, where the values are known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Values {
+    pub old: Option<String>,
+    pub new: Option<String>,
+}
+
+impl Values {
+    /// Lists the pairs that differ between two sets of settings, as `name=value, name=value`.
+    pub fn between<K: Ord + Display, V: PartialEq + Display>(
+        old: impl IntoIterator<Item = (K, V)>,
+        new: impl IntoIterator<Item = (K, V)>,
+    ) -> Values {
+        let (old, new) = (BTreeMap::from_iter(old), BTreeMap::from_iter(new));
+        let only_in = |one: &BTreeMap<K, V>, other: &BTreeMap<K, V>| {
+            let differing = one.iter().filter(|(name, value)| other.get(*name) != Some(*value));
+            differing.map(|(name, value)| format!("{name}={value}")).reduce(|all, next| all + ", " + &next)
+        };
+        Values { old: only_in(&old, &new), new: only_in(&new, &old) }
+    }
 }
 
 impl Requester<'_> {
@@ -50,11 +73,33 @@ impl Requester<'_> {
         );
     }
 
-    /// Writes the audit line of a change to users, grants, quotas or vhosts, or of a deletion.
+    /// Writes the audit line of a change. The node also stores the line in the audit log.
     ///
     /// The line follows the decision, so a crash before the next sync can undo the change and leave the line.
     #[cold]
     pub fn changed(&self, object: impl Display, change: impl Display) {
+        self.changed_values(object, change, &Values::default());
+    }
+
+    /// Like [`Requester::changed`], with the old and the new values. No value may contain a secret.
+    #[cold]
+    pub fn changed_values(&self, object: impl Display, change: impl Display, values: &Values) {
+        self.audit("change", &object, &change, values);
+    }
+
+    /// Writes the audit line of a look at payloads. The node counts equal looks within a minute in one entry.
+    #[cold]
+    pub fn viewed(&self, object: impl Display) {
+        self.audit("view", &object, &"viewed messages", &Values::default());
+    }
+
+    /// Writes the audit line of a login to the console.
+    #[cold]
+    pub fn logged_in(&self) {
+        self.audit("login", &"console", &"logged in", &Values::default());
+    }
+
+    fn audit(&self, kind: &'static str, object: &dyn Display, change: &dyn Display, values: &Values) {
         tracing::info!(
             target: AUDIT_TARGET,
             user = self.user.map(cut),
@@ -62,6 +107,9 @@ impl Requester<'_> {
             address = self.address.map(tracing::field::display),
             protocol = self.protocol,
             object = object.to_string(),
+            kind,
+            old = values.old.as_deref(),
+            new = values.new.as_deref(),
             "{}",
             change.to_string().replace(char::is_control, " "),
         );

@@ -92,7 +92,7 @@ fn row<'a, Id: Hash + Eq>(
     namespace: NamespaceId,
     name: &Arc<str>,
 ) -> Option<&'a mut Row> {
-    if rows.len() >= ROWS_MAX {
+    if rows.len() >= ROWS_MAX || namespace == crate::system::NAMESPACE {
         return rows.get_mut(&id);
     }
     Some(rows.entry(id).or_insert_with(|| Row { namespace, name: name.clone(), ..Row::default() }))

@@ -13,6 +13,7 @@ pub mod budget;
 pub mod heads;
 pub mod net;
 mod node;
+pub mod own_records;
 pub mod peers;
 pub mod process;
 pub mod quotas;

@@ -10,6 +10,7 @@ use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
+use crate::own_records::OwnRecords;
 use crate::peers::forwarding::{BLIND, Forwarding};
 use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
@@ -38,6 +39,7 @@ pub struct Node {
     pub health: Arc<Health>,
     pub failure: Failure,
     pub damage: Damage,
+    pub own_records: OwnRecords,
     pub holders: Holders,
     pub fetch_memory: Arc<FetchMemory>,
     /// Set in a cluster, where every command goes through the router, even to a local shard.
@@ -88,6 +90,7 @@ impl Node {
             health: parts.health,
             failure: parts.failure,
             damage: Damage::default(),
+            own_records: OwnRecords::default(),
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),

@@ -229,6 +229,8 @@ impl Exchange<'_> {
         let account = account.ok_or_else(|| AdminError::not_found("user", user))?;
         let lifetime_s = proof.cookie_lifetime_s();
         let cookie = Login::issue(node, proof, user, &account, node.clock.now().wall_ms + lifetime_s * 1000);
+        let address = Some(login::peer(self.head));
+        Requester { user: Some(user), vhost: None, address, protocol: Some("http") }.logged_in();
         Ok(self.redirect_with(next, &self.cookie_name(), &cookie, lifetime_s))
     }
 

@@ -134,6 +134,18 @@ impl Host for NodeHost {
         &self.history
     }
 
+    fn store_audit(&self) -> Pending<'_, u64> {
+        Box::pin(node::own_records::audit::flush(&self.node))
+    }
+
+    fn store_trace(&self) -> Pending<'_, ()> {
+        Box::pin(node::own_records::trace::flush(&self.node))
+    }
+
+    fn is_tracing(&self) -> bool {
+        self.node.own_records.is_tracing()
+    }
+
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::drain(&self.node, node))
     }

@@ -2,10 +2,12 @@
 //! The endpoints that belong to no head. `table.rs` explains a row.
 
 use super::call::*;
+use super::records::{AUDIT, STEPS, TRACED};
 use super::table::{Endpoint, Text, endpoints};
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
 use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
+use ops::admin::audit::AuditLog;
 use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
@@ -25,6 +27,7 @@ use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
+use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
@@ -203,6 +206,20 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the consumers of queues. The name filters test the queue.
     consumers: GET "/v1/consumers", Manage, [ANY_NAMESPACE, QUEUE, LIST] -> Page<Consumer> =
         call.admin()?.consumers(call.any_namespace(), call.text("queue"), &call.query()?).await;
+
+    /// Returns the steps of one message, or the newest steps of a partition, a queue or a connection.
+    trace: GET "/v1/trace", Manage, [NAMESPACE, STEPS, TRACED] -> Trace =
+        call.admin()?.trace(call.traced()?, call.parsed("offset")?, call.limit()?).await;
+    /// Lists the running traces of queues and connections.
+    traces: GET "/v1/traces", Manage, [ANY_NAMESPACE] -> RunningTraces = call.admin()?.traces(call.any_namespace());
+    /// Traces a queue or a connection for up to an hour.
+    start_trace: POST "/v1/traces", Manage, [NAMESPACE, TRACED] (new: NewTrace) -> RunningTrace =
+        call.admin()?.start_trace(call.traced()?, new).await;
+    /// Ends the trace of a queue or a connection.
+    stop_trace: DELETE "/v1/traces", Manage, [NAMESPACE, TRACED] = call.admin()?.stop_trace(call.traced()?).await;
+    /// Lists the audit log of the whole cluster, newest entry first.
+    audit: GET "/v1/audit", Administer, [ANY_NAMESPACE, USER, PROTOCOL, AUDIT] -> AuditLog =
+        call.admin()?.audit_log(&call.audit()?).await;
 
     /// Describes the calling user.
     whoami: GET "/v1/whoami", Manage, [] -> User = call.admin()?.whoami();

@@ -9,6 +9,7 @@
 pub mod call;
 mod endpoints;
 mod former_paths;
+mod records;
 pub mod table;
 
 pub use endpoints::ENDPOINTS;

@@ -9,8 +9,10 @@ use crate::terminal::output::{Column, Output, Progress, Table, counted, facts, p
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::looks::{Matches, MessageAnswer, StoredMessage, Tailed};
 use ops::admin::messages::{Encoding, Payload};
+use ops::admin::trace::Trace;
 use ops::text::body;
 use ops::text::moment::{read_time, write_rfc3339};
+use ops::text::query::encoded;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -198,7 +200,22 @@ impl Show {
             output.bytes(&answer.message.value.map(|value| value.to_bytes()).unwrap_or_default())?;
             return output.flush();
         }
-        output.document_or_texts(&answer, describe(&answer).into_iter().filter(|part| !part.is_empty()))
+        let subject = match (&source.topic, &source.queue) {
+            (Some(topic), _) => format!("topic={}&partition={}", encoded(topic), source.partition.unwrap_or(0)),
+            (None, queue) => format!("queue={}", encoded(queue.as_deref().unwrap_or_default())),
+        };
+        let path = format!("trace?{subject}&offset={offset}&{}", place.parameter());
+        // A lost shard 0 must not hide the message.
+        let trace: Result<Trace, _> = place.api.call("the trace", "GET", &path, None).and_then(parse);
+        let steps = match &trace {
+            Ok(trace) if trace.steps.is_empty() && trace.gaps.is_empty() => String::new(),
+            Ok(trace) => super::trace::timeline(trace),
+            Err(error) => format!("the trace is missing: {}\n", plain(&error.text)),
+        };
+        let ([position, properties, headers, groups, body], mut document) = (describe(&answer), json!(answer));
+        document["trace"] = json!(trace.ok());
+        let parts = [position, properties, headers, groups, steps, body];
+        output.document_or_texts(&document, parts.into_iter().filter(|part| !part.is_empty()))
     }
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The tree of client commands, and the place of each command in `polylog --help`.
 
+mod audit;
 mod binding;
 mod connection;
 mod console;
@@ -27,6 +28,7 @@ mod rule;
 pub mod settings;
 mod status;
 mod topic;
+mod trace;
 mod transaction;
 mod user;
 mod vhost;
@@ -84,6 +86,11 @@ pub enum Command {
     /// List and close the connections of clients
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
+    /// Show who published and who got messages; trace a queue or a connection
+    #[command(subcommand)]
+    Trace(trace::TraceCommand),
+    /// Print who changed what, who logged in, and whom the broker refused
+    Audit(audit::Audit),
     /// List, drain and resume the nodes of a cluster
     #[command(subcommand)]
     Node(nodes::NodeCommand),
@@ -116,7 +123,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "demo"], "Say whether the broker is well; run a sample shop"),
-    Row::new(Task::Operation, &["connection"], "List and close the connections of clients"),
+    Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
     Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
@@ -144,6 +151,8 @@ impl Command {
             Command::Console(command) => command.run(),
             Command::Context(command) => command.run(),
             Command::Connection(command) => command.run(),
+            Command::Trace(command) => command.run(),
+            Command::Audit(command) => command.run(),
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),
             Command::User(command) => command.run(),

@@ -8,6 +8,7 @@ mod access;
 mod data;
 mod input;
 mod settings;
+mod trace;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
 pub use input::{quoted, typed};
@@ -120,7 +121,12 @@ impl Field {
 const NAME: Field = Field::text("name", ("Name", "名称")).required();
 
 fn find(id: &str) -> Option<&'static Action> {
-    data::ACTIONS.iter().chain(access::ACTIONS).chain(settings::ACTIONS).find(|action| action.id == id)
+    data::ACTIONS
+        .iter()
+        .chain(access::ACTIONS)
+        .chain(settings::ACTIONS)
+        .chain(trace::ACTIONS)
+        .find(|action| action.id == id)
 }
 
 /// The link to an action's form. A viewer whose tags do not admit the action gets nothing.

@@ -112,7 +112,9 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
     };
     let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
-    Ok(Screen::new("clients", &title(&it), body).state(state).buttons(button(view, "close", &[("name", view.name())])))
+    let close = button(view, "close", &[("name", view.name())]);
+    let buttons = html! { (super::trace::link(view, "connection", view.name())) (close) };
+    Ok(Screen::new("clients", &title(&it), body).state(state).buttons(buttons))
 }
 
 pub async fn session(view: &View<'_>) -> Result<Screen> {

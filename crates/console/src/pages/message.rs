@@ -19,6 +19,7 @@ use ops::text::moment::write_rfc3339;
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
     let answer: MessageAnswer = ask(view).get().await?;
+    let timeline = super::trace::timeline(view).await;
     let (message, (kind, name)) = (&answer.message, source(view));
     let (offset, partition) = (message.offset.to_string(), message.partition.map(|number| number.to_string()));
     let properties = message.properties.iter().map(|(name, value)| (name.as_str(), text::plain(value)));
@@ -27,6 +28,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let content = html! {
         (payload(view, message.value.as_ref()))
         @if partition.is_some() { (groups(view, &answer)) }
+        (timeline)
         div.columns {
             (position(view, &answer))
             (fields(view, ("Headers", "消息头"), headers.collect()))

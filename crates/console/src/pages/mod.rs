@@ -3,6 +3,7 @@
 
 pub mod access;
 mod access_check;
+mod audit;
 mod clients;
 mod finder;
 mod groups;
@@ -18,6 +19,7 @@ mod search;
 mod settings;
 mod start;
 mod topics;
+mod trace;
 mod transactions;
 
 use crate::parts::frame::Screen;
@@ -48,6 +50,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "clients" => clients::list(view).await,
         "connection" => clients::connection(view).await,
         "session" => clients::session(view).await,
+        "trace" => trace::show(view).await,
+        "audit" => audit::list(view).await,
         "nodes" => nodes::show(view).await,
         "access" => access::list(view).await,
         "settings" => settings::show(view).await,

@@ -89,7 +89,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let sentence = html! { (state(view, &queue)) (say!(view, "The messages take {size}.", "消息共占用 {size}。")) };
     let buttons = html! {
         (button(view, "delete-queue", &this))
-        @if !is_stream { (button(view, "purge-queue", &this)) }
+        @if !is_stream { (button(view, "purge-queue", &this)) (super::trace::link(view, "queue", name)) }
         (super::finder::button(view, "queue", name))
         (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
     };

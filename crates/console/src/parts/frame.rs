@@ -28,6 +28,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("groups", ("Groups", "消费组"), lu::LuUsers, "groups"),
             ("transactions", ("Transactions", "事务"), lu::LuArrowLeftRight, "transactions"),
             ("clients", ("Clients", "客户端"), lu::LuPlug, "connections"),
+            ("trace", ("Traces", "消息轨迹"), lu::LuFootprints, "traces"),
             ("nodes", ("Nodes", "节点"), lu::LuServer, "nodes"),
         ],
     ),
@@ -36,6 +37,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
         &[
             ("access", ("Access", "访问控制"), lu::LuShieldCheck, "policies"),
             ("settings", ("Settings", "配置"), lu::LuSlidersHorizontal, "settings"),
+            ("audit", ("Audit", "审计"), lu::LuScrollText, "audit"),
             ("quotas", ("Quotas", "配额"), lu::LuGauge, "quotas"),
         ],
     ),

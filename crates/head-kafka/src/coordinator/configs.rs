@@ -23,6 +23,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{self, Action};
 use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::refusal::Values;
 use kernel::room::{self, Room};
 use model::{NamespaceId, Now, Ticket};
 use std::collections::BTreeMap;
@@ -144,7 +145,7 @@ impl Configs {
         stored(self.given.get(&key))
     }
 
-    fn alter(&self, namespace: NamespaceId, alter: &Alter) -> Result<Vec<Note>, ConfigError> {
+    fn alter(&self, ctx: &Ctx, alter: &Alter) -> Result<Vec<Note>, ConfigError> {
         let (kind, name) = (alter.resource.resource_type, alter.resource.resource_name.as_str());
         let find = |setting: &str| -> Result<Option<&'static Definition>, ConfigError> {
             match kind {
@@ -163,7 +164,7 @@ impl Configs {
                 value: change.value.as_ref().map(Text::as_str),
             });
         }
-        let key = (namespace, kind, Arc::from(name));
+        let key = (ctx.namespace, kind, Arc::from(name));
         let (none, known) = (Overrides::new(), self.given.get(&key));
         let wrong_value = if kind == BROKER { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         let rules = Rules { find, wrong_value };
@@ -190,6 +191,15 @@ impl Configs {
         if alter.validate_only || after == *known.unwrap_or(&none) {
             return Ok(Vec::new());
         }
+        // A config that no table knows may be the password of a plug-in.
+        let shown = |given: &Overrides| -> Vec<(Arc<str>, Arc<str>)> {
+            let is_known = |name: &str| matches!(find(name), Ok(Some(_)));
+            let pairs = given.iter();
+            pairs.map(|(name, value)| (name.clone(), if is_known(name) { value.clone() } else { "…".into() })).collect()
+        };
+        let object = format!("{} {name}", if kind == GROUP { "group" } else { "broker" });
+        let values = Values::between(shown(known.unwrap_or(&none)), shown(&after));
+        ctx.audit_values(object.trim_end(), "changed the settings", &values);
         Ok(vec![note(&key, &after)])
     }
 
@@ -286,7 +296,7 @@ impl Coordinator for Configs {
                 Answer::Got(Got { found })
             }
             Ok(Ask::Alter(alter)) => {
-                let (code, message) = match self.alter(namespace, &alter) {
+                let (code, message) = match self.alter(ctx, &alter) {
                     Ok(decided) => {
                         notes = decided;
                         (ErrorCode::None, None)

@@ -237,7 +237,7 @@ impl Groups {
             Ask::Sync(sync) => self.sync(now, &name(&sync.group), (who, requester), &sync, out),
             Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), requester, &heartbeat, out),
             Ask::Leave(leave) => self.leave(now, &name(&leave.group), requester, &leave, out),
-            Ask::Commit(commit) => self.commit(now, &name(&commit.group), requester, &commit, out),
+            Ask::Commit(commit) => self.commit(now, &name(&commit.group), (who, requester), &commit, out),
             Ask::FetchOffsets(fetch) if self.number_for(&name(&fetch.group), Kind::Share).is_some() => {
                 let refused =
                     messages::FetchedOffsets { error_code: ErrorCode::GroupIdNotFound.number(), topics: Vec::new() };
@@ -433,14 +433,21 @@ impl Groups {
         Text::from(format!("Group {:.255} {why}.", name.group))
     }
 
-    fn commit(&mut self, now: Now, name: &GroupName, requester: Requester, commit: &Commit, out: &mut Decision) {
+    fn commit(
+        &mut self,
+        now: Now,
+        name: &GroupName,
+        (who, requester): (&Ctx, Requester),
+        commit: &Commit,
+        out: &mut Decision,
+    ) {
         let number = match self.number_for(name, Kind::Classic) {
             Some(number) => Ok(number),
             None if commit.generation_id < 0 => self.make(name, Kind::Classic),
             None => Err(ErrorCode::GroupIdNotFound),
         };
         match number {
-            Ok(number) => self.visit(now, number, out, |turn| turn.commit(requester, commit)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.commit(who, requester, commit)),
             Err(code) => answer(out, requester, &offsets::commit_codes(commit, |_, _| code)),
         }
     }
@@ -525,7 +532,7 @@ impl Coordinator for Groups {
             return Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..out };
         };
         let name = GroupName { namespace: ctx.namespace, group: commit.group.clone() };
-        self.commit(now, &name, requester, &commit, &mut out);
+        self.commit(now, &name, (ctx, requester), &commit, &mut out);
         let more_bytes = self.staged.stage(producer, &mut out.notes);
         let object = format_args!("group {}", commit.group.as_str());
         if more_bytes.is_none_or(|bytes| self.room.check(object, bytes as u64 * COPIES).is_err()) {

@@ -23,6 +23,7 @@ use super::stored::{Committed, Group, offset_note, topic_note};
 use crate::wire::{ErrorCode, Text};
 use kernel::Ctx;
 use kernel::coordinator::{DECISION_BYTES_MAX, Note};
+use kernel::refusal::Values;
 use model::TopicId;
 use model::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,7 @@ pub const NOTES_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
 
 impl GroupContext<'_> {
     /// OffsetCommit.
-    pub fn commit(&mut self, requester: Requester, commit: &Commit) {
+    pub fn commit(&mut self, who: &Ctx, requester: Requester, commit: &Commit) {
         let refused = if planted(Bug::FencedCommitAccepted) { None } else { self.check_commit(commit).err() };
         let refused = if commit.is_staged { staged::refusal(commit, refused) } else { refused };
         let done = match refused {
@@ -46,7 +47,7 @@ impl GroupContext<'_> {
                 if matches!(self.live.state, State::Stable | State::PreparingRebalance) {
                     self.renew_session(&commit.member_id);
                 }
-                self.put_offsets(commit)
+                self.put_offsets(who, commit)
             }
         };
         self.answer(requester, &done);
@@ -77,7 +78,7 @@ impl GroupContext<'_> {
         }
     }
 
-    fn put_offsets(&mut self, commit: &Commit) -> Answer {
+    fn put_offsets(&mut self, who: &Ctx, commit: &Commit) -> Answer {
         let metadata_bytes_max = self.settings.offset_metadata_bytes_max as usize;
         let is_too_long = |metadata: &Text| metadata.as_str().len() > metadata_bytes_max;
         let mut notes = Vec::new();
@@ -123,12 +124,30 @@ impl GroupContext<'_> {
             frame_bytes > NOTES_BYTES_MAX || (new_count > 0 && are_too_many) || (more_bytes > 0 && is_too_large);
         if is_too_much {
             self.out.notes.clear();
+        } else if commit.generation_id < 0 && !commit.is_staged {
+            self.audit_rewinds(who, commit);
         }
         commit_codes(commit, |_, metadata| match (is_too_long(metadata), is_too_much) {
             (true, _) => ErrorCode::OffsetMetadataTooLarge,
             (false, true) => ErrorCode::InvalidCommitOffsetSize,
             (false, false) => ErrorCode::None,
         })
+    }
+
+    /// An admin client commits exactly like a consumer that assigns its own partitions. Only a step back stands out.
+    fn audit_rewinds(&self, who: &Ctx, commit: &Commit) {
+        // The administration module writes its own line, for both directions.
+        for topic in commit.topics.iter().filter(|_| who.principal.requester().protocol != Some("http")) {
+            let rewinds = topic.partitions.iter().filter_map(|new| {
+                let old = self.offsets.get(&(TopicId(topic.topic_id), new.partition))?.offset;
+                (new.offset < old).then_some(((new.partition, old), (new.partition, new.offset)))
+            });
+            let (old, new): (Vec<_>, Vec<_>) = rewinds.unzip();
+            if !old.is_empty() {
+                let change = format_args!("reset the offsets of topic {}", topic.name.as_str());
+                who.audit_values(format_args!("group {}", commit.group.as_str()), change, &Values::between(old, new));
+            }
+        }
     }
 
     /// OffsetDelete.

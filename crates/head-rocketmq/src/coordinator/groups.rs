@@ -48,7 +48,13 @@ impl Registry {
         if verbs::seal(settings, &[]).len() > SETTINGS_BYTES_MAX {
             return Err(Error::Invalid(format!("the settings of a group exceed {SETTINGS_BYTES_MAX} bytes")));
         }
-        self.put(key(Kind::Group, by, group), settings, &[])
+        let before = self.stored_group(by.ctx.namespace, group);
+        self.put(key(Kind::Group, by, group), settings, &[])?;
+        match before {
+            None => by.ctx.audit(format_args!("group {group}"), "created"),
+            Some(before) => audit_settings(by, group, &before, settings),
+        }
+        Ok(())
     }
 
     pub(super) fn delete_group(&mut self, by: Caller<'_>, group: &str, with_offsets: bool) -> Result<(), Error> {
@@ -79,7 +85,10 @@ impl Registry {
         terms: TopicTerms,
     ) -> Result<(), Error> {
         by.needs_group(group, Action::AlterSettings)?;
-        self.put(key(Kind::Terms, by, group).bytes(&topic), &terms, &[])
+        let before = self.terms(by, group, topic).unwrap_or_default();
+        self.put(key(Kind::Terms, by, group).bytes(&topic), &terms, &[])?;
+        audit_settings(by, group, &before, &terms);
+        Ok(())
     }
 
     pub(super) fn offset(
@@ -131,6 +140,17 @@ impl Registry {
 
     pub(super) fn has_group(&self, by: Caller<'_>, group: &str) -> bool {
         self.notes.raw(&key(Kind::Group, by, group).into_bytes()).is_some()
+    }
+}
+
+fn audit_settings<T: serde::Serialize + PartialEq>(by: Caller<'_>, group: &str, old: &T, new: &T) {
+    let fields = |settings: &T| match serde_json::to_value(settings) {
+        Ok(serde_json::Value::Object(fields)) => fields,
+        _ => serde_json::Map::new(),
+    };
+    if old != new {
+        let values = kernel::refusal::Values::between(fields(old), fields(new));
+        by.ctx.audit_values(format_args!("group {group}"), "changed the settings", &values);
     }
 }
 

@@ -59,10 +59,13 @@ impl Registry {
             return Err(Error::Invalid("a namespace or key has at most 255 printable bytes".to_owned()));
         }
         let key = Key::new(Kind::Value, by.ctx.namespace).text(table).text(name);
+        // Applications keep anything here, so the audit line leaves the value out.
+        let change = if value.is_some() { "set" } else { "deleted" };
         match value {
             Some(value) => self.put(key, &value, &[])?,
             None => self.remove(key.into_bytes()),
         }
+        by.ctx.audit(format_args!("key {name} of table {table}"), change);
         Ok(())
     }
 }

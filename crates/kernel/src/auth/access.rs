@@ -14,11 +14,12 @@ use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
 use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender, Verdict};
+use crate::system;
 use crate::trail::Trail;
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// A user with this tag may do anything to the node, including managing users.
 pub const ADMINISTRATOR: &str = "administrator";
@@ -61,8 +62,11 @@ impl Access {
         self.namespaces.is_empty() && self.users.is_empty()
     }
 
+    /// Also finds [`system::NAME`], unless an earlier version has created a namespace of that name.
     pub fn namespace(&self, name: &str) -> Option<&Arc<Namespace>> {
-        self.namespaces.get(name)
+        static SYSTEM: LazyLock<Arc<Namespace>> =
+            LazyLock::new(|| Arc::new(Namespace { id: system::NAMESPACE, ..Namespace::default() }));
+        self.namespaces.get(name).or_else(|| (name == system::NAME).then(|| &*SYSTEM))
     }
 
     /// Finds a namespace's name by a scan of all namespaces.
@@ -217,6 +221,10 @@ impl Access {
             None if client.needs_no_account => (Arc::from(name), None),
             None => return None,
         };
+        if namespace == system::NAMESPACE {
+            let reader = User { name, expressions: Arc::new(Expressions::reading()), client, ..User::default() };
+            return account.is_some_and(is_administrator).then(|| Principal::User(Arc::new(reader)));
+        }
         let granted = self.grants.get(&(namespace, name.clone()));
         let user = User {
             name: name.clone(),

@@ -6,6 +6,7 @@
 use super::access::Access;
 use super::facts::{Account, Fact, FactKey, Grant, Settings};
 use super::rule::{Names, Rule};
+use crate::refusal::Values;
 use model::NamespaceId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,8 +14,13 @@ use std::sync::Arc;
 /// Words a topic and a filter of its keys as a head's users know them. `None` if the keys are not the head's.
 pub type KeyWords = fn(&str, &str) -> Option<String>;
 
-/// Returns the changed object, and a sentence about the change. `access` still holds the old fact.
-pub(super) fn describe(access: &Access, words: &[KeyWords], key: &FactKey, after: Option<&Fact>) -> (String, String) {
+/// Returns the changed object, a sentence about the change, and both values. `access` still holds the old fact.
+pub(super) fn describe(
+    access: &Access,
+    words: &[KeyWords],
+    key: &FactKey,
+    after: Option<&Fact>,
+) -> (String, String, Values) {
     let vhost = |id: &NamespaceId| access.namespace_name(*id).map_or_else(|| id.0.to_string(), Arc::to_string);
     let object = match key {
         FactKey::NamespaceNext => "the vhost counter".to_owned(),
@@ -26,16 +32,25 @@ pub(super) fn describe(access: &Access, words: &[KeyWords], key: &FactKey, after
         FactKey::Document(kind, name) => format!("{kind} {name}"),
     };
     let before = access.fact(key);
+    let values = Values { old: before.as_ref().and_then(value_words), new: after.and_then(value_words) };
+    let values = if values.old == values.new { Values::default() } else { values };
     let details = match (&before, after) {
-        (_, None) => return (object, "deleted".to_owned()),
+        (_, None) => return (object, "deleted".to_owned(), values),
         (Some(Fact::User(old)), Some(Fact::User(new))) => account_words(old, new),
         (_, Some(Fact::User(new))) => account_words(&Account::default(), new),
         (Some(Fact::Namespace(old)), Some(Fact::Namespace(new))) => settings_words(&old.settings, &new.settings),
-        (_, Some(Fact::Grant(grant))) => grant_words(grant),
-        (_, Some(Fact::Quota(amount))) => format!(": {}", amount.get()),
-        (_, Some(Fact::Namespace(_) | Fact::NamespaceNext(_) | Fact::Rule | Fact::Document(_))) => String::new(),
+        (_, Some(_)) => String::new(),
     };
-    (object, format!("{}{details}", if before.is_some() { "changed" } else { "created" }))
+    (object, format!("{}{details}", if before.is_some() { "changed" } else { "created" }), values)
+}
+
+fn value_words(fact: &Fact) -> Option<String> {
+    match fact {
+        Fact::User(account) => Some(format!("tags {:?}", account.tags)),
+        Fact::Grant(grant) => Some(grant_words(grant)),
+        Fact::Quota(amount) => Some(amount.get().to_string()),
+        Fact::Namespace(_) | Fact::NamespaceNext(_) | Fact::Rule | Fact::Document(_) => None,
+    }
 }
 
 fn account_words(old: &Account, new: &Account) -> String {
@@ -44,7 +59,7 @@ fn account_words(old: &Account, new: &Account) -> String {
     };
     let (added, removed, settings) =
         (only_in(new, old), only_in(old, new), settings_words(&old.settings, &new.settings));
-    format!(": tags {:?}, {added} credentials added, {removed} removed{settings}", new.tags)
+    if added + removed == 0 { settings } else { format!(": {added} credentials added, {removed} removed{settings}") }
 }
 
 fn settings_words(old: &Settings, new: &Settings) -> String {
@@ -58,7 +73,7 @@ fn grant_words(grant: &Grant) -> String {
         names.map(|names| format!("configure {:?}, write {:?}, read {:?}", names.change, names.write, names.read));
     let keys =
         grant.keys.iter().map(|keys| format!("keys of {}: write {:?}, read {:?}", keys.topic, keys.write, keys.read));
-    format!(": {}", names.chain(keys).collect::<Vec<_>>().join("; "))
+    names.chain(keys).collect::<Vec<_>>().join("; ")
 }
 
 fn rule_words(rule: &Rule, words: &[KeyWords]) -> String {

@@ -20,7 +20,7 @@ impl Cells {
     /// Returns the namespace's cell, or `None` if the namespace does not exist.
     pub fn get(&self, namespace: NamespaceId) -> Option<ShardId> {
         match namespace {
-            NamespaceId::DEFAULT => Some(ShardId::META),
+            NamespaceId::DEFAULT | crate::system::NAMESPACE => Some(ShardId::META),
             _ => self.0.get(&namespace).copied(),
         }
     }

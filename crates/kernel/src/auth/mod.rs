@@ -35,6 +35,7 @@ pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
 pub use sender::Sender;
 
 use crate::refusal::Requester;
+use crate::system;
 use core::fmt::Display;
 use core::net::IpAddr;
 use model::NamespaceId;
@@ -65,6 +66,40 @@ impl Principal {
     pub fn trusted(name: &str) -> Principal {
         // Unchecked: each caller gives its own reason.
         Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()
+    }
+
+    /// The broker as the writer of its own topics (`system.rs`).
+    pub fn writer() -> Principal {
+        Principal::trusted(system::NAME).with_labels(system::WRITER_PROTOCOL, "").owning_nothing()
+    }
+
+    fn is_writer(&self) -> bool {
+        self.requester().protocol == Some(system::WRITER_PROTOCOL)
+    }
+
+    /// Keeps the name for the log, but the principal's objects have no owner, like the objects of the broker itself.
+    #[must_use]
+    pub fn owning_nothing(self) -> Principal {
+        self.edited(|user| user.client.owns_nothing = true)
+    }
+
+    /// The user whose quotas count the principal's objects.
+    pub(crate) fn owner(&self) -> Option<&Arc<str>> {
+        match self {
+            Principal::User(user) if !user.client.owns_nothing => Some(&user.name),
+            _ => None,
+        }
+    }
+
+    /// True if a head acts by itself for a client, such as to declare the queue of a session.
+    pub(crate) fn is_housekeeping(&self) -> bool {
+        matches!(self, Principal::User(user) if user.is_unchecked && !user.client.owns_nothing)
+    }
+
+    /// The id that [`Principal::with_client_id`] has added.
+    pub fn client_id(&self) -> Option<&str> {
+        let Principal::User(user) = self else { return None };
+        user.client.id.as_deref()
     }
 
     /// Adds the client's address. Without an address, a rule with a source always denies and never allows.
@@ -132,8 +167,10 @@ impl Principal {
 
 /// Decides whether `principal`, connected to `namespace`, may perform `action` on `resource`.
 pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<'_>, action: Action) -> Verdict {
-    let is_here = resource.namespace().is_none_or(|there| there == namespace);
+    let there = resource.namespace().unwrap_or(namespace);
+    let is_here = there == namespace;
     let is_allowed = match principal {
+        _ if there == system::NAMESPACE && resource.touches_own_topic(action) => principal.is_writer(),
         Principal::System => true,
         Principal::Anonymous => is_here,
         Principal::User(user) => is_here && user.may(resource, action),

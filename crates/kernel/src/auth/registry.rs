@@ -20,6 +20,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::room::Room;
+use crate::system;
 use bytes::Bytes;
 use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use std::sync::Arc;
@@ -199,7 +200,9 @@ impl Registry {
         if after.facts > FACTS_MAX && after.facts > self.facts {
             return Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached"));
         }
-        audit_lines.into_iter().for_each(|(object, change)| ctx.principal.requester().changed(object, change));
+        for (object, change, values) in audit_lines {
+            ctx.principal.requester().changed_values(object, change, &values);
+        }
         Ok((notes, outcomes))
     }
 
@@ -224,6 +227,7 @@ impl Registry {
                 check_name(name)?;
                 (namespace.id, namespace.shard) = match before {
                     Some(Fact::Namespace(before)) => (before.id, before.shard),
+                    _ if **name == *system::NAME => return Err(format!("the name {name:?} belongs to the broker")),
                     _ if **name == *DEFAULT_NAMESPACE => (NamespaceId::DEFAULT, ShardId::META),
                     _ => {
                         let id = self.access.namespace_next();
@@ -257,7 +261,11 @@ impl Registry {
     }
 
     fn check_new_rule(&self, namespace: NamespaceId, rule: &Rule) -> Result<(), String> {
-        self.access.cells().get(namespace).ok_or("there is no such namespace")?;
+        self.access
+            .cells()
+            .get(namespace)
+            .filter(|_| namespace != system::NAMESPACE)
+            .ok_or("there is no such namespace")?;
         if self.access.rule_set(namespace, &rule.user).is_some_and(|set| set.count() >= RULES_PER_USER_MAX) {
             return Err(format!("the limit of {RULES_PER_USER_MAX} rules for one user is reached"));
         }

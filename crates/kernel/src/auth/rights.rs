@@ -155,6 +155,18 @@ impl<'a> Resource<'a> {
         }
     }
 
+    /// True if the action could change one of the broker's own topics. A record can reach a topic through any route.
+    pub(super) fn touches_own_topic(self, action: Action) -> bool {
+        let is_own = |name| crate::system::owns(crate::system::NAMESPACE, name);
+        match (action, self) {
+            (Action::Read | Action::Describe | Action::DescribeSettings, _) => false,
+            (_, Resource::Queue { name, .. }) => is_own(name),
+            (Action::Write, _) => true,
+            (_, Resource::Attached { name, .. }) => is_own(name),
+            _ => self.topic().is_some_and(is_own),
+        }
+    }
+
     pub(super) fn namespace(self) -> Option<NamespaceId> {
         match self {
             Resource::Topic { namespace, .. }
@@ -238,6 +250,8 @@ pub(super) struct Client {
     pub needs_no_account: bool,
     /// The connection may describe every name that no rule denies.
     pub is_observer: bool,
+    /// The name serves only the log. The client's objects count against no user.
+    pub owns_nothing: bool,
     /// The names of the protocol and of the vhost.
     pub labels: Option<(Cow<'static, str>, Arc<str>)>,
 }
@@ -282,6 +296,10 @@ impl Expressions {
 
     pub fn everything() -> Expressions {
         Expressions { change: Pattern::Any, write: Pattern::Any, read: Pattern::Any, ..Expressions::default() }
+    }
+
+    pub fn reading() -> Expressions {
+        Expressions { change: Pattern::None, write: Pattern::None, ..Expressions::everything() }
     }
 
     /// True if an expression that governs `action` passes `test`.

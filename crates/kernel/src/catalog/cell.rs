@@ -41,7 +41,9 @@ impl Topics {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
-        self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+        if !crate::system::owns(topic.namespace, &topic.name) {
+            self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+        }
         self.catalog.insert(topic);
     }
 
@@ -52,7 +54,9 @@ impl Topics {
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
             }
-            self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+            if !crate::system::owns(topic.namespace, &topic.name) {
+                self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+            }
         }
     }
 

@@ -14,6 +14,7 @@ pub mod update;
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
+use crate::system;
 use crate::trail::Trail;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::nodes::NodeTable;
@@ -43,6 +44,8 @@ pub struct Catalog {
     /// Detects names that differ only in dots and underscores. The key is the name with dots for underscores.
     alike: RedBlackTreeMapSync<(NamespaceId, Arc<str>), TopicId>,
     trail: Trail<TopicId>,
+    /// The number of the broker's own topics in `by_name`.
+    own_count: usize,
     /// The catalogs of the other cells. Only [`Catalog::merged`] fills this map.
     other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
@@ -179,9 +182,13 @@ impl Catalog {
         self.trail.difference(&earlier.trail)
     }
 
-    /// Number of topics in all namespaces.
+    pub(crate) fn own_count(&self) -> usize {
+        self.own_count
+    }
+
+    /// Number of topics in all namespaces, without the broker's own topics.
     pub fn topic_count(&self) -> usize {
-        self.by_name.size() + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()
+        self.by_name.size() - self.own_count + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()
     }
 
     /// Returns the shard that holds a namespace's queues, routes, topic names and coordinators.
@@ -214,6 +221,11 @@ impl Catalog {
         self.by_name.get(&(namespace, Arc::from(name)))
     }
 
+    /// The place of one of the broker's own topics, once the topic exists.
+    pub fn own_topic(&self, name: &str) -> Option<Placement> {
+        self.named(system::NAMESPACE, name)?.partitions.first().copied()
+    }
+
     /// See [`Topic::routed_log`].
     pub(crate) fn routed_log(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
         self.named(namespace, name)?.routed_log()
@@ -237,6 +249,9 @@ impl Catalog {
             self.alike.insert_mut((topic.namespace, name), topic.id);
         }
         self.trail.push(topic.id);
+        if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_none() {
+            self.own_count += 1;
+        }
         self.by_name.insert_mut((topic.namespace, topic.name.clone()), topic.clone());
         self.by_id.insert_mut(topic.id, topic);
     }
@@ -245,6 +260,9 @@ impl Catalog {
         self.edition = Edition::default();
         let topic = self.by_id.get(&id)?.clone();
         self.trail.push(id);
+        if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_some() {
+            self.own_count -= 1;
+        }
         self.by_id.remove_mut(&id);
         self.by_name.remove_mut(&(topic.namespace, topic.name.clone()));
         if let Some(name) = with_dots(&topic.name) {

@@ -16,6 +16,7 @@ use crate::log::locate::{self, TimeSearch};
 use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, VerifiedBlocks};
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
+use crate::trace;
 use bytes::Bytes;
 use model::planted::{Bug, any_planted, planted};
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, StorageError};
@@ -692,6 +693,7 @@ impl Journal {
         self.figures.read_bytes += reply.bytes as u64;
         if reply.bytes > 0 {
             self.count_read(read.partition, next.0.saturating_sub(read.from.0), reply.bytes);
+            self.trace(read.partition, trace::Step::of(trace::Event::Delivered, holder), read.from.0..next.0, None);
         }
         if let Some(watch) = read.watch
             && let Some(partition) = self.state.partitions.get(read.partition)

@@ -13,6 +13,7 @@ use crate::journal::Journal;
 use crate::journal::release::{ClosedFrame, Touched};
 use crate::log::tail::frame_bytes;
 use crate::origin::Origin;
+use crate::trace::{Event, Step};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::limits::{FRAME_BODY_BYTES_MAX, FRAME_BODY_BYTES_TARGET, PAGE_BYTES};
@@ -138,12 +139,20 @@ impl Journal {
         let entry = entry::put_append(&mut self.frame.body, partition, from, now.wall_ms, batch, place);
         let header = batch.header();
         self.frame.batches += 1;
-        self.figures.appended_batches += 1;
-        self.figures.appended_records += header.record_count.max(0) as u64;
-        self.figures.appended_bytes += header.bytes as u64;
-        if let Some(row) = self.topic_traffic(partition).filter(|_| !header.control()) {
-            row.records_in += header.record_count.max(0) as u64;
-            row.bytes_in += header.bytes as u64;
+        let count = header.record_count.max(0) as u64;
+        let topic = self.state.partitions.get(partition).filter(|partition| partition.queue.is_none());
+        if topic.is_none_or(|topic| topic.hosted.namespace != crate::system::NAMESPACE) {
+            self.figures.appended_batches += 1;
+            self.figures.appended_records += count;
+            self.figures.appended_bytes += header.bytes as u64;
+        }
+        if let Some(topic) = topic.filter(|_| !header.control()) {
+            if let Some(row) = self.traffic.topic(topic.hosted.topic, topic.hosted.namespace, &topic.hosted.name) {
+                row.records_in += count;
+                row.bytes_in += header.bytes as u64;
+            }
+            let step = Step::of(Event::Published, self.tracer.actor);
+            self.tracer.note(super::trace::object_of(topic), step, place.0.0..place.0.0 + count, None);
         }
         self.state.apply(lsn, &entry);
         lsn

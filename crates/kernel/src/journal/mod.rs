@@ -41,6 +41,7 @@ mod starved;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod transfers;
 mod upkeep;
 mod watches;
@@ -106,6 +107,7 @@ pub(crate) struct Journal {
     short_tail_bytes_max: u64,
     drops: DropCounters,
     pub(crate) traffic: crate::traffic::Traffic,
+    pub(crate) tracer: crate::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.
     refusal: Cell<Option<Refusal>>,
     figures: ShardFigures,
@@ -253,7 +255,7 @@ impl Journal {
 
     pub(crate) fn figures(&self) -> ShardFigures {
         ShardFigures {
-            partitions: self.state.partitions.len() as u64,
+            partitions: self.state.partitions.len().saturating_sub(self.state.topics.catalog.own_count()) as u64,
             topics: self.state.topics.catalog.topic_count() as u64,
             producers: self.state.producer_count,
             tail_bytes: self.tail_bytes(),

@@ -126,6 +126,7 @@ pub(crate) fn open(
         short_tail_bytes_max: 0,
         drops: Default::default(),
         traffic: Default::default(),
+        tracer: Default::default(),
         refusal: Default::default(),
         figures: ShardFigures::default(),
     };

@@ -151,6 +151,7 @@ impl Journal {
     /// Returns the previous tables.
     pub(crate) fn replace_access(&mut self, access: Arc<Access>) -> Arc<Access> {
         self.state.coordinators.values_mut().for_each(|hosted| hosted.machine.set_access(&access));
+        self.tracer.read_targets(&access);
         let before = std::mem::replace(&mut self.state.published_access, access);
         self.read_stored_quotas();
         before

@@ -48,6 +48,7 @@ use crate::payer::Payer;
 use crate::queue::DeclareRoutedTopic;
 use crate::reply::Reply;
 use crate::segments::WorkDone;
+use crate::trace::{self, Harvest};
 use crate::transaction::{Identity, TransactionError};
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
@@ -129,6 +130,17 @@ impl Shard {
         self.journal.set_spare_bytes(bytes);
     }
 
+    /// Switches the notes of `trace.rs` on or off. A driver that switches them on must harvest them every second.
+    pub fn set_tracing(&mut self, is_on: bool) {
+        self.journal.tracer.is_on = is_on;
+    }
+
+    /// Takes the trace's notes since the last call.
+    pub fn harvest_trace(&mut self, now: Now) -> Harvest {
+        let is_under_pressure = !self.gate.is_empty() || self.journal.is_storage_full();
+        Harvest { is_under_pressure, ..self.journal.tracer.harvest(now) }
+    }
+
     /// The shard's epoch, which grows with every start.
     pub fn epoch(&self) -> ShardEpoch {
         self.journal.epoch()
@@ -138,6 +150,7 @@ impl Shard {
     /// fails.
     pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         self.journal.traffic.set_time(now);
+        self.journal.tracer.set_time(now);
         match self.queues.fanouts.blocks(ctx.holder) {
             true => self.queues.fanouts.defer(ctx, ticket, command),
             false => self.admit(now, ctx, ticket, command),
@@ -190,12 +203,28 @@ impl Shard {
         let coordinator = if let Command::PublishVia { which, .. } = command { Some(which) } else { None };
         // A coordinator's timer may have met a refusal, which concerns no client.
         self.journal.take_refusal();
+        if self.journal.tracer.is_on {
+            self.introduce(ctx, &command);
+        }
         self.dispatch(now, ctx, ticket, command);
+        self.journal.tracer.actor = trace::BROKER;
         let Some(refusal) = self.journal.take_refusal() else { return };
         refusal.report(ctx, self.journal.config().shard);
         if let Some(stream) = stream {
             let after = coordinator.map_or(Lsn(0), |which| self.journal.coordinator_depends_on(which, Lsn(0)));
             self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, after);
+        }
+    }
+
+    /// Tells the tracer who sends the command.
+    #[inline]
+    fn introduce(&mut self, ctx: &Ctx, command: &Command) {
+        let tracer = &mut self.journal.tracer;
+        tracer.actor = ctx.holder;
+        match command {
+            Command::Consume(_) | Command::Acquire(_) => tracer.keep(ctx.holder, &ctx.principal),
+            Command::Gone => tracer.forget(ctx.holder),
+            _ => tracer.meet(ctx.holder, &ctx.principal),
         }
     }
 
@@ -475,6 +504,7 @@ impl Shard {
 
     /// Handles the deadline from `poll_timeout`.
     pub fn handle_timeout(&mut self, now: Now) {
+        self.journal.tracer.set_time(now);
         if self.journal.has_failed() || self.is_quiescing {
             return;
         }
@@ -499,6 +529,7 @@ impl Shard {
     /// The decisions since the last call form one frame, or several beyond the size target. An idle WAL gets the frame
     /// immediately; otherwise the frame keeps collecting until the WAL is idle.
     pub fn finish(&mut self, now: Now) {
+        self.journal.tracer.set_time(now);
         if self.is_quiescing {
             return self.wind_down(now);
         }

@@ -26,7 +26,9 @@ use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
 use crate::lease::Source;
 use crate::log::hosted::{Hosted, HostedRow};
+use crate::refusal::Values;
 use crate::reply::{Altered, Declared, Reply, log_failed};
+use crate::system;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
@@ -177,6 +179,9 @@ impl PlacementOps<'_> {
         }
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let shards = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
+        // An own topic skips a whole round of ids, so its moment does not change the shards of later partitions.
+        let is_own = system::owns(ctx.namespace, &declare.name);
+        let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
         let topic = Arc::new(cell::decide_declare(topics, next, shards, ctx, declare)?);
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
@@ -193,6 +198,7 @@ impl PlacementOps<'_> {
                 false => DeclareError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
+        ctx.audit_values(format_args!("topic {}", topic.name), "created", &Values::between(None, shown(&topic)));
         let rows = rows_of(&topic, self.journal.config().shard);
         self.put_topic(None, topic, rows, (ctx.holder, ticket, reply));
         Ok(())
@@ -204,6 +210,7 @@ impl PlacementOps<'_> {
         let cell = self.journal.config().shard;
         let state = self.journal.state();
         let is_beside_queues = settings.is_queue
+            || namespace == system::NAMESPACE
             || state.routes.named(namespace, name).is_some()
             || state.coordinators.values().any(|hosted| hosted.machine.awaits_topic(namespace, name));
         // Only the meta shard spreads topics, so that every sibling reconciles with a single home.
@@ -251,9 +258,10 @@ impl PlacementOps<'_> {
                 false => AlterError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
-        // A shorter retention deletes records too.
-        if before.as_ref().is_some_and(|before| before.settings != topic.settings) {
-            ctx.audit(format_args!("topic {}", topic.name), "changed the settings");
+        if let Some(before) = &before {
+            let change = if before.settings == topic.settings { "added partitions" } else { "changed the settings" };
+            let values = Values::between(shown(before), shown(&topic));
+            ctx.audit_values(format_args!("topic {}", topic.name), change, &values);
         }
         let rows = self.missing_rows(&topic);
         self.put_topic(before, topic, rows, (ctx.holder, ticket, reply));
@@ -496,6 +504,11 @@ impl PlacementOps<'_> {
             self.journal.reply_now(holder, ticket, log_failed(&reply));
         }
     }
+}
+
+/// The values of a topic in an audit line.
+fn shown(topic: &Topic) -> impl Iterator<Item = (Arc<str>, Arc<str>)> {
+    topic.settings.stored.iter().cloned().chain([("partitions".into(), topic.partitions.len().to_string().into())])
 }
 
 /// A topic's partitions on one shard.

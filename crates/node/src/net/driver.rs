@@ -68,6 +68,8 @@ pub struct Driver<S: Session> {
     /// In a cluster, the commands since the last flush.
     unrouted: Vec<Submission>,
     has_submitted: bool,
+    /// The trace knows the client's id.
+    is_named: bool,
     /// The current step has run commands.
     has_flushed: bool,
     /// This session's share of the protocol's metrics.
@@ -97,6 +99,7 @@ impl<S: Session> Driver<S> {
             mailed: Vec::new(),
             unrouted: Vec::new(),
             has_submitted: false,
+            is_named: false,
             has_flushed: false,
             activity: None,
         }
@@ -304,6 +307,9 @@ impl<S: Session> Driver<S> {
             );
             return self.mailbox.ask_close();
         }
+        if !self.is_named && self.node.own_records.is_tracing() {
+            self.name_client();
+        }
         self.counts.note_command(&self.metrics, &self.node.clock, &ctx, ticket, &command);
         if self.node.forwarding.get().is_some() {
             return self.unrouted.push(Submission { shard, ctx, ticket, command });
@@ -318,6 +324,14 @@ impl<S: Session> Driver<S> {
         shard_mailbox.put(Mail::Command { ctx, ticket, command });
         if !self.mailed.contains(&shard) {
             self.mailed.push(shard);
+        }
+    }
+
+    fn name_client(&mut self) {
+        let id = self.session.client_id();
+        if !id.is_empty() {
+            self.node.own_records.trace.name_client(self.session.ctx().holder, id);
+            self.is_named = true;
         }
     }
 
@@ -493,6 +507,9 @@ impl<S: Session> Drop for Driver<S> {
         self.metrics.ended.add(1);
         let ctx = self.session.ctx();
         self.node.holders.leave(ctx.holder);
+        if self.is_named {
+            self.node.own_records.trace.end_client(ctx.holder);
+        }
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.leave(&self.node, ctx.holder, std::mem::take(&mut self.unrouted));
         } else if self.has_submitted {

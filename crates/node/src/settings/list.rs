@@ -136,6 +136,16 @@ contract::declare_settings! {
         "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
 
     #[scope(Restart)]
+    audit_bytes_max: u64 = "audit.bytes_max", Kind::Size { min: MIB, max: TIB }, "256MiB", None,
+        "Storage for the audit log. Beyond the limit, and after 400 days, the oldest entries go.";
+    #[scope(Restart)]
+    trace: bool = "trace.enabled", Kind::Switch, "true", None,
+        "Record who published and who got the records of every topic, and allow traces of queues and connections.";
+    #[scope(Restart)]
+    trace_bytes_max: u64 = "trace.bytes_max", Kind::Size { min: MIB, max: TIB }, "256MiB", None,
+        "Storage for the trace. Beyond the limit, and after a day, the oldest steps go.";
+
+    #[scope(Restart)]
     history_bytes_max: u64 = "history.bytes_max", Kind::Size { min: MIB, max: GIB }, "32MiB", None,
         "Memory for the history behind charts and rates. At the limit, the quietest objects lose their history.";
 

@@ -319,6 +319,16 @@ impl ShardMailbox {
         result
     }
 
+    /// Takes the shard's notes for the trace. Returns `None` for a vacant mailbox.
+    pub fn harvest_trace(&self, node: &Arc<Node>) -> Option<kernel::trace::Harvest> {
+        let harvest = self.token.lock().as_mut().map(|occupant| occupant.shard.harvest_trace(node.clock.now()));
+        // Senders that found the token taken rely on this check.
+        if self.has_mail() {
+            self.drain(node);
+        }
+        harvest
+    }
+
     /// Takes the images of all shards at one instant. No other code waits for a token while it holds a token.
     pub fn images(node: &Arc<Node>) -> Vec<ShardImage> {
         let tokens: Vec<_> = node.shards.iter().map(|mailbox| mailbox.token.lock()).collect();
@@ -367,6 +377,7 @@ impl ShardMailbox {
             // A time from before a command's arrival would end that command's delay or lease early.
             let now = node.clock.now();
             shard.set_spare_bytes(node.spare_bytes());
+            shard.set_tracing(node.own_records.is_tracing());
             let was_empty = mails.is_empty();
             let (mut bytes, mut checked_us) = (0, now.mono_us);
             let mut turn = mails.drain(..);
@@ -399,6 +410,9 @@ impl ShardMailbox {
             }
             drop(turn);
             self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            if crate::process::logging::audit::WAITING.has_entries() && self.id == ShardId::META && tenure.is_none() {
+                crate::own_records::audit::append_in_drain(node, shard, now);
+            }
             shard.finish(now);
             let effects = std::iter::from_fn(|| shard.poll_effect());
             match tenure {

@@ -126,19 +126,25 @@ impl Admin {
     /// Returns after other nodes serve all shards of the node.
     pub async fn drain_node(&self, id: &str) -> Result<()> {
         self.require(Right::Administer)?;
-        self.host.drain_node(NodeId(number("node", id)?)).await
+        self.host.drain_node(NodeId(number("node", id)?)).await?;
+        self.trusted("").requester().changed(format_args!("node {id}"), "drained");
+        Ok(())
     }
 
     /// Ends a drain. Returns after the node is active; balancing then brings shards to the node.
     pub async fn resume_node(&self, id: &str) -> Result<()> {
         self.require(Right::Administer)?;
-        self.host.resume_node(NodeId(number("node", id)?)).await
+        self.host.resume_node(NodeId(number("node", id)?)).await?;
+        self.trusted("").requester().changed(format_args!("node {id}"), "resumed");
+        Ok(())
     }
 
     /// Returns after the new owner serves the shard.
     pub async fn move_shard(&self, id: &str, change: &ShardMove) -> Result<()> {
         self.require(Right::Administer)?;
-        self.host.move_shard(ShardId(number("shard", id)?), NodeId(change.node)).await
+        self.host.move_shard(ShardId(number("shard", id)?), NodeId(change.node)).await?;
+        self.trusted("").requester().changed(format_args!("shard {id}"), format_args!("moved to node {}", change.node));
+        Ok(())
     }
 }
 

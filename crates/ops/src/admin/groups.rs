@@ -272,7 +272,9 @@ impl Admin {
             return Err(AdminError::invalid(format!("count_max must be between 1 and {RESEND_COUNT_MAX}")));
         };
         let (dialect, Some(_)) = find(&scope, name).await? else { return Err(AdminError::not_found("group", name.id)) };
-        dialect.resend(&scope, name.id, count_max).await
+        let resent = dialect.resend(&scope, name.id, count_max).await?;
+        self.trusted(namespace).requester().changed(format_args!("group {}", name.id), "resent dead letters");
+        Ok(resent)
     }
 
     /// Counts the lag of every group of the log dialect.

@@ -87,6 +87,15 @@ pub trait Host: Send + Sync {
     /// This node's series. Never hold the lock across a wait.
     fn history(&self) -> &Mutex<Recorder>;
 
+    /// Stores this node's audit entries now. Returns the number of entries that still wait after a second.
+    fn store_audit(&self) -> Pending<'_, u64>;
+
+    /// Stores the trace of this node's shards now, within the node's budget.
+    fn store_trace(&self) -> Pending<'_, ()>;
+
+    /// The value of the setting `trace.enabled`.
+    fn is_tracing(&self) -> bool;
+
     /// Waits until other nodes serve all shards of `node`.
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
 

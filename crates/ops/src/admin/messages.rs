@@ -367,6 +367,12 @@ impl Admin {
                 break;
             }
         }
+        let (object, count) = (format!("queue {queue}"), messages.len());
+        match how {
+            _ if count == 0 => {}
+            None | Some(SettleAction::Release) => self.audit_view(namespace, object),
+            Some(_) => self.trusted(namespace).requester().changed(object, format_args!("took {count} messages")),
+        }
         if let Some(how) = how {
             // Nothing may fail or wait after this line, or the caller could lose settled messages.
             holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));
@@ -411,6 +417,9 @@ impl Admin {
             if !answer.records.is_empty() || answer.next_offset >= answer.end_offset || read.next == from {
                 break;
             }
+        }
+        if !answer.records.is_empty() {
+            self.audit_view(namespace, format_args!("topic {topic}"));
         }
         Ok(answer)
     }

@@ -15,6 +15,7 @@
 //! - A change returns after the change is durable. Settling taken messages is the one exception.
 
 pub mod access_checks;
+pub mod audit;
 pub mod bindings;
 pub mod cluster;
 pub mod connections;
@@ -33,6 +34,7 @@ pub mod looks;
 pub mod messages;
 pub mod namespaces;
 pub mod offsets;
+mod own_records;
 pub mod permissions;
 pub mod policies;
 pub mod queues;
@@ -42,6 +44,7 @@ pub mod rules;
 mod scope;
 pub mod settings;
 pub mod topics;
+pub mod trace;
 pub mod transactions;
 pub mod users;
 

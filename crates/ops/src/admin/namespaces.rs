@@ -137,6 +137,7 @@ impl Admin {
             return Err(AdminError::invalid("the default namespace \"/\" cannot be deleted"));
         }
         let scope = Scope::system(&self.host, name)?;
+        self.check_changeable(&scope)?;
         close_connections(&scope).await;
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
         registry::remove_grants(self, scope.ctx.namespace).await?;

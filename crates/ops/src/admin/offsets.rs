@@ -150,6 +150,14 @@ impl Admin {
         }
         if reset.dry_run != Some(true) {
             dialect.commit(&scope, id, &offsets).await?;
+            let place = |it: &Move| format!("{}:{}", it.topic, it.partition);
+            let old = moves.iter().filter_map(|it| Some((place(it), it.from_offset?)));
+            let values = kernel::refusal::Values::between(old, moves.iter().map(|it| (place(it), it.to_offset)));
+            self.trusted(namespace).requester().changed_values(
+                format_args!("group {id}"),
+                "reset the offsets",
+                &values,
+            );
         }
         Ok(Moves { moves })
     }

@@ -261,12 +261,8 @@ impl Admin {
     }
 
     pub(super) async fn apply(&self, namespace: &str, change: QueueChange<'_>) -> Result<()> {
-        use QueueChange::{Bind, DeclareExchange, DeclareQueue, DeleteExchange, DeleteQueue, PurgeQueue, Unbind};
-        let scope = self.enter_routing(namespace).await?;
-        let scope = match change {
-            DeleteQueue { .. } | PurgeQueue { .. } | DeleteExchange { .. } => self.enter_audited(namespace)?,
-            DeclareQueue { .. } | DeclareExchange { .. } | Bind(_) | Unbind(_) => scope,
-        };
+        let scope = self.enter_audited(namespace)?;
+        super::exchanges::declare_built_ins(&scope).await?;
         scope.dialect().apply(&scope, change).await
     }
 }

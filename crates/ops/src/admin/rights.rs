@@ -104,10 +104,21 @@ impl Admin {
     /// Like [`Admin::enter`], but the audit line also names a caller who otherwise acts as the broker itself.
     ///
     /// # Errors
-    /// As for [`Admin::enter`].
+    /// As for [`Admin::enter`], and `Forbidden` in the broker's own namespace.
     pub fn enter_audited(&self, namespace: &str) -> Result<Scope> {
         let scope = self.enter(namespace)?;
-        Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace)) } else { scope })
+        self.check_changeable(&scope)?;
+        Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace).owning_nothing()) } else { scope })
+    }
+
+    /// Refuses the broker's own namespace, where even the operator only reads.
+    pub(super) fn check_changeable(&self, scope: &Scope) -> Result<()> {
+        if scope.ctx.namespace != kernel::system::NAMESPACE {
+            return Ok(());
+        }
+        let outcome = "access denied: only the broker changes this vhost";
+        self.trusted(&scope.name).requester().refused("the vhost", "permission", outcome);
+        Err(AdminError::forbidden(format!("only the broker changes the namespace {:?}", scope.name)))
     }
 
     /// Enters a namespace in which the caller has a permission.

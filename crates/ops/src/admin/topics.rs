@@ -180,7 +180,7 @@ impl Admin {
 
     /// Creates a topic. An existing topic is a `Conflict`.
     pub async fn create_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
-        let scope = self.enter(namespace)?;
+        let scope = self.enter_audited(namespace)?;
         let dialect = self.host.log_dialect();
         dialect.check_topic_name(&scope, name)?;
         let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());

@@ -187,6 +187,10 @@ pub struct Metrics {
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
     pub cluster: ClusterMetrics,
+    /// Audit entries that found no room while the log refused them.
+    pub audit_dropped: Counter,
+    /// Steps that the trace left out for its budget, or under pressure.
+    pub trace_dropped: Counter,
     /// Times that a quota or the fair share delayed a connection.
     pub throttles: Counter,
     /// Bytes of records that operators' searches examined.

@@ -54,6 +54,9 @@ impl Scrape {
         page.levels("start_time", Measure::Seconds, "Process start time, in Unix seconds", started)?;
         let refusals = labelled("setting", self.levels.refusals.iter().cloned());
         page.counts("refusals", Measure::Count, "Refusals, denials and drops, by the setting that decides", refusals)?;
+        let dropped = [("audit", self.metrics.audit_dropped.get()), ("trace", self.metrics.trace_dropped.get())];
+        let help = "Entries that the audit log or the trace could not keep";
+        page.counts("system_entries_dropped", Measure::Count, help, labelled("topic", dropped))?;
         page.counts("scrapes", Measure::Count, "Scrapes of this page", one(self.metrics.scrapes.get()))
     }
 

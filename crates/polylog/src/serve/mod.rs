@@ -115,6 +115,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     // Only the steps from here on see the central values, so only their settings can have the scope `Restart`.
     let with_central = node.settings.start(&node.catalog.load().access.documents);
     let loaded = &with_central.loaded;
+    node::own_records::start(&node, &loaded.settings, node_id as u32);
     server.attach(&node, &loaded.values, &info)?;
 
     let shared = listeners::share(&node, loaded, info, memory, limits, open_files_max);

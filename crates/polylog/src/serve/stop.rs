@@ -48,6 +48,8 @@ pub fn wait(
             notify.stopping(&format!("stopping after {signal}"));
             node.health.stopping();
             if let Some(member) = &member {
+                // The last node of a cluster can write nothing after its drain.
+                runtime.block_on(node::own_records::flush(node));
                 runtime.block_on(member.peers.drain());
                 // A second signal ends the wait.
                 _ = runtime.block_on(signals.unless_stopped(node, outlast_routes(node, loaded)));
@@ -142,6 +144,8 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
         tracing::info!(connections = node.holders.count(), "closing connections with unfinished requests");
         node.holders.each(|mailbox| mailbox.ask_close());
     }
+    node::own_records::flush(node).await;
+    node::own_records::close(node);
     for mailbox in &node.shards {
         mailbox.send(node, Mail::Base);
     }

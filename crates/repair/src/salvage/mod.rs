@@ -154,8 +154,11 @@ fn mend(shards: &mut [ShardSalvage], source: &mut dyn Source, report: &mut Salva
     mend_catalog(shards, source.disk(), report)?;
     mend_namespaces(shards, report);
     transactions::mend_cells(shards, report);
-    report.topics = shards.iter().map(|shard| shard.state.topics.all().count() as u64).sum();
-    report.partitions = shards.iter().map(|shard| shard.state.partitions.len() as u64).sum();
+    let topics = || shards.iter().flat_map(|shard| shard.state.topics.all());
+    let own_count = topics().filter(|topic| kernel::system::owns(topic.namespace, &topic.name)).count();
+    let partition_count: usize = shards.iter().map(|shard| shard.state.partitions.len()).sum();
+    report.topics = (topics().count() - own_count) as u64;
+    report.partitions = partition_count.saturating_sub(own_count) as u64;
     Ok(())
 }
 
@@ -956,7 +959,12 @@ fn mend_namespaces(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
         let partitions = one.state.partitions.ids_from(PartitionId(0)).filter_map(|id| one.state.partitions.get(id));
         let of_queues = partitions.filter_map(|partition| partition.queue.as_ref()).map(|queue| queue.namespace);
         let of_topics = one.state.topics.all().map(|topic| topic.namespace);
-        lost.extend(of_queues.chain(of_topics).filter(|id| !id.is_hidden()).map(|id| (id, one.shard)));
+        lost.extend(
+            of_queues
+                .chain(of_topics)
+                .filter(|id| !id.is_hidden() && *id != kernel::system::NAMESPACE)
+                .map(|id| (id, one.shard)),
+        );
     }
     let Some(meta) = shards.first_mut() else { return };
     let mut registry = Registry::new(meta.shard_count);

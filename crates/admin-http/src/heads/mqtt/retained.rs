@@ -46,7 +46,9 @@ impl Row for MqttRetainedMessage {
 pub async fn list(call: &Call<'_>) -> Result<Rows<MqttRetainedMessage>> {
     let (scope, filter) = (call.admin()?.enter(call.namespace())?, filter(call)?);
     let inquiry = |from| Inquiry::Retained { filter: filter.map(str::to_owned), from };
-    Ok(page(call, &scope, inquiry, |_: &Retained| true).await?.map(|retained| MqttRetainedMessage {
+    let rows = page(call, &scope, inquiry, |_: &Retained| true).await?;
+    call.admin()?.audit_view(call.namespace(), format_args!("retained messages {}", filter.unwrap_or("#")));
+    Ok(rows.map(|retained| MqttRetainedMessage {
         topic: retained.topic,
         qos: retained.qos,
         payload: Payload { bytes: retained.payload_bytes, ..Payload::whole(&retained.payload) },

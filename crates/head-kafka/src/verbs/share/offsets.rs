@@ -20,6 +20,7 @@ use crate::wire::{ErrorCode, Text};
 use contract::tasks::{Asked, Task};
 use kernel::auth::Action;
 use kernel::lease::{self, LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::refusal::Values;
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::BTreeMap;
@@ -155,6 +156,12 @@ async fn alter_topic(task: &Task, group: &Text, AlterTopic { topic_name, partiti
             altered.push(AlteredPartition { partition_index: partition.partition_index, error_code, error_message });
         }
     }
+    let done = partitions.iter().zip(&altered).filter(|(_, result)| result.error_code == ErrorCode::None.number());
+    let values = Values::between(None, done.map(|(new, _)| (new.partition_index, new.start_offset)));
+    if values.new.is_some() {
+        let change = format_args!("reset the offsets of topic {}", topic_name.as_str());
+        task.ctx.audit_values(format_args!("group {}", group.as_str()), change, &values);
+    }
     AlteredTopic { topic_id: topic.map_or([0; 16], |topic| topic.id.0), topic_name, partitions: altered }
 }
 
@@ -203,5 +210,7 @@ async fn delete_topic(task: &Task, group: &Text, topic: &kernel::catalog::Topic)
             managed(manage(task, group, shard, some.to_vec(), LedgerAction::Delete)).await?;
         }
     }
+    task.ctx
+        .audit(format_args!("group {}", group.as_str()), format_args!("deleted the offsets of topic {}", topic.name));
     Ok(())
 }

@@ -92,6 +92,7 @@ pub(super) async fn reset(call: Call) -> Response {
         offsets.push((queue, offset));
     }
     broker.reset(group, &topic, &offsets).await?;
+    audit_reset(&call, group, topic.name(), &offsets);
     let table = json::map(offsets.iter().map(|(queue, offset)| (message_queue(&call, topic.name(), *queue), offset)));
     respond(format_args!(r#"{{"offsetTable":{table}}}"#))
 }
@@ -103,8 +104,15 @@ pub(super) async fn clone_group(call: Call) -> Response {
     for ((_, topic), queues) in broker.positions(Some(source), only.as_ref()).await? {
         let offsets: Vec<(u32, u64)> = queues.into_iter().map(|(queue, at)| (queue, at.consumed)).collect();
         broker.reset(target, &broker.topic(&topic, Action::Read)?, &offsets).await?;
+        audit_reset(&call, target, &topic, &offsets);
     }
     Ok(Frame::success())
+}
+
+fn audit_reset(call: &Call, group: &str, topic: &str, offsets: &[(u32, u64)]) {
+    let values = kernel::refusal::Values::between(None, offsets.iter().copied());
+    let change = format_args!("reset the offsets of topic {topic}");
+    call.broker.ctx.audit_values(format_args!("group {group}"), change, &values);
 }
 
 async fn locate(call: &Call, by: LocateBy) -> Result<u64, Error> {

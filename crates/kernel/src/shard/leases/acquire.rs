@@ -14,10 +14,13 @@ use super::{LeaseOps, may_use};
 use crate::auth::{Action, Resource};
 use crate::command::Ctx;
 use crate::demand::PORTION_BYTES_MAX;
+use crate::find::message_id;
 use crate::group_ledger::{Limits, Pass, Slot};
 use crate::lease::{Acquire, Form, LeaseError, STAMPS_PER_MS, Source};
 use crate::queue::VOLATILE_FROM;
 use crate::reply::Reply;
+use crate::trace::{Event, Step};
+use model::batch::Record;
 use model::partitioner::stable_hash;
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::BTreeSet;
@@ -122,12 +125,20 @@ impl LeaseOps<'_> {
         let backlog = |id| Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0));
         let backlog = ids.iter().copied().filter_map(backlog).sum();
         let acquired = reply.finish(backlog);
+        let step = Step { event: Event::Delivered, holder, group: Some(&acquire.group) };
         for leased in &acquired.records {
-            self.journal.count_read(leased.receipt.partition, 1, leased.record.len());
+            let (partition, offset) = (leased.receipt.partition, leased.receipt.offset.0);
+            self.journal.count_read(partition, 1, leased.record.len());
+            let is_named = matches!(leased.source, Source::Queue(_)) && self.journal.tracer.has_targets();
+            let id = if is_named { Record::of(&leased.record, 0).and_then(|record| message_id(&record)) } else { None };
+            self.journal.trace(partition, step, offset..offset + 1, id);
         }
         for leased in &acquired.batches {
             let bytes = leased.batches.iter().map(|batch| batch.len()).sum();
             self.journal.count_read(leased.partition, leased.record_count(), bytes);
+            for range in &leased.ranges {
+                self.journal.trace(leased.partition, step, range.first.0..range.first.0 + u64::from(range.count), None);
+            }
         }
         if acquire.ends_with_holder {
             self.note_holder(holder, &acquired);

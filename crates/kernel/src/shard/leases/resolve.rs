@@ -13,6 +13,7 @@ use crate::command::Ctx;
 use crate::drops::DropReason;
 use crate::lease::{DeadLetters, LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
 use crate::reply::Reply;
+use crate::trace::{Event, Step};
 use model::{Offset, PartitionId, Ticket};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,7 +64,35 @@ impl LeaseOps<'_> {
             self.log_and_wake(id, resolve);
         }
         resolved.map_err(Wait::Stalled)?;
+        self.trace_resolved(resolve, results);
         Ok(Reply::Resolved(Ok(std::mem::take(results))))
+    }
+
+    /// Notes the receipts that had an effect. Neighbouring offsets share one note.
+    fn trace_resolved(&mut self, resolve: &Resolve, mut results: &[Result<(), ReceiptError>]) {
+        if !self.journal.tracer.is_on {
+            return;
+        }
+        for (how, receipts) in &resolve.runs {
+            let Some((own, rest)) = results.split_at_checked(receipts.len()) else { return };
+            results = rest;
+            let event = match how {
+                Resolution::Ack => Event::Acknowledged,
+                Resolution::Release { .. } => Event::Released,
+                Resolution::Reject(_) => Event::Rejected,
+                Resolution::Extend { .. } => continue,
+            };
+            let step = Step { event, holder: self.journal.tracer.actor, group: Some(&resolve.group) };
+            let done = receipts.iter().zip(own).filter(|(_, result)| result.is_ok());
+            let mut done = done.map(|(receipt, _)| (receipt.partition, receipt.offset.0)).peekable();
+            while let Some((partition, first)) = done.next() {
+                let mut end = first.saturating_add(1);
+                while done.next_if_eq(&(partition, end)).is_some() {
+                    end = end.saturating_add(1);
+                }
+                self.journal.trace(partition, step, first..end, None);
+            }
+        }
     }
 
     fn log_and_wake(&mut self, id: PartitionId, resolve: &Resolve) {

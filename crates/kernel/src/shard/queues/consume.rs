@@ -13,6 +13,7 @@ use crate::reply::Reply;
 use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::shard::queues::{Outcome, QueueOps};
 use crate::survey::Flow;
+use crate::trace::{Event, Step};
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, PartitionId, Ticket};
 use std::borrow::Cow;
@@ -170,6 +171,7 @@ impl QueueOps<'_> {
         if self.journal.has_failed() {
             return;
         }
+        self.trace_settle(ctx.holder, settle);
         // Resume the pools first. Otherwise the settling consumer lines up first and takes the freed credit again.
         let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
         self.pause(&pauses);
@@ -227,6 +229,10 @@ impl QueueOps<'_> {
         }
         let mut keys: Vec<u64> = ledger.received().take_while(|_| handshake.lists).map(|(_, key)| key).collect();
         keys.sort_unstable();
+        if acked > 0 && self.is_traced(id, ctx.holder) {
+            let step = Step::of(Event::Acknowledged, ctx.holder);
+            handshake.completed.iter().for_each(|key| self.trace(id, step, *key..key.saturating_add(1), None));
+        }
         self.count_flow(id, Flow { acked, ..Flow::default() });
         Ok((keys, self.log_decided(id)))
     }

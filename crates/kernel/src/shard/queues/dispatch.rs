@@ -201,6 +201,7 @@ impl QueueOps<'_> {
         self.log_decided(id);
         let deliver_after = self.queue(id).map_or(Lsn(0), |live| live.deliver_after);
         for (grant, found) in granted.drain(..) {
+            self.trace_delivery(id, &grant, &found.fields);
             let delivery = self.delivery(id, &grant, &found);
             self.journal.pack(grant.holder, found.lsn.max(deliver_after), delivery, found.place());
         }
@@ -292,6 +293,7 @@ impl QueueOps<'_> {
         let live = self.queue(id);
         let after = found.lsn.max(live.map_or(Lsn(0), |live| live.deliver_after));
         let ready = live.map_or(0, |live| live.ledger.depth().ready);
+        self.trace_delivery(id, &grant, &found.fields);
         let delivery = self.delivery(id, &grant, &found);
         self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
     }
@@ -337,6 +339,7 @@ impl QueueOps<'_> {
     }
 
     fn count_discards(&mut self, id: PartitionId, decided: &[Outcome], discards: Discards) {
+        self.trace_removals(id, decided);
         for outcome in decided {
             if let (Outcome::Settled { why, ranges, .. }, Discards::AreDropped) = (outcome, discards)
                 && let Some(reason) = DropReason::of_settled(*why)

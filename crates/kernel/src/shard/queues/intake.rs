@@ -256,8 +256,9 @@ impl QueueOps<'_> {
         let is_shared = shares.len() > 1;
         for places in shares.chunks(SHARES_AN_ENTRY_MAX).filter(|_| is_shared) {
             last = self.journal.log_share(now, places.to_vec(), incoming.origin, incoming.batch);
-            for (id, ..) in places {
+            for (id, _, first) in places {
                 self.queue_with_turn(*id);
+                self.trace_append(*id, first.0, incoming.batch);
                 self.count_flow(*id, published(incoming.batch));
             }
             routed.queues += places.len() as u32;
@@ -364,6 +365,9 @@ impl QueueOps<'_> {
             self.queues.volatile_bytes += HELD_OVERHEAD_BYTES;
             self.queues.payloads.hold(batch.bytes());
             self.evict_to_scratch(now, id, (held_bytes, HeldRecords::need(batch)));
+            if let crate::queue_ledger::Outcome::Appended { first, .. } = appended {
+                self.trace_append(id, first, batch);
+            }
             self.queue_with_turn(id);
             self.count_flow(id, published(batch));
             return Some(Lsn(0));
@@ -371,6 +375,7 @@ impl QueueOps<'_> {
         let partition = self.journal.state().partitions.get(id)?;
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
         let lsn = self.journal.log_append(now, id, (origin, lane), batch, place);
+        self.trace_append(id, place.0.0, batch);
         self.queue_with_turn(id);
         self.count_flow(id, published(batch));
         Some(lsn)

@@ -44,6 +44,7 @@ mod routes;
 mod scratch;
 mod shedding;
 mod spread;
+mod trace;
 mod volatile_room;
 
 pub(super) use consume::Taker;
@@ -438,6 +439,9 @@ impl QueueOps<'_> {
                     Footprint::of_queue(&declare.name, &settings),
                 )?;
                 let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings, ctx.user().cloned())?;
+                if object.settings.life == Lifetime::Durable {
+                    ctx.audit_public(format_args!("queue {}", object.name), "created");
+                }
                 let lsn = if planted(Bug::DeclaredBeforeDurable) { Lsn(0) } else { lsn };
                 Ok((Declared { object, existed: false, ready: 0, consumers: 0 }, lsn))
             }

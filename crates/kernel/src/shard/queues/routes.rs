@@ -114,6 +114,9 @@ impl QueueOps<'_> {
                 Footprint::of_routed_topic(&routed_topic),
             )?;
         }
+        if routed_topic.settings.life == Lifetime::Durable && !is_given {
+            ctx.audit_public(format_args!("exchange {}", routed_topic.name), "created");
+        }
         let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
         Ok((declared(routed_topic, false), lsn))
     }
@@ -188,9 +191,11 @@ impl QueueOps<'_> {
             return Ok((0, self.journal.state().routes.last_lsn));
         }
         let number = router.number_next();
-        if self.journal.state().routes.binding_survives(source.id, destination) {
+        let is_durable = self.journal.state().routes.binding_survives(source.id, destination);
+        if is_durable {
             self.has_room_for_queues()?;
         }
+        let target = bind.destination.clone();
         let user = ctx.user().cloned();
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
@@ -201,6 +206,9 @@ impl QueueOps<'_> {
             None => write!(out, "binding of {}", source.name),
         });
         self.has_memory_for(ctx, object, Footprint::of_binding(&binding))?;
+        if is_durable {
+            audit_binding(ctx, (&source.name, &target), &binding.key, "created");
+        }
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 
@@ -210,6 +218,9 @@ impl QueueOps<'_> {
         let Some(binding) = router.find(source.id, destination, &unbind.key, &unbind.arguments) else {
             return Ok((0, self.journal.state().routes.last_lsn));
         };
+        if self.journal.state().routes.binding_survives(source.id, destination) {
+            audit_binding(ctx, (&source.name, &unbind.destination), &unbind.key, "deleted");
+        }
         let mut changes = vec![RouteChange::Unbind(binding.clone())];
         if source.settings.auto_delete && router.bindings_from(source.id) == 1 {
             changes.extend(self.deletes(source.id));
@@ -300,6 +311,15 @@ impl QueueOps<'_> {
             }
         })
     }
+}
+
+fn audit_binding(ctx: &Ctx, (source, destination): (&str, &BindTo), key: &[u8], change: &str) {
+    let (kind, name) = match destination {
+        BindTo::Queue(name) => ("queue", name),
+        BindTo::Topic(name) => ("exchange", name),
+    };
+    let key = String::from_utf8_lossy(key);
+    ctx.audit_public(format_args!("binding of exchange {source} to {kind} {name}, key {key:?}"), change);
 }
 
 fn lent(value: &AttributeValue) -> Value<'_> {

@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Logging to standard error. Per-message events never log above `debug`, except for the reports of `kernel::refusal`.
 //!
-//! Owns: the process's subscriber, and the place where those reports meet their rate limit (`limit.rs`).
+//! Owns: the process's subscriber, and the place where those reports meet the audit log (`audit.rs`) and then
+//! their rate limit (`limit.rs`).
 
+pub mod audit;
 mod limit;
 
+use audit::Noted;
 use kernel::refusal;
 use limit::{Limit, Report, WINDOW};
 use parking_lot::Mutex;
@@ -43,6 +46,7 @@ pub fn set_level(level: &str) {
 pub async fn renew_limit() {
     loop {
         tokio::time::sleep(WINDOW).await;
+        audit::WAITING.end_window();
         let left_out = LIMIT.lock().end_window();
         for (setting, count) in left_out {
             tracing::warn!(setting, count, "the log left out further refusals in the last minute");
@@ -59,16 +63,20 @@ struct Limiter;
 
 impl<S: Subscriber> Layer<S> for Limiter {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        // The metrics count the refusals at every level.
-        metadata.target() == refusal::TARGET || *metadata.level() <= *LEVEL.lock()
+        // The metrics and the audit log get their events at every level.
+        matches!(metadata.target(), refusal::TARGET | refusal::AUDIT_TARGET) || *metadata.level() <= *LEVEL.lock()
     }
 
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        if event.metadata().target() != refusal::TARGET {
-            return true;
-        }
-        let mut report = Report::default();
-        event.record(&mut report);
-        LIMIT.lock().admits(&report) && *LEVEL.lock() >= LevelFilter::WARN
+        let is_admitted = match event.metadata().target() {
+            refusal::AUDIT_TARGET => audit::WAITING.note(event) == Noted::First,
+            refusal::TARGET => {
+                let mut report = Report::default();
+                event.record(&mut report);
+                audit::WAITING.note(event) != Noted::Own && LIMIT.lock().admits(&report)
+            }
+            _ => return true,
+        };
+        is_admitted && *event.metadata().level() <= *LEVEL.lock()
     }
 }

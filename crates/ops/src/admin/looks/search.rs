@@ -94,6 +94,11 @@ impl Admin {
         let mut scan = Scan::new(self, &scope, &terms, limit as usize, value_bytes(search.value_bytes_max));
         scan.run(&source, &mut cursor.spans, indexed).await?;
         cursor.spans.retain(|span| span.len() > 0);
+        if !scan.messages.is_empty() {
+            let kind = if search.topic.is_some() { "topic" } else { "queue" };
+            let name = search.topic.as_deref().or(search.queue.as_deref()).unwrap_or_default();
+            self.audit_view(namespace, format_args!("{kind} {name}"));
+        }
         Ok(Matches {
             messages: scan.messages,
             cursor: (!cursor.spans.is_empty()).then(|| cursor.write(request)),

@@ -97,6 +97,10 @@ impl Admin {
         let (source, seen) = at.find(&scope).await?;
         let message = seen.show(&*self.host, value_bytes_max.unwrap_or(VALUE_BYTES_MAX))?;
         self.pay_for_answer(json_bytes(&message)).map_err(|_| AdminError::unavailable("no memory for the message"))?;
+        match at {
+            Place::Topic { name, .. } => self.audit_view(namespace, format_args!("topic {name}")),
+            Place::Queue { name, .. } => self.audit_view(namespace, format_args!("queue {name}")),
+        }
         let holder = match message.connection_id {
             Some(id) => optional(self.connection(id).await)?,
             None => None,

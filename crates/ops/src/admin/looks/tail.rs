@@ -98,6 +98,13 @@ impl Admin {
         // The time that bought no message stays with the caller, so that quick polls do not starve.
         cursor.stamp = now_ms.saturating_sub(elapsed_ms - scan.messages.len() as u64 * 1000 / PER_SECOND_MAX);
         let mut messages = scan.messages;
+        let sources =
+            [("topic", &tail.topic), ("queue", &tail.queue), ("exchange", &tail.exchange), ("filter", &tail.filter)];
+        for (kind, name) in sources {
+            if let Some(name) = name.as_ref().filter(|_| !messages.is_empty()) {
+                self.audit_view(namespace, format_args!("{kind} {name}"));
+            }
+        }
         if tail.topic.is_some() {
             merge_by_time(&mut messages);
         }

@@ -87,13 +87,8 @@ fn contains(found: &Value, expected: &Value) -> bool {
     }
 }
 
-/// The changes that delete no data, and that concern no user, grant, quota or vhost. All others have an audit line.
+/// Publishes, questions, and the requests that may find nothing to change. All others always have an audit line.
 const UNAUDITED: &[&str] = &[
-    "move_shard",
-    "resume_node",
-    "create_topic",
-    "reset_group",
-    "resend",
     "declare_queue",
     "take",
     "publish",

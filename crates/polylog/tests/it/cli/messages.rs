@@ -13,6 +13,7 @@ fn a_message_is_found_shown_and_followed_and_stays_text() {
     assert_eq!(cli.run("message find --topic t -n 1").ok().lines().count(), 1);
     cli.run("message find --topic t key:c").fails(3, "no match among 2 messages");
     assert!(cli.run("message show --topic t 0").ok().contains("{\n  \"n\": 1\n}"));
+    assert!(cli.run("message show --topic t 0").ok().contains("published"));
     assert!(!cli.run("message show --topic t 1").ok().contains('\x1b'));
     assert_eq!(cli.run("message show --topic t 1 --raw").ok(), "\x1b[2J");
     cli.run("message show --topic t 2").fails(3, "no message at offset 2");

@@ -363,7 +363,7 @@ fn describe_configs(client: &mut Client, resource_type: i8, name: &str) -> i16 {
     client.call(4, &request).results[0].error_code
 }
 
-fn alter_configs(client: &mut Client, resource_type: i8, name: &str, config: &str) -> i16 {
+pub fn alter_configs(client: &mut Client, resource_type: i8, name: &str, config: &str) -> i16 {
     let config = alter_configs_request::AlterableConfig::default().with_name(text(config));
     let mut request = AlterConfigsRequest::default().with_resources(one());
     (request.resources[0].resource_type, request.resources[0].resource_name) = (resource_type, text(name));

@@ -4,6 +4,7 @@
 //! A new protocol adds rows to the table, and a module whose test passes an [`Attempt`] to [`check`].
 
 mod amqp;
+mod audit;
 mod certificates;
 mod conversions;
 mod copies;
@@ -17,6 +18,7 @@ mod log;
 mod mqtt;
 mod proxies;
 mod remoting;
+mod trace;
 mod unknown_users;
 mod views;
 

@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Harvests the trace of this node's shards every second, and stores the spans.
+//!
+//! Owns: the budget, the gaps, and the names that clients gave themselves. Must not know: how a shard takes notes.
+//!
+//! Invariant: each dropped step lies within a gap, which the next successful write stores.
+
+use super::{FLUSH_TIME_MAX, record};
+use crate::node::Node;
+use kernel::lease::unscoped;
+use kernel::queue_ledger::SettleReason;
+use kernel::refusal::cut;
+use kernel::trace::{BROKER, Event, Span};
+use model::HolderId;
+use model::batch::NewRecord;
+use ops::admin::trace::{GAP_KEY, StoredSpan, TraceActor, TraceGap, connection_key, object_key};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node stores at most this much in each second. Further spans are dropped.
+const SECOND_BYTES_MAX: usize = 256 * 1024;
+/// The framing of a record and its further key, rounded up.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+/// This much stays free for a gap and the header of the batch.
+const GAP_BYTES: usize = 256;
+/// A longer span becomes several records, so that the budget can cut the span.
+const RECORD_RUNS_MAX: usize = 256;
+
+#[derive(Default)]
+pub struct Writer {
+    clients: Mutex<Clients>,
+    /// Only the holder of this lock harvests and writes.
+    progress: tokio::sync::Mutex<Progress>,
+}
+
+/// The client ids of this node's connections. A shard knows only the user.
+#[derive(Default)]
+struct Clients {
+    ids: HashMap<HolderId, Box<str>>,
+    /// The connections that have ended in this round and in the round before.
+    ended: [Vec<HolderId>; 2],
+}
+
+#[derive(Default)]
+struct Progress {
+    harvested_ms: u64,
+    /// The monotonic second of `spent_bytes`.
+    second: u64,
+    spent_bytes: usize,
+    gap: Option<TraceGap>,
+}
+
+impl Writer {
+    pub fn name_client(&self, holder: HolderId, id: &str) {
+        self.clients.lock().ids.insert(holder, cut(id).into());
+    }
+
+    /// The name stays until the client's last steps are stored.
+    pub fn end_client(&self, holder: HolderId) {
+        self.clients.lock().ended[0].push(holder);
+    }
+}
+
+pub(super) async fn run(node: Arc<Node>) {
+    node.own_records.trace.progress.lock().await.harvested_ms = node.clock.now().wall_ms;
+    while node.own_records.is_tracing() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        store(node.clone()).await;
+        let Clients { ids, ended } = &mut *node.own_records.trace.clients.lock();
+        ended.swap(0, 1);
+        for holder in std::mem::take(&mut ended[0]) {
+            ids.remove(&holder);
+        }
+    }
+}
+
+/// Stores the newest steps now, and waits at most a second.
+pub async fn flush(node: &Arc<Node>) {
+    // A write that takes longer goes on by itself.
+    let _ = tokio::time::timeout(FLUSH_TIME_MAX, node.runtime.spawn(store(node.clone()))).await;
+}
+
+async fn store(node: Arc<Node>) {
+    let progress = &mut *node.own_records.trace.progress.lock().await;
+    let Some(config) = node.own_records.config() else { return };
+    let harvests: Vec<_> = node.shards.iter().filter_map(|mailbox| mailbox.harvest_trace(&node)).collect();
+    let now = node.clock.now();
+    let from_ms = std::mem::replace(&mut progress.harvested_ms, now.wall_ms);
+    if std::mem::replace(&mut progress.second, now.mono_us / 1_000_000) != now.mono_us / 1_000_000 {
+        progress.spent_bytes = 0;
+    }
+    let is_under_pressure = harvests.iter().any(|harvest| harvest.is_under_pressure);
+    let mut dropped_count: u64 = harvests.iter().map(|harvest| harvest.dropped_count).sum();
+    let mut spans: Vec<Span> = harvests.into_iter().flat_map(|harvest| harvest.spans).collect();
+    spans.retain(|span| !is_look(&node, span));
+    // The traces that an operator has started get the budget first.
+    spans.sort_by_key(|span| span.index.is_some() && !span.is_of_target);
+    let (mut records, mut step_count, mut has_room) = (Vec::new(), 0, !is_under_pressure);
+    for (span, runs) in spans.iter().flat_map(|span| span.runs.chunks(RECORD_RUNS_MAX).map(move |runs| (span, runs))) {
+        if has_room {
+            let record = span_record(&node, (config.node_id, now.wall_ms), span, runs);
+            let bytes = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
+            has_room = progress.spent_bytes + bytes + RECORD_OVERHEAD_BYTES + GAP_BYTES <= SECOND_BYTES_MAX;
+            if has_room {
+                progress.spent_bytes += bytes + RECORD_OVERHEAD_BYTES;
+                records.push(record);
+            }
+        }
+        *(if has_room { &mut step_count } else { &mut dropped_count }) += runs.len() as u64;
+    }
+    let mark = |gap: &mut Option<TraceGap>, count| {
+        if count > 0 {
+            node.metrics.trace_dropped.add(count);
+            gap.get_or_insert(TraceGap { from_ms, until_ms: 0, node: config.node_id }).until_ms = now.wall_ms;
+        }
+    };
+    mark(&mut progress.gap, dropped_count);
+    records.extend(progress.gap.iter().map(|gap| record(gap.until_ms, (GAP_KEY.to_owned(), None), gap)));
+    if is_under_pressure || records.is_empty() {
+        return;
+    }
+    if config.trace.append(&node, &records).await {
+        progress.gap = None;
+    } else {
+        mark(&mut progress.gap, step_count);
+    }
+}
+
+/// True if an operator or the broker itself has only looked at a topic. The audit log has the operator's looks.
+fn is_look(node: &Node, span: &Span) -> bool {
+    (span.event, &span.group, span.index.is_some()) == (Event::Delivered, &None, true)
+        && match &span.principal {
+            Some(principal) => principal.requester().protocol == Some("http"),
+            None => !node.own_records.trace.clients.lock().ids.contains_key(&span.holder),
+        }
+}
+
+fn span_record(node: &Node, (node_id, now_ms): (u32, u64), span: &Span, runs: &[kernel::trace::Run]) -> NewRecord {
+    let who = span.principal.as_ref().map(|principal| principal.requester()).unwrap_or_default();
+    let named = node.own_records.trace.clients.lock().ids.get(&span.holder).map(|id| id.to_string());
+    let actor = TraceActor {
+        protocol: who.protocol.map(str::to_owned),
+        user: who.user.map(str::to_owned),
+        client: named.or_else(|| span.principal.as_ref()?.client_id().map(cut)),
+        address: who.address.map(|address| address.to_string()),
+        connection: (span.holder != BROKER && who.protocol != Some("http")).then_some(span.holder.0),
+        group: span.group.as_deref().map(|group| unscoped(group).0.to_owned()),
+    };
+    let runs = runs
+        .iter()
+        .map(|run| (run.offsets.start, run.offsets.end - run.offsets.start, run.at_us, run.message_id.clone()));
+    let (event, name) = (word(span.event).to_owned(), span.name.to_string());
+    let stored = StoredSpan { actor, event, name, partition: span.index, node: node_id, runs: runs.collect() };
+    let keys = (
+        object_key(span.namespace, span.partition, &span.name),
+        span.is_of_target.then(|| connection_key(span.holder)),
+    );
+    record(now_ms, keys, &stored)
+}
+
+fn word(event: Event) -> &'static str {
+    match event {
+        Event::Published => "published",
+        Event::Delivered => "delivered",
+        Event::Acknowledged => "acknowledged",
+        Event::Released => "released",
+        Event::Rejected => "rejected",
+        Event::Removed(SettleReason::Expired) => "expired",
+        Event::Removed(SettleReason::Purged) => "purged",
+        Event::Removed(SettleReason::Failed) => "exhausted",
+        Event::Removed(_) => "dropped",
+    }
+}

@@ -1,0 +1,269 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns the log's audit lines and refusals into entries, and keeps the entries until the node has stored them.
+//!
+//! Owns: the waiting entries, their bound, and the counting of repeats. Must not know: where entries are stored.
+//!
+//! Invariants:
+//! - An entry never waits for storage in its caller's thread, and depends on neither the log's level nor its limit.
+//! - Every event with a client is in an entry, or is counted in one: as a repeat, among further events, or in a gap.
+
+use kernel::refusal;
+use ops::admin::audit::AuditEntry;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
+use tracing::Event;
+use tracing::field::{Field, Visit};
+
+/// Further entries become a gap. About 10,000 entries fit.
+const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A longer text is cut, and ends with `...`.
+const TEXT_BYTES_MAX: usize = 2_048;
+/// The different refusals, and as many views, in one window. Further events of that kind are only counted.
+const DISTINCT_MAX: usize = 1_000;
+/// The part of [`DISTINCT_MAX`] that one address can use.
+const ADDRESS_DISTINCT_MAX: usize = 200;
+
+/// The entries are global because the subscriber is global.
+pub static WAITING: Waiting =
+    Waiting { state: Mutex::new(State::new()), has_entries: AtomicBool::new(false), arrived: Notify::const_new() };
+
+pub struct Waiting {
+    state: Mutex<State>,
+    has_entries: AtomicBool,
+    pub arrived: Notify,
+}
+
+struct State {
+    entries: VecDeque<AuditEntry>,
+    /// Includes the taken entries.
+    bytes: usize,
+    taken_count: usize,
+    gap: Option<AuditEntry>,
+    dropped_count: u64,
+    /// The refusals and views of this window without their times, each with the entry of its repeats.
+    repeats: BTreeMap<AuditEntry, Option<AuditEntry>>,
+    /// The number of keys in `repeats` by kind and address. `None` stands for all addresses.
+    distinct: BTreeMap<(String, Option<String>), usize>,
+}
+
+/// The fields of one event.
+#[derive(Default)]
+struct Line(AuditEntry);
+
+impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        let end = value.floor_char_boundary(TEXT_BYTES_MAX);
+        let (entry, text) = (&mut self.0, [&value[..end], if end < value.len() { "..." } else { "" }].concat());
+        match field.name() {
+            "kind" => entry.kind = text,
+            "user" => entry.user = Some(text),
+            "address" => entry.address = Some(text),
+            "protocol" => entry.protocol = Some(text),
+            "vhost" => entry.namespace = Some(text),
+            "message" => entry.action = text,
+            "object" => entry.object = text,
+            "old" => entry.old = Some(text),
+            "new" => entry.new = Some(text),
+            "setting" => entry.setting = Some(text),
+            _ => {}
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
+    }
+}
+
+/// The fate of an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Noted {
+    First,
+    Repeat,
+    /// The event concerns the writing of the broker's own records, which has its own metric.
+    Own,
+}
+
+impl Waiting {
+    /// Takes an event of [`refusal::TARGET`] or [`refusal::AUDIT_TARGET`].
+    pub(super) fn note(&self, event: &Event<'_>) -> Noted {
+        let mut line = Line::default();
+        event.record(&mut line);
+        let mut entry = line.0;
+        if entry.protocol.as_deref() == Some(kernel::system::WRITER_PROTOCOL) {
+            return Noted::Own;
+        }
+        // The broker's housekeeping and its drops have no client.
+        if entry.user.is_none() && entry.address.is_none() {
+            return Noted::First;
+        }
+        entry.result = "done".to_owned();
+        if event.metadata().target() == refusal::TARGET {
+            (entry.kind, entry.result) = ("refusal".to_owned(), "refused".to_owned());
+        }
+        let at_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as u64);
+        self.change(|state| state.add(entry, at_ms))
+    }
+
+    /// Adds one entry for the repeats of each refusal and view, and begins a new window.
+    pub fn end_window(&self) {
+        self.change(|state| {
+            state.distinct.clear();
+            std::mem::take(&mut state.repeats).into_values().flatten().for_each(|entry| state.push(entry));
+        });
+    }
+
+    /// Cheap enough for every drain of a shard.
+    #[inline]
+    pub fn has_entries(&self) -> bool {
+        self.has_entries.load(Ordering::Relaxed)
+    }
+
+    /// The entries that are not known to be durable.
+    pub fn count(&self) -> usize {
+        let state = self.state.lock();
+        state.entries.len() + state.taken_count + usize::from(state.gap.is_some())
+    }
+
+    /// The number of dropped entries since the last call.
+    pub fn take_dropped_count(&self) -> u64 {
+        std::mem::take(&mut self.state.lock().dropped_count)
+    }
+
+    /// Takes the oldest entries, up to about `bytes_max`. The caller must pass them to [`Waiting::settle`].
+    pub fn take(&self, bytes_max: usize) -> Vec<AuditEntry> {
+        self.change(|state| {
+            let (mut taken, mut bytes) = (Vec::new(), 0);
+            while bytes < bytes_max
+                && let Some(entry) = state.entries.pop_front()
+            {
+                bytes += weight(&entry);
+                taken.push(entry);
+            }
+            if let Some(gap) = state.gap.take_if(|_| state.entries.is_empty()) {
+                state.bytes += weight(&gap);
+                taken.push(gap);
+            }
+            state.taken_count += taken.len();
+            taken
+        })
+    }
+
+    /// Forgets stored entries. Other entries wait again.
+    pub fn settle(&self, taken: Vec<AuditEntry>, is_stored: bool) {
+        self.change(|state| {
+            state.taken_count -= taken.len();
+            if is_stored {
+                state.bytes -= taken.iter().map(weight).sum::<usize>();
+            } else {
+                taken.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
+            }
+        });
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let outcome = change(&mut state);
+        let has_entries = !state.entries.is_empty() || state.gap.is_some();
+        let had_entries = self.has_entries.swap(has_entries, Ordering::Relaxed);
+        drop(state);
+        if has_entries && !had_entries {
+            self.arrived.notify_one();
+        }
+        outcome
+    }
+}
+
+impl State {
+    const fn new() -> State {
+        State {
+            entries: VecDeque::new(),
+            bytes: 0,
+            taken_count: 0,
+            gap: None,
+            dropped_count: 0,
+            repeats: BTreeMap::new(),
+            distinct: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, mut entry: AuditEntry, at_ms: u64) -> Noted {
+        if matches!(entry.kind.as_str(), "refusal" | "view") {
+            if !self.repeats.contains_key(&entry) && !self.count_distinct(&entry) {
+                let AuditEntry { kind, result, .. } = entry;
+                let action = "further events beyond the limit of different entries in a minute".to_owned();
+                entry = AuditEntry { kind, result, action, object: "many objects".to_owned(), ..AuditEntry::default() };
+            }
+            if let Some(repeats) = self.repeats.get_mut(&entry) {
+                let repeats = repeats.get_or_insert(AuditEntry { first_at_ms: at_ms, ..entry });
+                (repeats.at_ms, repeats.count) = (at_ms, repeats.count + 1);
+                return Noted::Repeat;
+            }
+            self.repeats.insert(entry.clone(), None);
+        }
+        self.push(AuditEntry { at_ms, first_at_ms: at_ms, count: 1, ..entry });
+        Noted::First
+    }
+
+    /// Counts a new refusal or view. False if the window has no room for that event.
+    fn count_distinct(&mut self, entry: &AuditEntry) -> bool {
+        let address = Some(entry.address.clone().unwrap_or_default());
+        let limits =
+            [((entry.kind.clone(), None), DISTINCT_MAX), ((entry.kind.clone(), address), ADDRESS_DISTINCT_MAX)];
+        let has_room = limits.iter().all(|(key, max)| self.distinct.get(key).is_none_or(|count| count < max));
+        if has_room {
+            limits.into_iter().for_each(|(key, _)| *self.distinct.entry(key).or_default() += 1);
+        }
+        has_room
+    }
+
+    fn push(&mut self, entry: AuditEntry) {
+        // Refusals must leave room for changes.
+        let bytes_max = if entry.kind == "refusal" { WAITING_BYTES_MAX / 2 } else { WAITING_BYTES_MAX };
+        if self.bytes + weight(&entry) <= bytes_max {
+            self.bytes += weight(&entry);
+            return self.entries.push_back(entry);
+        }
+        self.dropped_count += 1;
+        let gap = self.gap.get_or_insert_with(|| AuditEntry {
+            kind: "gap".to_owned(),
+            action: "lost entries while the log took no more".to_owned(),
+            object: "audit log".to_owned(),
+            result: "lost".to_owned(),
+            first_at_ms: entry.first_at_ms,
+            ..AuditEntry::default()
+        });
+        (gap.at_ms, gap.count) = (entry.at_ms, gap.count + entry.count);
+    }
+}
+
+/// The memory of an entry, which is also about its stored size.
+fn weight(entry: &AuditEntry) -> usize {
+    let known = [&entry.user, &entry.address, &entry.namespace, &entry.old, &entry.new].into_iter().flatten();
+    size_of::<AuditEntry>() + known.chain([&entry.action, &entry.object]).map(String::len).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_event_of_a_flood_is_counted_and_the_lost_events_end_in_a_gap() {
+        let waiting = Waiting { state: Mutex::new(State::new()), has_entries: false.into(), arrived: Notify::new() };
+        for (kind, at_ms) in ["refusal", "change"].into_iter().flat_map(|kind| (0..30_000).map(move |at| (kind, at))) {
+            let entry = AuditEntry { kind: kind.to_owned(), object: at_ms.to_string(), ..AuditEntry::default() };
+            waiting.change(|state| state.add(entry, at_ms));
+        }
+        waiting.end_window();
+        waiting.settle(waiting.take(1_000), false);
+        let taken = waiting.take(usize::MAX);
+        assert_eq!(taken.iter().map(|entry| entry.count).sum::<u64>(), 60_000);
+        assert_eq!(taken.iter().filter(|entry| entry.kind == "refusal").count(), ADDRESS_DISTINCT_MAX + 1);
+        assert_eq!([&taken[0].object, &taken[taken.len() - 1].kind], ["0", "gap"]);
+        waiting.settle(taken, true);
+        let bytes = waiting.state.lock().bytes;
+        assert_eq!((waiting.count(), bytes), (0, 0));
+    }
+}
