@@ -8,7 +8,9 @@ use kernel::auth::quotas::{Measure, Party};
 use kernel::shard::ShardFigures;
 use node::Node;
 use node::process::machine;
-use ops::api::shapes::{Identity, ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
+use ops::api::shapes::{
+    Identity, ListenerShape, LoadShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape,
+};
 use ops::health::Phase;
 use ops::metrics::MachineLevels;
 use std::collections::BTreeMap;
@@ -48,11 +50,13 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             used_bytes: disk.map(|disk| disk.used_bytes),
             disk_bytes: disk.map(|disk| disk.disk_bytes),
             disk_free_bytes: disk.map(|disk| disk.disk_free_bytes),
+            disk_full: figures.values().any(|figures| figures.storage_full),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
             shards: figures.iter().map(|(number, figures)| shard(pages, *number, figures)).collect(),
         },
         memory: MemoryShape {
             resident_bytes: machine::resident_bytes(),
+            bytes_max: about.limits.total_bytes_max,
             tail_bytes: figures.values().map(|figures| figures.tail_bytes).sum(),
             mailbox_bytes: node.map_or(0, |node| mailbox_bytes(node)),
             input_bytes: pages.metrics.input.get(),
@@ -60,6 +64,26 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             fetch_bytes: pages.metrics.fetch_memory.get(),
         },
         connections: pages.metrics.connections(),
+        load: load(pages),
+    }
+}
+
+fn load(pages: &Pages) -> LoadShape {
+    let rates = pages.host.get().map(|host| host.history().lock().node_rates(host.now().wall_ms));
+    let [in_rate, out_rate, bytes_in_rate, bytes_out_rate] = rates.unwrap_or_default();
+    let (busy_percent, MachineLevels { open_files, open_files_max, .. }) =
+        (pages.metrics.busy_percent.get(), machine(pages));
+    let (processors, process_id) = (machine::processors() as u64, std::process::id());
+    LoadShape {
+        in_rate,
+        out_rate,
+        bytes_in_rate,
+        bytes_out_rate,
+        busy_percent,
+        processors,
+        process_id,
+        open_files,
+        open_files_max,
     }
 }
 

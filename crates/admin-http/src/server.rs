@@ -11,7 +11,7 @@ use crate::https::HttpsListener;
 use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
-use crate::{body, console, guard, v1};
+use crate::{body, console, guard, turns, v1};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
@@ -102,10 +102,18 @@ impl Server {
         self.pages.node.get_or_init(|| node.clone());
         let About { cluster_id, data_dir, .. } = &self.pages.about;
         let history_bytes_max = values.get::<u64>("history.bytes_max") as usize;
-        let host: Arc<dyn ops::admin::host::Host> = Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max));
+        let host: Arc<dyn ops::admin::host::Host> =
+            Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max, &self.pages));
         let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());
+        let answering = host.clone();
+        node.questions.answerer.get_or_init(|| {
+            Box::new(move |question| {
+                let host = answering.clone();
+                Box::pin(async move { turns::aside(ops::admin::questions::answer(host, &question)).await })
+            })
+        });
         node.runtime.spawn(async move {
             for (vhost, error) in ops::admin::policies::resume(&host).await {
                 tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");

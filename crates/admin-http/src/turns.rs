@@ -38,12 +38,16 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Runs the operation. Another thread takes over the runtime's other tasks during each of the operation's steps, so
-    /// a slow operation delays no health check and no new connection.
     pub async fn run<T>(self, operation: impl Future<Output = T>) -> T {
-        let mut operation = pin!(operation);
-        poll_fn(|context| tokio::task::block_in_place(|| operation.as_mut().poll(context))).await
+        aside(operation).await
     }
+}
+
+/// Runs an operation. Another thread takes over the runtime's other tasks during each of the operation's steps, so a
+/// slow operation delays no health check and no new connection.
+pub async fn aside<T>(operation: impl Future<Output = T>) -> T {
+    let mut operation = pin!(operation);
+    poll_fn(|context| tokio::task::block_in_place(|| operation.as_mut().poll(context))).await
 }
 
 impl Turns {

@@ -12,7 +12,9 @@ use ops::api::shapes::ListenerShape;
 use ops::text::query::encoded;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::ops::Deref;
+use std::sync::{Mutex, PoisonError};
 
 /// Every address of the console starts with this path.
 pub const ROOT: &str = "/console";
@@ -74,6 +76,8 @@ pub struct View<'a> {
     pub namespaces: Vec<String>,
     /// The consoles of other clusters.
     pub clusters: Vec<ClusterLink>,
+    /// The nodes whose part the answers for this page have lacked.
+    missing_nodes: Mutex<BTreeSet<u64>>,
 }
 
 impl<'a> Deref for View<'a> {
@@ -101,8 +105,13 @@ pub struct Ask<'a> {
 impl<'a> View<'a> {
     /// Chooses the namespace. A foreign namespace and a missing namespace give the same error.
     pub async fn open(visit: Visit<'a>) -> (View<'a>, Result<()>) {
-        let mut view =
-            View { visit, namespace: DEFAULT_NAMESPACE.to_owned(), namespaces: Vec::new(), clusters: Vec::new() };
+        let mut view = View {
+            visit,
+            namespace: DEFAULT_NAMESPACE.to_owned(),
+            namespaces: Vec::new(),
+            clusters: Vec::new(),
+            missing_nodes: Mutex::default(),
+        };
         view.clusters = view.ask("cluster_links").rows().await.unwrap_or_default();
         let listed = view.ask("namespaces").rows::<Namespace>().await;
         view.namespaces = listed.into_iter().flatten().map(|namespace| namespace.name).collect();
@@ -125,6 +134,11 @@ impl<'a> View<'a> {
 
     pub fn t(&self, words: Words) -> &'static str {
         self.look.t(words)
+    }
+
+    /// The nodes that gave no answer to a call of this page so far.
+    pub fn missing_nodes(&self) -> BTreeSet<u64> {
+        self.missing_nodes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The path below the root, without slashes at its ends.
@@ -192,13 +206,21 @@ impl Ask<'_> {
     }
 
     pub async fn get<T: DeserializeOwned>(self) -> Result<T> {
-        parse(self.view.backend.call(self.request).await?)
+        parse(self.call().await?)
+    }
+
+    async fn call(self) -> Result<Value> {
+        let answer = self.view.backend.call(self.request).await?;
+        let missing = answer["missing_nodes"].as_array().into_iter().flatten().filter_map(Value::as_u64);
+        self.view.missing_nodes.lock().unwrap_or_else(PoisonError::into_inner).extend(missing);
+        Ok(answer)
     }
 
     pub async fn list<T: DeserializeOwned>(self) -> Result<List<T>> {
-        let mut page = self.view.backend.call(self.request).await?;
+        let mut page = self.call().await?;
         // Each list names its rows after its noun.
-        let rows = page.as_object_mut().and_then(|page| page.values_mut().find(|value| value.is_array()));
+        let mut fields = page.as_object_mut().into_iter().flatten();
+        let rows = fields.find(|(name, value)| value.is_array() && *name != "missing_nodes").map(|(_, rows)| rows);
         let rows = parse(rows.ok_or_else(AdminError::wrong_reply)?.take())?;
         Ok(List { rows, total: page["total"].as_u64(), next_after: page["next_after"].as_str().map(str::to_owned) })
     }

@@ -26,7 +26,19 @@ pub struct ConnectionView {
     /// `None` for an anonymous client.
     pub user: Option<Arc<str>>,
     pub namespace: NamespaceId,
+    pub rates: RatesView,
+    /// The quota, or `fairness`, that has delayed the connection in the last seconds.
+    pub throttled_by: Option<&'static str>,
     pub client: ClientView,
+}
+
+/// A connection's traffic per second. The bytes are all bytes on the socket.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct RatesView {
+    pub messages_in: f64,
+    pub messages_out: f64,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
 }
 
 impl ConnectionView {

@@ -12,6 +12,7 @@ use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::own_records::OwnRecords;
 use crate::peers::forwarding::{BLIND, Forwarding};
+use crate::peers::questions::Questions;
 use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
@@ -61,6 +62,7 @@ pub struct Node {
     pub usage: Usage,
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
+    pub questions: Arc<Questions>,
     pub loops: Loops,
     pub logins: Logins,
     pub connection_limits: Arc<ConnectionLimits>,
@@ -82,6 +84,7 @@ impl Node {
     /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
     pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
+        let questions = Arc::new(Questions::new(parts.metrics.clone()));
         Arc::new(Node {
             heads: parts.loaded.heads,
             settings: Effective::new(parts.loaded),
@@ -108,6 +111,7 @@ impl Node {
             runtime: parts.runtime,
             usage: Usage::default(),
             peers: OnceLock::new(),
+            questions,
             loops: parts.loops,
             logins,
             connection_limits: Arc::default(),

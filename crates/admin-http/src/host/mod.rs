@@ -8,6 +8,9 @@ pub mod dialects;
 pub mod history;
 mod nodes;
 
+use crate::about;
+use crate::pages::Pages;
+use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use dialects::Dialects;
@@ -25,9 +28,10 @@ use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::admin::settings::NodeSettings;
+use ops::api::shapes::NodeAnswer;
 use ops::history::Recorder;
 use secrets::{passwords, random};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -38,6 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A node has exactly one host, because the host holds the locks.
 pub struct NodeHost {
     node: Arc<Node>,
+    pages: Weak<Pages>,
     dialects: Dialects,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
@@ -45,9 +50,9 @@ pub struct NodeHost {
 }
 
 impl NodeHost {
-    pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize) -> NodeHost {
-        let history = Recorder::new(history_bytes_max).into();
-        NodeHost { node, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()), history }
+    pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize, pages: &Arc<Pages>) -> NodeHost {
+        let (history, pages) = (Recorder::new(history_bytes_max).into(), Arc::downgrade(pages));
+        NodeHost { node, pages, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()), history }
     }
 }
 
@@ -124,6 +129,21 @@ impl Host for NodeHost {
 
     fn cluster(&self) -> Cluster {
         nodes::describe(&self.node)
+    }
+
+    fn describe(&self) -> Pending<'_, Result<NodeAnswer>> {
+        Box::pin(async {
+            let pages = self.pages.upgrade().ok_or(NoReply::Stopping)?;
+            Ok(about::node(&pages).await)
+        })
+    }
+
+    fn may_hold(&self, node: NodeId, holder: HolderId) -> bool {
+        cluster::forward::may_hold(node, holder)
+    }
+
+    fn ask_nodes(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>> {
+        self.node.questions.ask(nodes, question)
     }
 
     fn protocols(&self) -> Vec<&'static str> {

@@ -76,6 +76,7 @@ pub const SUBJECT: Group = &[
     Parameter::of::<String>("queue", "The history of this queue."),
     Parameter::of::<String>("group", "The history of this group."),
     Parameter::of::<String>("protocol", "The protocol of the group. Without a group, the history of this protocol."),
+    Parameter::of::<u32>("node", "The history of this node's clients. The default is the whole cluster."),
     Parameter::of::<u64>("range_ms", "The time up to now, at most 8 days. The default is 15 minutes."),
 ];
 pub const PARTITIONS: Group = &[LIMIT, Parameter::of::<u32>("after", "The `next_after` of the previous page.")];
@@ -229,8 +230,10 @@ impl<'a> Call<'a> {
         let [topic, queue, group, protocol] =
             ["topic", "queue", "group", "protocol"].map(|name| self.text(name).map(str::to_owned));
         let namespace = self.namespace().to_owned();
+        let node = self.parsed("node")?;
         let subject = match (topic, queue, group, protocol) {
-            (None, None, None, None) => Subject::Node,
+            (None, None, None, None) => node.map_or(Subject::Node, Subject::OneNode),
+            _ if node.is_some() => return Err(AdminError::invalid("node excludes topic, queue, group and protocol")),
             (None, None, None, Some(protocol)) => Subject::Protocol(protocol),
             (Some(name), None, None, None) => Subject::Topic { namespace, name },
             (None, Some(name), None, None) => Subject::Queue { namespace, name },

@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
 use ops::admin::audit::AuditLog;
 use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
-use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
+use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::exchanges::{Exchange, NewExchange};
@@ -50,7 +50,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     node: GET "/v1/node", Monitor, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
     totals: GET "/v1/totals", Manage, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
-    /// Returns the recent past of a topic, a queue or a group. A protocol and, by default, the node need monitoring.
+    /// Returns the recent past of a topic, a queue or a group. A protocol, a node and the cluster need monitoring.
     history: GET "/v1/history", Manage, [NAMESPACE, SUBJECT] -> History = call.admin()?.history(&call.history()?).await;
     /// Lists the topics and queues with the most traffic.
     busiest: GET "/v1/busiest", Manage, [ANY_NAMESPACE, TOP] -> Busiest =
@@ -58,6 +58,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
 
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
+    /// Describes every node: disk, memory and load.
+    cluster: GET "/v1/cluster", Monitor, [] -> ClusterFigures = call.admin()?.cluster_figures().await;
     /// Moves all shards off a node, and answers when other nodes serve the shards.
     drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
     /// Ends the drain of a node, and answers when the node is active.
@@ -192,7 +194,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };
 
-    /// Lists the client connections of the answering node.
+    /// Lists the client connections of all nodes.
     connections: GET "/v1/connections", Manage, [ANY_NAMESPACE, PROTOCOL, LIST] -> Page<Connection> =
         call.admin()?.connections(call.any_namespace(), call.text("protocol"), &call.query()?).await;
     /// Describes a connection with its channels.

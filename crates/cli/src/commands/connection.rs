@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog connection`: lists and closes the client connections of one node, for every protocol.
+//! `polylog connection`: lists and closes the client connections of all nodes, for every protocol.
 
 use super::flags::InVhosts;
 use crate::now_ms;
@@ -12,18 +12,21 @@ use serde_json::{Value, json};
 
 const COLUMNS: &[Shown] = &[
     (Column::Number("ID"), "id"),
+    (Column::Number("NODE"), "node"),
     (Column::Text("PROTOCOL"), "protocol"),
     (Column::Text("VHOST"), "vhost"),
     (Column::Text("USER"), "user"),
     (Column::Text("PEER"), "peer"),
     (Column::Number("AGE"), "age"),
+    (Column::Number("IN/S"), "in_rate"),
+    (Column::Number("OUT/S"), "out_rate"),
     (Column::Text("STATE"), "state"),
     (Column::Text("CLIENT"), "client_name"),
 ];
 
 #[derive(Subcommand, Debug)]
 pub enum ConnectionCommand {
-    /// List the connections of the answering node, oldest first
+    /// List the connections of all nodes, oldest first
     List(List),
     /// Close connections; most clients then connect again
     Close(Close),
@@ -83,7 +86,12 @@ fn table_row(connection: &Value) -> Value {
     row["peer"] = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }.into();
     let since_ms = connection["connected_at_ms"].as_u64().unwrap_or(0);
     row["age"] = age(now_ms().unsigned_abs().saturating_sub(since_ms)).into();
-    row["state"] = if connection["blocked"] == true { "blocked" } else { "open" }.into();
+    row["state"] = match (connection["blocked"] == true, connection["throttled_by"].is_string()) {
+        (true, _) => "blocked",
+        (false, true) => "throttled",
+        (false, false) => "open",
+    }
+    .into();
     if connection["tls"] == true {
         row["protocol"] = format!("{}+tls", cell(&connection["protocol"])).into();
     }

@@ -4,13 +4,13 @@
 //! The verdict rests on `/readyz`, which needs no login. The other parts appear as far as the user may see them.
 //! A *problem* keeps clients from working and makes the exit code 1. A *warning* asks for attention soon.
 //!
-//! JSON: `{well, problems, warnings, node, totals, nodes, shards}`, with null for a part that the user may not see.
+//! JSON: `{well, problems, warnings, node, totals, nodes, shards, cluster}`, with null for a part that the user may not see.
 
 use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};
 use crate::terminal::output::{Output, age, counted, facts, plain};
 use clap::Args;
-use ops::admin::cluster::{ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, NodeWord, ShardWord};
 use ops::admin::queues::Totals;
 use ops::api::shapes::{NodeAnswer, StorageShape};
 use ops::text::bytes;
@@ -34,6 +34,7 @@ struct Report {
     totals: Option<Totals>,
     nodes: Option<Vec<ClusterNode>>,
     shards: Option<Vec<ClusterShard>>,
+    cluster: Option<ClusterFigures>,
 }
 
 impl Status {
@@ -63,15 +64,30 @@ impl Report {
         self.node = Some(parse(api.call("node", "GET", "node", None)?)?);
         self.nodes = Some(api.rows("nodes", "")?);
         self.shards = Some(api.rows("shards", "")?);
+        self.cluster = Some(parse(api.call("cluster", "GET", "cluster", None)?)?);
         totals
     }
 
     fn judge(&mut self) {
-        if let Some(StorageShape { disk_bytes: Some(all), disk_free_bytes: Some(free), .. }) =
-            self.node.as_ref().map(|node| &node.storage)
-            && *free < all / 100 * DISK_FREE_PERCENT_MIN
-        {
-            self.warnings.push(format!("the disk has only {} of {} free", bytes(*free), bytes(*all)));
+        let own_id = self.node.as_ref().map(|node| node.node_id);
+        let others = self.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| Some(node.node_id) != own_id);
+        for NodeAnswer { node_id, storage, .. } in self.node.iter().chain(others) {
+            let is_own = Some(*node_id) == own_id;
+            let disk = if is_own { "the disk".to_owned() } else { format!("the disk of node {node_id}") };
+            if let StorageShape { disk_bytes: Some(all), disk_free_bytes: Some(free), .. } = storage
+                && *free < all / 100 * DISK_FREE_PERCENT_MIN
+            {
+                self.warnings.push(format!("{disk} has only {} of {} free", bytes(*free), bytes(*all)));
+            }
+            // `/readyz` has reported the answering node's own trouble.
+            if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_ref()).filter(|_| !is_own) {
+                self.warnings.push(format!("the bucket fails for node {node_id}: {why}"));
+            }
+        }
+        for id in self.cluster.iter().flat_map(|cluster| &cluster.missing_nodes) {
+            if self.nodes.iter().flatten().any(|node| node.id == *id && node.is_running() && node.reachable) {
+                self.warnings.push(format!("node {id} did not answer"));
+            }
         }
         for ClusterNode { id, state, reachable, .. } in self.nodes.iter().flatten() {
             match state {
@@ -107,6 +123,13 @@ impl Report {
             let serving = shards.iter().filter(|shard| shard.state == ShardWord::Serving).count();
             let (nodes, shards) = (counted(nodes.len() as u64, "node"), counted(shards.len() as u64, "shard"));
             lines.push(("cluster", format!("{running} of {nodes} running, {serving} of {shards} serving")));
+        }
+        for node in self.cluster.iter().map(|cluster| &cluster.nodes).filter(|nodes| nodes.len() > 1).flatten() {
+            let mut figures =
+                vec![counted(node.connections, "connection"), format!("{}% busy", node.load.busy_percent)];
+            figures.extend(node.memory.resident_bytes.map(|resident| format!("{} of memory", bytes(resident))));
+            figures.extend(node.storage.disk_free_bytes.map(|free| format!("{} free on disk", bytes(free))));
+            lines.push(("", format!("node {}: {}", node.node_id, figures.join(", "))));
         }
         if let Some(Totals { topics, queues, consumers, ready, unacknowledged, .. }) = &self.totals {
             lines.push(("topics", topics.to_string()));

@@ -18,7 +18,8 @@ use secrets::operator_token;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -62,6 +63,9 @@ pub struct Api {
     /// The flags for Kafka ask for TLS or SCRAM, so the user expects no password in clear text.
     #[arg(skip)]
     guards_login: bool,
+    /// The nodes whose part the answers so far have lacked.
+    #[arg(skip)]
+    missing_nodes: RefCell<BTreeSet<u64>>,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.
@@ -116,12 +120,24 @@ impl Api {
         let answer = self.ask(&Request { method, path: &format!("/v1/{path}"), json: json.as_deref() })?;
         match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
             (204, _) => Ok(Value::Null),
-            (200, Ok(body)) => Ok(body),
+            (200, Ok(body)) => {
+                self.note_missing_nodes(&body);
+                Ok(body)
+            }
             (300..=399, _) | (_, Err(_)) => Err(self.foreign(&answer)),
             (status, Ok(problem)) => match problem["detail"].as_str() {
                 Some(detail) => Err(refusal(subject, status, detail)),
                 None => Err(self.foreign(&answer)),
             },
+        }
+    }
+
+    /// Names each missing node once, on standard error.
+    fn note_missing_nodes(&self, answer: &Value) {
+        for node in answer["missing_nodes"].as_array().into_iter().flatten().filter_map(Value::as_u64) {
+            if self.missing_nodes.borrow_mut().insert(node) {
+                tell!("warning: node {node} did not answer, so its part is missing");
+            }
         }
     }
 
@@ -190,9 +206,13 @@ impl Api {
         self.print(&json!({ plural_of(name): rows }), &rows, columns)
     }
 
-    /// Prints `document` as JSON, or else `rows` as a table.
+    /// Prints `document` as JSON, or else `rows` as a table. An incomplete document gets the field `missing_nodes`.
     pub fn print(&self, document: &Value, rows: &[Value], columns: &[Shown]) -> Result<(), CommandError> {
-        Output::new(self.json).document_or_texts(document, std::iter::once_with(|| table(rows, columns)))
+        let mut document = std::borrow::Cow::Borrowed(document);
+        if document.is_object() && !self.missing_nodes.borrow().is_empty() {
+            document.to_mut()["missing_nodes"] = json!(*self.missing_nodes.borrow());
+        }
+        Output::new(self.json).document_or_texts(&document, std::iter::once_with(|| table(rows, columns)))
     }
 
     /// Reports a finished change.

@@ -116,6 +116,11 @@ pub fn first_holder(node: NodeId, random: u64) -> HolderId {
     HolderId((u64::from(node.0 % 4096) << 41) + (random >> 24) + 1)
 }
 
+/// True if [`first_holder`] starts the node's holders in the range of `holder`.
+pub fn may_hold(node: NodeId, holder: HolderId) -> bool {
+    first_holder(node, 0).0 >> 41 == holder.0 >> 41
+}
+
 /// Returns the epochs for `Shard::hello`. The router reports the other shards' epochs once those shards are reachable.
 pub fn first_epochs(shard_count: u32, shard: ShardId, epoch: ShardEpoch) -> Arc<[ShardEpoch]> {
     (0..shard_count).map(|number| if number == shard.0 { epoch } else { ShardEpoch(0) }).collect()

@@ -79,7 +79,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
             (retained(view, nothing(("No retained messages", "没有保留消息"), state)).await, state)
         }
         _ => {
-            let state = ("The connections of this node, in every protocol.", "本节点上所有协议的连接。");
+            let state = ("The connections of every node and protocol.", "所有节点上所有协议的连接。");
             (connections(view, nothing(("No client is connected", "没有客户端连接"), state)).await, state)
         }
     };
@@ -93,6 +93,8 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         (USER, text::maybe(it.user.as_deref(), text::name)),
         (("Login mechanism", "认证方式"), text::name(&it.mechanism)),
         (("Namespace", "命名空间"), text::name(&it.namespace)),
+        (("Node", "节点"), html! { (it.node) }),
+        (("Throttled by", "限流原因"), text::maybe(it.throttled_by.as_deref(), text::code)),
         (("From", "来源地址"), text::code(&address(&it.peer))),
         (("Listener", "监听器"), html! { (text::name(&it.listener)) " " (text::code(&address(&it.local))) }),
         (("TLS", "TLS"), parts::yes_no(view, it.tls)),
@@ -107,7 +109,15 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         .number(("Prefetch", "预取"), |it| text::count(it.prefetch))
         .number(("Unacknowledged", "未确认"), |it| text::count(it.unacknowledged))
         .number(("Unconfirmed", "待发布确认"), |it| text::count(it.unconfirmed));
+    let per_s = |bytes: f64| html! { (text::bytes(bytes as u64)) span.unit { "/s" } };
+    let tiles = chart::tiles([
+        tile(view, chart::IN, text::rate(it.in_rate), &[]),
+        tile(view, chart::OUT, text::rate(it.out_rate), &[]),
+        tile(view, ("Bytes from the client", "接收字节"), per_s(it.bytes_in_rate), &[]),
+        tile(view, ("Bytes to the client", "发送字节"), per_s(it.bytes_out_rate), &[]),
+    ]);
     let body = html! {
+        (tiles)
         (parts::facts(view, ("Connection", "连接"), facts))
         @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
     };
@@ -146,6 +156,10 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
 async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
     let list = view.ask("connections").page::<Connection>().await?;
     let page = |it: &Connection| view.link("connection", &[("name", &it.id.to_string())]);
+    let is_spread = list.rows.iter().any(|it| it.node != 0);
+    let node = |&Connection { node, .. }: &Connection| {
+        html! { @if is_spread { " " (parts::badge(&say!(view, "node {node}", "节点 {node}"))) } }
+    };
     Ok(Table::new(view, &list.rows)
         .text(("Client", "客户端"), |it| html! { a href=(page(it)) { (text::name(&title(it))) } })
         .text(("Protocol", "协议"), |it| parts::protocol(&it.protocol))
@@ -153,9 +167,10 @@ async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
         .text(
             ("Address", "地址"),
-            |it| html! { (text::code(&address(&it.peer))) @if it.tls { " " (parts::badge("TLS")) } },
+            |it| html! { (text::code(&address(&it.peer))) @if it.tls { " " (parts::badge("TLS")) } (node(it)) },
         )
-        .number(("Connected", "连接时间"), |it| text::moment(view, it.connected_at_ms))
+        .number(chart::IN, |it| text::rate(it.in_rate))
+        .number(chart::OUT, |it| text::rate(it.out_rate))
         .listing(&list, nothing))
 }
 
@@ -194,6 +209,7 @@ fn title(connection: &Connection) -> String {
 fn flow_state(view: &View, connection: &Connection) -> Markup {
     match connection.blocked {
         true => parts::state(Tone::Warn, view.t(("Blocked", "已阻塞"))),
+        false if connection.throttled_by.is_some() => parts::state(Tone::Warn, view.t(("Throttled", "限流中"))),
         false => parts::state(Tone::Good, view.t(("Open", "正常"))),
     }
 }

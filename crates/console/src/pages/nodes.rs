@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The nodes and shards of the cluster, the answering node's resources, and the verdict on their health.
+//! The nodes and shards of the cluster, each node's resources, and the verdict on their health.
 
 use crate::actions::button;
 use crate::parts::chart::{self, series, tile};
@@ -9,9 +9,9 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use maud::{Markup, html};
-use ops::admin::Result;
-use ops::admin::cluster::{ClusterNode, ClusterShard, NodeWord, ShardWord};
+use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, NodeWord, ShardWord};
 use ops::admin::history::History;
+use ops::admin::{AdminError, Result};
 use ops::api::shapes::{BucketShape, NodeAnswer, PhaseWord};
 
 /// Less free space is a warning, as in `polylog status`.
@@ -19,7 +19,8 @@ const DISK_FREE_PERCENT_MIN: u64 = 5;
 const ROWS_MAX: usize = 1_000;
 
 pub struct Facts {
-    own: NodeAnswer,
+    /// The nodes that answered.
+    figures: Vec<NodeAnswer>,
     nodes: Vec<ClusterNode>,
     shards: Vec<ClusterShard>,
 }
@@ -27,26 +28,25 @@ pub struct Facts {
 impl Facts {
     pub async fn ask(view: &View<'_>) -> Result<Facts> {
         Ok(Facts {
-            own: view.ask("node").get().await?,
+            figures: view.ask("cluster").get::<ClusterFigures>().await?.nodes,
             nodes: view.ask("nodes").with("limit", ROWS_MAX).rows().await?,
             shards: view.ask("shards").with("limit", ROWS_MAX).rows().await?,
         })
     }
 
+    fn figures_of(&self, id: u32) -> Option<&NodeAnswer> {
+        self.figures.iter().find(|node| node.node_id as u32 == id)
+    }
+
     /// Everything that is wrong, the worst first.
     pub fn findings(&self, view: &View) -> Vec<(Tone, String)> {
-        let (mut found, storage) = (Vec::new(), &self.own.storage);
-        if !matches!(self.own.phase, PhaseWord::Ready) {
-            found.push((Tone::Bad, self.own.phase_text.clone()));
-        }
-        if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_deref()).map(text::long) {
-            found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
-        }
-        if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
-            && free < all / 100 * DISK_FREE_PERCENT_MIN
-        {
-            let free = ops::text::bytes(free);
-            found.push((Tone::Warn, say!(view, "The disk has only {free} free.", "磁盘仅剩 {free}。")));
+        let mut found = Vec::new();
+        for node in &self.figures {
+            let id = node.node_id;
+            found.extend(troubles(view, node).into_iter().map(|(tone, trouble)| match self.nodes.len() {
+                1 => (tone, trouble),
+                _ => (tone, say!(view, "Node {id}: {trouble}", "节点 {id}：{trouble}")),
+            }));
         }
         for (id, (tone, word)) in self.nodes.iter().map(|node| (node.id, node_state(node))) {
             let word = view.t(word);
@@ -62,6 +62,23 @@ impl Facts {
     }
 }
 
+fn troubles(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
+    let (mut found, storage) = (Vec::new(), &node.storage);
+    if !matches!(node.phase, PhaseWord::Ready) {
+        found.push((Tone::Bad, node.phase_text.clone()));
+    }
+    if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_deref()).map(text::long) {
+        found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
+    }
+    if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
+        && free < all / 100 * DISK_FREE_PERCENT_MIN
+    {
+        let free = ops::text::bytes(free);
+        found.push((Tone::Warn, say!(view, "The disk has only {free} free.", "磁盘仅剩 {free}。")));
+    }
+    found
+}
+
 pub fn verdict(view: &View, findings: &[(Tone, String)]) -> Markup {
     match findings.first() {
         None => parts::state(Tone::Good, view.t(("The broker is well", "运行正常"))),
@@ -72,8 +89,10 @@ pub fn verdict(view: &View, findings: &[(Tone, String)]) -> Markup {
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
     let facts = Facts::ask(view).await?;
-    let history: History = view.ask("history").get().await?;
-    let (own, is_cluster) = (&facts.own, facts.nodes.len() > 1);
+    let local = facts.nodes.iter().find(|node| node.is_local).and_then(|node| facts.figures_of(node.id));
+    let chosen = view.query.get("node").parse().ok().and_then(|id| facts.figures_of(id));
+    let (own, is_cluster) = (chosen.or(local).ok_or_else(AdminError::wrong_reply)?, facts.nodes.len() > 1);
+    let history: History = view.ask("history").with("node", own.node_id).get().await?;
     let tiles = chart::tiles([
         tile(view, ("Connections", "连接数"), text::count(own.connections), series(&history, "connections")),
         tile(view, ("Memory", "内存"), text::maybe(own.memory.resident_bytes, text::bytes), &[]),
@@ -97,7 +116,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             NodeWord::Draining | NodeWord::Drained => action("resume", it.id),
             _ => html! {},
         });
-    let local = |id| own.storage.shards.iter().find(|shard| shard.shard == id);
+    let local = |id| facts.figures.iter().flat_map(|node| &node.storage.shards).find(|shard| shard.shard == id);
     let shards = Table::new(view, &facts.shards)
         .text(("Shard", "分片"), |it| html! { b { (it.id) } })
         .text(("State", "状态"), |it| badge(shard_state(it)))
@@ -115,17 +134,44 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Bound to", "绑定地址"), |it| text::code(&it.address))
         .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
     let body = html! {
-        (tiles)
+        @if !is_cluster { (tiles) }
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
+        (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))
+        @if is_cluster { (choice(view, &facts.figures, own.node_id)) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
     };
-    let id = own.node_id;
-    let state = html! {
-        (verdict(view, &facts.findings(view))) (say!(view, "The figures describe node {id}.", "以下指标来自节点 {id}。"))
-    };
+    let state = verdict(view, &facts.findings(view));
     Ok(Screen::new("nodes", view.t(("Nodes", "节点")), body).state(state))
+}
+
+/// Compares the nodes. A node's traffic is the bytes of its own clients.
+fn loads(view: &View, nodes: &[NodeAnswer]) -> Markup {
+    let traffic = |node: &NodeAnswer| node.load.bytes_in_rate + node.load.bytes_out_rate;
+    let mean = nodes.iter().map(traffic).sum::<f64>() / nodes.len() as f64;
+    let table = Table::new(view, nodes)
+        .text(("Node", "节点"), |it| html! { b { (it.node_id) } })
+        .number(("Connections", "连接数"), |it| text::count(it.connections))
+        .number(("Traffic", "流量"), |it| html! { (text::bytes(traffic(it) as u64)) span.unit { "/s" } })
+        .number(("Against the mean", "相对均值"), |it| {
+            let percent = (mean > 0.0 && nodes.len() > 1).then(|| (100.0 * (traffic(it) / mean - 1.0)).round() as i64);
+            text::maybe(percent, |percent| html! { (format!("{percent:+}")) span.unit { "%" } })
+        })
+        .number(("Busy", "繁忙度"), |it| html! { (it.load.busy_percent) span.unit { "%" } })
+        .number(("Memory", "内存"), |it| text::maybe(it.memory.resident_bytes, text::bytes))
+        .number(("Free disk", "磁盘可用"), |it| text::maybe(it.storage.disk_free_bytes, text::bytes));
+    parts::card(view.t(("Load", "负载")), html! {}, html! { (table) })
+}
+
+/// Lets the viewer choose the node that the rest of the page describes.
+fn choice(view: &View, nodes: &[NodeAnswer], chosen: i32) -> Markup {
+    html! { nav.tabs #details aria-label=(view.t(("Details of a node", "节点详情"))) {
+        @for id in nodes.iter().map(|node| node.node_id) {
+            a href={ (view.here(&[("node", &id.to_string())])) "#details" }
+                aria-current=[(id == chosen).then_some("page")] { (say!(view, "Node {id}", "节点 {id}")) }
+        }
+    } }
 }
 
 fn storage(view: &View, own: &NodeAnswer) -> Markup {

@@ -66,7 +66,7 @@ async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
     records + totals.ready.max(totals.traffic.published) <= YOUNG_MESSAGES_MAX
 }
 
-/// The figures of the answering node, over all namespaces.
+/// The figures of all nodes, over all namespaces.
 async fn traffic(view: &View<'_>) -> Result<Markup> {
     let (now, past): (History, History) = (view.ask("history").get().await?, chart::history(view).get().await?);
     let mut protocols = Vec::new();

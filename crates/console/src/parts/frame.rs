@@ -153,10 +153,29 @@ pub fn page(view: &View, screen: Screen) -> String {
                 div { h1 { bdi { (screen.title) } } div #state .state data-live[live] { (screen.state) } }
                 div.buttons { (screen.buttons) }
             }
-            div #body .stack data-live[live] { (screen.body) }
+            div #body .stack data-live[live] { (missing_nodes(view)) (screen.body) }
         }
     };
     document(view.look, &screen.title, body)
+}
+
+fn missing_nodes(view: &View) -> Markup {
+    let nodes: Vec<String> = view.missing_nodes().iter().map(u64::to_string).collect();
+    let ids = nodes.join(view.t((", ", "、")));
+    let sentence = match nodes.len() {
+        0 => return html! {},
+        1 => say!(
+            view,
+            "Node {ids} did not answer. This page lacks its part.",
+            "节点 {ids} 没有响应，本页缺少它的数据。"
+        ),
+        _ => say!(
+            view,
+            "Nodes {ids} did not answer. This page lacks their parts.",
+            "节点 {ids} 没有响应，本页缺少它们的数据。"
+        ),
+    };
+    html! { p.notice.warn { (icon(lu::LuTriangleAlert)) (sentence) } }
 }
 
 fn sidebar(view: &View, current: &str) -> Markup {

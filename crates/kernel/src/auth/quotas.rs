@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Quotas: how much of the node a user, a client id, a namespace or an address may take.
+//! Quotas: how much of the cluster a user, a client id, a namespace or an address may take.
 //!
 //! Owns: the measures, the valid subjects and amounts, and which quota applies to a client.
 //! Must not know: how the node enforces a quota, or a protocol's name for a measure.
@@ -20,6 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 
 const NAME_BYTES_MAX: usize = 255;
+const BURST_MAX: f64 = 1000.0;
 
 /// A quantity that a quota limits. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,10 +44,12 @@ pub enum Measure {
     DeclaredBytes = 9,
     /// Records in durable topics and queues.
     StoredBytes = 10,
+    /// The factor by which each rate of the same subject may rise while a node has headroom. No limit by itself.
+    Burst = 11,
 }
 
 impl Measure {
-    pub const ALL: [Measure; 11] = [
+    pub const ALL: [Measure; 12] = [
         Measure::BytesIn,
         Measure::BytesOut,
         Measure::Requests,
@@ -58,6 +61,7 @@ impl Measure {
         Measure::Queues,
         Measure::DeclaredBytes,
         Measure::StoredBytes,
+        Measure::Burst,
     ];
 
     /// The name by which operators set the quota.
@@ -74,6 +78,7 @@ impl Measure {
             Measure::Queues => "queues_max",
             Measure::DeclaredBytes => "declared_bytes_max",
             Measure::StoredBytes => "stored_bytes_max",
+            Measure::Burst => "burst",
         }
     }
 
@@ -142,6 +147,7 @@ pub enum QuotaError {
     StoresNothing,
     NotPositive,
     NotWhole,
+    NoFactor,
 }
 
 impl fmt::Display for QuotaError {
@@ -154,6 +160,7 @@ impl fmt::Display for QuotaError {
             QuotaError::StoresNothing => "only a namespace has this quota",
             QuotaError::NotPositive => "a rate must be finite and greater than 0",
             QuotaError::NotWhole => "the quota must be a whole number from 0 to 2^63",
+            QuotaError::NoFactor => "a burst is a factor from 1 to 1000",
         })
     }
 }
@@ -204,6 +211,8 @@ impl Subject {
                 Err(QuotaError::OwnsNothing)
             }
             Measure::StoredBytes if !matches!(self.0[..], [(Party::Namespace, _)]) => Err(QuotaError::StoresNothing),
+            Measure::Burst if (1.0..=BURST_MAX).contains(&value) => Ok(()),
+            Measure::Burst => Err(QuotaError::NoFactor),
             _ if measure.is_rate() && !is_positive => Err(QuotaError::NotPositive),
             Measure::Requests | Measure::BusyPercent | Measure::Declarations => Ok(()),
             _ if is_whole => Ok(()),
@@ -239,6 +248,8 @@ pub type Amounts = BTreeMap<Measure, Amount>;
 /// A quota that applies to a client. All clients with an equal allowance share the amount.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Allowance {
+    /// The subject for which an operator has set the quota.
+    pub subject: Subject,
     /// The quota's subject, with the client's names in place of defaults.
     pub holder: Subject,
     pub measure: Measure,
@@ -304,9 +315,10 @@ impl Quotas {
         for candidates in [personal, choices(Party::Namespace).into(), choices(Party::Address).into()] {
             let mut winners = BTreeMap::new();
             for subject in candidates.into_iter().map(Subject) {
-                for (measure, amount) in self.of(&subject) {
+                for (measure, amount) in self.of(&subject).filter(|(measure, _)| *measure != Measure::Burst) {
                     let parts = subject.0.iter().map(|(party, _)| (*party, Some(name(*party).into())));
-                    winners.entry(measure).or_insert(Allowance { holder: Subject(parts.collect()), measure, amount });
+                    let (subject, holder) = (subject.clone(), Subject(parts.collect()));
+                    winners.entry(measure).or_insert(Allowance { subject, holder, measure, amount });
                 }
             }
             allowances.extend(winners.into_values());
@@ -347,8 +359,12 @@ mod tests {
     #[test]
     fn the_most_specific_personal_quota_applies_beside_the_quota_of_the_namespace() {
         let client = Client { user: "ann", client_id: "app", namespace: "/", address: [10, 0, 0, 1].into() };
-        let allowance =
-            |holder, amount| Allowance { holder: subject(holder).unwrap(), measure: Measure::BytesIn, amount };
+        let allowance = |set_for, holder, amount| Allowance {
+            subject: subject(set_for).unwrap(),
+            holder: subject(holder).unwrap(),
+            measure: Measure::BytesIn,
+            amount,
+        };
         let mut quotas = Quotas::default();
         for other in ["n", "u=bob", "u=ann c=other", "a=10.0.0.2"] {
             quotas.set(subject(other).unwrap(), Measure::BytesIn, Some(Amount::of(99.0)));
@@ -367,7 +383,10 @@ mod tests {
         for (number, (set_for, holder)) in (1u8..).zip(weakest_first) {
             let amount = Amount::of(number.into());
             quotas.set(subject(set_for).unwrap(), Measure::BytesIn, Some(amount));
-            assert_eq!(quotas.allowances(&client), [allowance(holder, amount), allowance("n=/", Amount::of(99.0))]);
+            assert_eq!(
+                quotas.allowances(&client),
+                [allowance(set_for, holder, amount), allowance("n", "n=/", Amount::of(99.0))]
+            );
         }
     }
 
@@ -381,7 +400,7 @@ mod tests {
         for measure in Measure::ALL {
             let accepts = |value| subject("n").unwrap().check(measure, Amount::of(value)).is_ok();
             assert_eq!([f64::NAN, f64::INFINITY, -1.0, 1.0].map(accepts), [false, false, false, true]);
-            assert_eq!(accepts(0.0), !measure.is_rate(), "{measure:?}");
+            assert_eq!(accepts(0.0), !measure.is_rate() && measure != Measure::Burst, "{measure:?}");
         }
     }
 

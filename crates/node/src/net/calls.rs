@@ -104,10 +104,10 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
         tokio::select! {
             () = poll_fn(|context| mailbox.poll(context, false)) => {}
             () = timer, if due_us.is_some() => driver.handle_timeout(node.clock.now()),
-            sent = writer.write_buf(&mut output), if !output.is_empty() => driver.metrics.sent.add(sent? as u64),
+            sent = writer.write_buf(&mut output), if !output.is_empty() => driver.note_sent(sent?),
             received = reader.read_buf(&mut input), if wants_read => match received? {
                 0 => return Ok(End::Closed),
-                count => driver.metrics.received.add(count as u64),
+                count => driver.note_received(count),
             },
         }
     }

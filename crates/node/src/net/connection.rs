@@ -592,7 +592,7 @@ impl<S: Stream> Connection<S> {
             match self.stream.try_write_vectored(&slices[..count]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.driver.metrics.sent.add(written as u64);
+                    self.driver.note_sent(written);
                     self.output_moved_us = now.mono_us;
                     self.note_written(written);
                     room -= written;
@@ -757,7 +757,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn note_read(&mut self, count: usize) {
-        self.driver.metrics.received.add(count as u64);
+        self.driver.note_received(count);
         self.input_fresh = true;
         self.moved_bytes += count;
         if count >= self.read_bytes {
@@ -862,7 +862,7 @@ mod tests {
             size_of::<F>()
         }
         let sizes = [future_bytes(Device::run), size_of::<Device>() - size_of::<head_mqtt::Connection>()];
-        assert!(sizes[0] <= 384 && sizes[1] <= 1_200, "{sizes:?}");
+        assert!(sizes[0] <= 384 && sizes[1] <= 1_248, "{sizes:?}");
     }
 
     #[test]

@@ -36,6 +36,8 @@ const TURN_BYTES: isize = 1024 * 1024;
 const STRANGER_TURN_BYTES: isize = 64 * 1024;
 /// A request that exceeds its turn makes the connection sit out further turns, up to this many.
 const DEBT_TURNS_MAX: isize = 64;
+/// A throttled connection alternates between work and waiting, so its view shows a wait for this long.
+const THROTTLE_SHOWN_US: u64 = 3_000_000;
 
 /// Where and when a client connected.
 pub struct Arrival {
@@ -349,6 +351,16 @@ impl<S: Session> Driver<S> {
         }
     }
 
+    pub fn note_received(&mut self, bytes: usize) {
+        self.metrics.received.add(bytes as u64);
+        self.counts.rates.bytes_in += bytes as u64;
+    }
+
+    pub fn note_sent(&mut self, bytes: usize) {
+        self.metrics.sent.add(bytes as u64);
+        self.counts.rates.bytes_out += bytes as u64;
+    }
+
     /// Reports the session's progress to the metrics, the quotas and admission control. The step began at `began`.
     pub fn report(&mut self, began: Now) {
         let mut request_count = 0u32;
@@ -360,6 +372,7 @@ impl<S: Session> Driver<S> {
             self.metrics.update(self.activity.get_or_insert_default(), activity);
         }
         self.meter_step(began, request_count);
+        self.counts.rates.note_step(began.mono_us);
         if self.session.is_established() {
             self.mailbox.set_established();
         }
@@ -464,6 +477,7 @@ impl<S: Session> Driver<S> {
 
     fn view(&self) -> ConnectionView {
         let Arrival { ref endpoint, peer, local, since_ms, .. } = self.arrival;
+        let (now_us, until_us) = (self.node.clock.mono_us(), self.throttled_until_us);
         ConnectionView {
             holder: self.session.ctx().holder,
             protocol: endpoint.protocol.name,
@@ -471,6 +485,9 @@ impl<S: Session> Driver<S> {
             peer,
             local,
             is_tls: self.is_tls,
+            rates: self.counts.rates.view(now_us),
+            throttled_by: (until_us > 0 && now_us.saturating_sub(until_us) < THROTTLE_SHOWN_US)
+                .then(|| self.meter.cause()),
             since_ms,
             user: self.gate.user().cloned(),
             namespace: self.session.ctx().namespace,

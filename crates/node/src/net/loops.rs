@@ -245,6 +245,12 @@ impl Loops {
         own.leaving_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
+    /// The mean time that a loop has worked since the start.
+    pub fn busy_time(&self) -> Duration {
+        let sum: Duration = self.all.iter().map(|own| own.handle.metrics().worker_total_busy_duration(0)).sum();
+        sum / self.all.len().max(1) as u32
+    }
+
     /// Rebalances the loops periodically. Never returns.
     pub async fn balance(&self) {
         let mut before = vec![(Duration::ZERO, 0); self.all.len()];

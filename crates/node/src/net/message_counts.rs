@@ -7,6 +7,7 @@
 //! messages that the session sends meanwhile, so a stall weighs as much as the messages that meet the stall.
 
 use crate::net::mailbox::ConnectionMail;
+use crate::net::rates::Rates;
 use crate::process::clock::Clock;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{Batch, Header};
@@ -21,6 +22,7 @@ pub struct MessageCounts {
     message_count: u32,
     /// All messages that the session has published, up to `u32::MAX`.
     pub published_count: u32,
+    pub rates: Rates,
 }
 
 impl MessageCounts {
@@ -44,6 +46,7 @@ impl MessageCounts {
             _ => return,
         };
         metrics.messages_in.add(count);
+        self.rates.add_messages_in(count);
         if self.message_count == 0 {
             (self.ticket, self.since_us) = (ticket, clock.mono_us());
         }
@@ -67,6 +70,7 @@ impl MessageCounts {
             _ => return,
         };
         metrics.messages_out.add(count);
+        self.rates.add_messages_out(count);
     }
 }
 

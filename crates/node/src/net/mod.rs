@@ -24,6 +24,7 @@ pub mod mailbox;
 mod message_counts;
 pub mod proxy;
 mod proxy_header;
+mod rates;
 pub mod renewal;
 pub mod request_memory;
 pub mod tls;

@@ -35,6 +35,7 @@ pub type Stream = TlsStream<TcpStream>;
 pub enum Lane {
     Beats,
     Data,
+    Questions,
 }
 
 /// The caller's first message. The answer is the reason for a refusal, or null.
@@ -65,7 +66,7 @@ pub struct Caller {
 impl Lane {
     fn version(self) -> u32 {
         match self {
-            Lane::Beats => 1,
+            Lane::Beats | Lane::Questions => 1,
             Lane::Data => cluster::forward::VERSION,
         }
     }

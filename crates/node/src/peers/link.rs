@@ -24,7 +24,7 @@ const LENGTH_BYTES: usize = 4;
 const BUFFER_BYTES: usize = 64 << 10;
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// The user of the data links. The calls for one peer never overlap, and follow the order `up`, `frames`, `down`.
+/// The user of one lane's links. The calls for one peer never overlap, and follow the order `up`, `frames`, `down`.
 pub trait LinkHandler: Send + Sync {
     fn up(&self, link: Link);
     fn frames(&self, peer: NodeId, frames: Vec<Bytes>);

@@ -98,7 +98,8 @@ impl Peers {
         let id = members.id();
         let (heard, observations) = mpsc::channel(HEARD_MAX);
         let (handler, metrics) = (Forwarding::start(node, id, loaded), node.metrics.clone());
-        let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, heard };
+        let questions = node.questions.clone();
+        let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, questions, heard };
         let (mesh, published) = (Mesh::start(wiring, listener), watch::Sender::default());
         let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published };
         task.publish();

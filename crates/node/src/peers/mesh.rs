@@ -2,13 +2,14 @@
 //! Keeps connections to all running peers.
 //!
 //! Each node dials every peer to send its own beats, so each node notices a closed port. The node with the lower id
-//! also dials the pair's data link.
+//! also dials the pair's links for data and for questions.
 //!
 //! Owns: the inner port, the tasks of all connections, and the bounds on callers that have proven nothing yet.
 //! Must not know: the meaning of beats or data.
 
 use super::handshake::{Caller, Credentials, Lane, Stream};
 use super::link::{Bounds, Link, LinkHandler};
+use super::questions;
 use bytes::Bytes;
 use cluster::members::{Message, Profile, View};
 use kernel::refusal::Requester;
@@ -52,6 +53,7 @@ pub struct Wiring {
     pub bounds: Bounds,
     pub metrics: Arc<Metrics>,
     pub handler: Arc<dyn LinkHandler>,
+    pub questions: Arc<dyn LinkHandler>,
     pub heard: mpsc::Sender<Heard>,
 }
 
@@ -59,9 +61,11 @@ pub struct Mesh {
     wiring: Wiring,
     peers: Mutex<HashMap<NodeId, Peer>>,
     peer_added: Notify,
-    /// A data link holds its peer's lock from `up` to `down`, so the links of two processes with one id cannot overlap.
-    data_turns: Mutex<HashMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
+    /// A link holds its lock from `up` to `down`, so the links of two processes with one id cannot overlap.
+    turns: Mutex<HashMap<(NodeId, Lane), Turn>>,
 }
+
+type Turn = Arc<tokio::sync::Mutex<()>>;
 
 /// The connections to one process. Dropping the value closes the connections.
 struct Peer {
@@ -80,7 +84,7 @@ struct Closer<'a>(&'a Link, Option<&'a dyn LinkHandler>);
 impl Mesh {
     pub fn start(wiring: Wiring, listener: TcpListener) -> Arc<Mesh> {
         let mesh =
-            Arc::new(Mesh { wiring, peers: Mutex::default(), peer_added: Notify::new(), data_turns: Mutex::default() });
+            Arc::new(Mesh { wiring, peers: Mutex::default(), peer_added: Notify::new(), turns: Mutex::default() });
         tokio::spawn(mesh.clone().accept(listener));
         mesh
     }
@@ -92,7 +96,8 @@ impl Mesh {
         peers.retain(|id, peer| running.clone().any(|(other, node)| other == id && node.profile == peer.profile));
         for (&id, node) in running {
             peers.entry(id).or_insert_with(|| {
-                let lanes = [Lane::Beats].into_iter().chain((self.wiring.local < id).then_some(Lane::Data));
+                let lanes = [Lane::Beats, Lane::Data, Lane::Questions].into_iter();
+                let lanes = lanes.filter(|lane| *lane == Lane::Beats || self.wiring.local < id);
                 let dialers = lanes.map(|lane| Task(tokio::spawn(self.clone().dial(id, node.profile.clone(), lane))));
                 Peer { profile: node.profile.clone(), beats: None, _dialers: dialers.collect(), accepted: [].into() }
             });
@@ -139,7 +144,8 @@ impl Mesh {
             if error.kind() == io::ErrorKind::ConnectionRefused && lane == Lane::Beats {
                 self.tell(Heard::Refused(peer));
             }
-            if Instant::now() >= warn_at {
+            // The other lanes warn of the same fault.
+            if Instant::now() >= warn_at && lane != Lane::Questions {
                 warn_at = Instant::now() + WARN_AGAIN;
                 let (address, advice) = (&profile.address, advice(&profile.address));
                 tracing::warn!(?lane, "cannot reach node {peer} at {address}: {error}. {advice}");
@@ -201,6 +207,9 @@ impl Mesh {
         let bounds = match lane {
             Lane::Beats => Bounds { frame_bytes_max: BEAT_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds },
             Lane::Data => self.wiring.bounds,
+            Lane::Questions => {
+                Bounds { frame_bytes_max: questions::FRAME_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds }
+            }
         };
         Link::new(peer, bounds, self.wiring.metrics.clone())
     }
@@ -208,7 +217,15 @@ impl Mesh {
     async fn carry(self: Arc<Mesh>, link: Link, lane: Lane, stream: Stream) {
         match lane {
             Lane::Beats => self.carry_beats(&link, stream).await,
-            Lane::Data => self.carry_data(&link, stream).await,
+            Lane::Data => {
+                let cause = self.carry_for(&*self.wiring.handler, lane, &link, stream).await;
+                self.wiring.metrics.cluster.link_breaks.add(1);
+                tracing::info!(%cause, "the link to node {} broke", link.peer());
+            }
+            Lane::Questions => {
+                let cause = self.carry_for(&*self.wiring.questions, lane, &link, stream).await;
+                tracing::debug!(node = link.peer().0, %cause, "a connection for questions ended");
+            }
         }
     }
 
@@ -222,16 +239,17 @@ impl Mesh {
         tracing::debug!(node = peer.0, %cause, "a connection for beats ended");
     }
 
-    async fn carry_data(&self, link: &Link, stream: Stream) {
-        let (peer, handler) = (link.peer(), &*self.wiring.handler);
-        let turn = self.data_turns.lock().entry(peer).or_default().clone();
+    /// Returns the cause of the link's end.
+    async fn carry_for(&self, handler: &dyn LinkHandler, lane: Lane, link: &Link, stream: Stream) -> io::Error {
+        let peer = link.peer();
+        let turn = self.turns.lock().entry((peer, lane)).or_default().clone();
         let _turn = turn.lock().await;
         let _closer = Closer(link, Some(handler));
-        tracing::info!("linked to node {peer}");
+        if lane == Lane::Data {
+            tracing::info!("linked to node {peer}");
+        }
         handler.up(link.clone());
-        let cause = link.run(stream, |frames| handler.frames(peer, frames)).await;
-        self.wiring.metrics.cluster.link_breaks.add(1);
-        tracing::info!(%cause, "the link to node {peer} broke");
+        link.run(stream, |frames| handler.frames(peer, frames)).await
     }
 }
 

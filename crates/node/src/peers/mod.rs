@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node among the other nodes of its bucket: membership, links and forwarding.
+//! The node among the other nodes of its bucket: membership, links, forwarding and questions.
 //!
 //! Owns: sockets and tasks. The machines of the crate `cluster` make every decision.
 //! Must not know: any client protocol.
@@ -10,5 +10,6 @@ pub mod link;
 mod membership;
 mod mesh;
 mod profile;
+pub mod questions;
 
 pub use membership::{Peers, STRANDED};

@@ -80,7 +80,10 @@ mod tests {
         let accounts = Accounts::default();
         let open = |party, name: usize| {
             let holder = Subject::named(party, &name.to_string());
-            accounts.open(0, Allowance { holder, measure: Measure::BytesIn, amount: Amount::of(1.0) })
+            accounts.open(
+                0,
+                Allowance { subject: holder.clone(), holder, measure: Measure::BytesIn, amount: Amount::of(1.0) },
+            )
         };
         (0..20).for_each(|user| _ = open(Party::User, user).charge(0, 1e6));
         for number in 0..4 * ORPHANS_MAX {

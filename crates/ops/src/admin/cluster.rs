@@ -4,7 +4,9 @@
 //! Owns: the shapes and the rights of these operations. Must not know: how nodes find each other or hand over a shard.
 
 use super::listing::{Key, Row, Selector};
+use super::questions::{Answers, Question};
 use super::{Admin, AdminError, Page, Query, Result, Right};
+use crate::api::shapes::NodeAnswer;
 use model::{NodeId, ShardId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,28 @@ pub struct ClusterNode {
     pub version: String,
     /// The shards that the node opens, serves or releases.
     pub shards: Vec<u32>,
+}
+
+/// The figures of all nodes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterFigures {
+    /// Each node's own description, in the order of the ids.
+    pub nodes: Vec<NodeAnswer>,
+    /// The nodes that gave no answer.
+    pub missing_nodes: Vec<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Describe;
+
+impl Question for Describe {
+    const NAME: &'static str = "describe";
+    type Answer = NodeAnswer;
+
+    async fn answer(&self, admin: &Admin) -> Result<NodeAnswer> {
+        admin.require(Right::Monitor)?;
+        admin.host.describe().await
+    }
 }
 
 /// A shard with its owner.
@@ -116,6 +140,18 @@ impl Admin {
     pub fn nodes(&self, query: &Query) -> Result<Page<ClusterNode>> {
         self.require(Right::Monitor)?;
         page_by_number(self.host.cluster().nodes, query, |node| node.id)
+    }
+
+    /// Returns the disk, memory and load of every node, after at most two seconds.
+    pub async fn cluster_figures(&self) -> Result<ClusterFigures> {
+        let Answers { given: mut nodes, missing_nodes } = self.ask_all(&Describe).await?;
+        nodes.sort_by_key(|node| node.node_id);
+        Ok(ClusterFigures { nodes, missing_nodes })
+    }
+
+    /// The id of the answering node.
+    pub(super) fn node_id(&self) -> u32 {
+        self.host.cluster().nodes.iter().find(|node| node.is_local).map_or(0, |node| node.id)
     }
 
     pub fn shards(&self, query: &Query) -> Result<Page<ClusterShard>> {

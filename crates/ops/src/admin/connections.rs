@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Client connections of all protocols, and the consumers of queues.
+//! Client connections of all protocols and nodes, and the consumers of queues.
 //!
 //! A user sees and closes the user's own connections. A monitoring user sees all connections, and an administrator
 //! closes any connection.
 //!
 //! Owns: these rules. Must not know: how a protocol reports or closes a connection.
 
-use super::listing::{Key, Row, Selector};
-use super::{Admin, AdminError, Fields, Page, Query, Result, Right, Scope, queues};
-use contract::view::{ConnectionView, ConsumerView};
-use kernel::queue_ledger::Settings;
+use super::listing::{self, Key, Part, PartQuery, Row, Selector};
+use super::questions::{Answers, Question};
+use super::{Admin, AdminError, ErrorKind, Fields, Page, Query, Result, Right, Scope, queues};
+use contract::view::ConnectionView;
+use kernel::queue_ledger::{ConsumerId, Settings};
 use kernel::survey::{ConsumerFigures, QueueMeasure};
-use model::{HolderId, NamespaceId};
+use model::{HolderId, NamespaceId, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,8 +22,10 @@ use std::sync::Arc;
 /// A client connection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Connection {
-    /// A number that is unique until the node restarts.
+    /// A number that is unique in the cluster, until the node restarts.
     pub id: u64,
+    /// The node that the client is connected to.
+    pub node: u32,
     /// Both addresses, as `peer -> local`.
     pub name: String,
     /// The protocol, such as `kafka` or `amqp`.
@@ -45,6 +48,16 @@ pub struct Connection {
     pub connected_at_ms: u64,
     /// The node has stopped reading the client's publishes.
     pub blocked: bool,
+    /// The quota, or `fairness`, that has delayed the client in the last three seconds.
+    pub throttled_by: Option<String>,
+    /// Published messages per second. Each rate is the mean of the last five to fifteen seconds.
+    pub in_rate: f64,
+    /// Delivered messages per second.
+    pub out_rate: f64,
+    /// Bytes from the client per second.
+    pub bytes_in_rate: f64,
+    /// Bytes to the client per second.
+    pub bytes_out_rate: f64,
     /// The name that the client gave itself.
     pub client_name: String,
     /// The client's library and its version, as the client names them. Empty if the protocol does not tell.
@@ -144,6 +157,8 @@ pub struct Consumer {
 pub struct ConsumerClient {
     /// The connection's id.
     pub connection_id: u64,
+    /// The node that the client is connected to.
+    pub node: u32,
     /// The connection's name.
     pub connection_name: String,
     /// The channel's number.
@@ -156,10 +171,12 @@ pub struct ConsumerClient {
 
 impl Row for Connection {
     const PLURAL: &'static str = "connections";
+    const ASKS_NODES: bool = true;
 }
 
 impl Row for Consumer {
     const PLURAL: &'static str = "consumers";
+    const ASKS_NODES: bool = true;
 }
 
 impl From<SocketAddr> for Address {
@@ -171,42 +188,66 @@ impl From<SocketAddr> for Address {
 /// A consumer before its row exists. The settings are `None` for the reader of a stream.
 type Found<'a> = (&'a Scope, ConsumerFigures, Option<Arc<Settings>>);
 
+/// One page of a node's connections.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ListConnections {
+    namespace: Option<String>,
+    protocol: Option<String>,
+    query: PartQuery,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FindConnection(u64);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Close {
+    id: u64,
+    reason: String,
+}
+
+/// Closes the connections of a namespace that an administrator deletes.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CloseNamespace(pub String);
+
+/// The consumers of a node's connections, in one namespace or in all namespaces of the caller.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ListConsuming(pub Option<String>);
+
+/// The facts about a consumer that only its connection knows.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Consuming {
+    holder: u64,
+    id: u64,
+    pub namespace: u64,
+    tag: String,
+    arguments: Fields,
+    client: Option<ConsumerClient>,
+    /// The stream that the consumer reads. The kernel does not know such a consumer.
+    pub stream: Option<String>,
+    stream_prefetch: u32,
+    stream_unacked: u32,
+}
+
 impl Admin {
+    /// Lists the connections of all nodes. A node whose part exceeds 32 MiB counts as missing, so page long lists.
     pub async fn connections(
         &self,
         namespace: Option<&str>,
         protocol: Option<&str>,
         query: &Query,
     ) -> Result<Page<Connection>> {
-        self.require(Right::Manage)?;
-        namespace.map(|name| self.namespace(name)).transpose()?;
-        let names = self.namespace_names();
-        let mut selector = Selector::new(query)?;
-        for view in self.host.connections().await {
-            let Some(home) = names.get(&view.namespace) else { continue };
-            let is_wanted =
-                namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == view.protocol);
-            if is_wanted && self.may_see(&view) {
-                selector.offer(Key::within(home, &view.name()), view);
-            }
-        }
-        Ok(selector.finish_with(|key, view| row(key.namespace, view)))
+        let [namespace, protocol] = [namespace, protocol].map(|name| name.map(str::to_owned));
+        let parts = self.ask_all(&ListConnections { namespace, protocol, query: PartQuery::of(query) }).await?;
+        listing::join(query, parts, |row| [row.namespace.clone(), row.name.clone(), row.id.to_string()])
     }
 
     pub async fn connection(&self, id: u64) -> Result<Connection> {
-        let view = self.view(id).await?;
-        Ok(row(self.namespace_names().get(&view.namespace).map_or("", |name| name), view))
+        self.ask_home(id, &FindConnection(id)).await
     }
 
-    /// Asks a connection to close. The client sees `reason` if its protocol can carry a reason.
+    /// Asks a connection on any node to close. The client sees `reason` if its protocol can carry a reason.
     pub async fn close_connection(&self, id: u64, reason: &str) -> Result<()> {
-        let view = self.view(id).await?;
-        if view.user.as_ref() != Some(&self.user) {
-            self.require(Right::Administer)?;
-        }
-        self.trusted("").requester().changed(format_args!("connection {id} from {}", view.peer), "closed");
-        self.host.close_connection(view.holder, reason);
-        Ok(())
+        self.ask_home(id, &Close { id, reason: reason.to_owned() }).await
     }
 
     /// Lists the first 1,000 consumers of each queue, or of one queue. The query's filter tests the queue's name.
@@ -217,7 +258,8 @@ impl Admin {
         query: &Query,
     ) -> Result<Page<Consumer>> {
         let scopes = self.enter_each(namespace)?;
-        let views: BTreeMap<_, _> = self.host.connections().await.into_iter().map(|view| (view.holder, view)).collect();
+        let Answers { given, missing_nodes } = self.ask_all(&ListConsuming(namespace.map(str::to_owned))).await?;
+        let known: BTreeMap<_, _> = given.iter().flatten().map(|known| ((known.holder, known.id), known)).collect();
         let mut selector = Selector::new(query)?;
         let mut offer = |name: &str, found| offer_consumer(&mut selector, name, found);
         for scope in &scopes {
@@ -232,19 +274,32 @@ impl Admin {
                 }
             }
         }
-        let scopes: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace, scope)).collect();
-        for (view, scope) in views.values().filter_map(|view| Some((view, *scopes.get(&view.namespace)?))) {
-            for (topic, reader) in view.client.consumers.iter().filter_map(|consumer| as_reader(view.holder, consumer))
-            {
-                if queue.is_none_or(|only| only == topic) && scope.catalog().by_name(&scope.ctx, topic).is_some() {
-                    offer(topic, (scope, reader, None));
+        let scopes: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace.0, scope)).collect();
+        for reader in known.values() {
+            let Some((topic, &scope)) = reader.stream.as_deref().zip(scopes.get(&reader.namespace)) else { continue };
+            if queue.is_none_or(|only| only == topic) && scope.catalog().by_name(&scope.ctx, topic).is_some() {
+                offer(topic, (scope, reader_figures(reader), None));
+            }
+        }
+        let page = selector.finish_with(|key, found| {
+            let known = known.get(&(found.1.holder.0, found.1.consumer.0));
+            consumer_row(key, found, known.copied())
+        });
+        Ok(Page { missing_nodes, ..page })
+    }
+
+    /// Asks the node that holds a connection. The id tells that node, so no other node delays the answer.
+    async fn ask_home<Q: Question>(&self, id: u64, question: &Q) -> Result<Q::Answer> {
+        self.require(Right::Manage)?;
+        for node in self.host.cluster().nodes {
+            if self.host.may_hold(NodeId(node.id), HolderId(id)) {
+                match self.ask_one(node.id, question).await {
+                    Err(error) if error.kind == ErrorKind::NotFound => {}
+                    answer => return answer,
                 }
             }
         }
-        Ok(selector.finish_with(|key, found| {
-            let view = views.get(&found.1.holder);
-            self.consumer_row(key, found, view)
-        }))
+        Err(AdminError::not_found("connection", &id.to_string()))
     }
 
     fn may_see(&self, view: &ConnectionView) -> bool {
@@ -260,31 +315,117 @@ impl Admin {
     fn namespace_names(&self) -> BTreeMap<NamespaceId, Arc<str>> {
         self.host.catalog().access.namespaces().map(|(name, namespace)| (namespace.id, name.clone())).collect()
     }
+}
 
-    fn consumer_row(&self, key: Key<'_>, found: Found<'_>, view: Option<&ConnectionView>) -> Consumer {
-        let (scope, figures, settings) = found;
-        let consumer = view.and_then(|view| view.client.consumers.iter().find(|known| known.id == figures.consumer));
-        let client = view.filter(|view| self.may_see(view)).zip(consumer).map(|(view, consumer)| ConsumerClient {
-            connection_id: view.holder.0,
-            connection_name: view.name(),
-            channel: consumer.channel,
-            user: view.user.as_deref().map(str::to_owned),
-            peer: view.peer.into(),
-        });
-        Consumer {
-            namespace: key.namespace.to_owned(),
-            queue: key.name.to_owned(),
-            tag: consumer.map(|consumer| consumer.tag.clone()).unwrap_or_default(),
-            client,
-            acknowledges: !figures.no_ack,
-            exclusive: figures.exclusive,
-            active: figures.is_active,
-            single_active: settings.as_ref().is_some_and(|settings| settings.single_active),
-            arguments: consumer.map(|known| scope.dialect().decode_arguments(&known.arguments)).unwrap_or_default(),
-            ack_timeout_ms: settings.and_then(|settings| settings.lease_ms_max),
-            prefetch: figures.records_max,
-            unacknowledged: figures.leases,
+impl Question for ListConnections {
+    const NAME: &'static str = "connections";
+    type Answer = Part<Connection>;
+
+    async fn answer(&self, admin: &Admin) -> Result<Part<Connection>> {
+        let (namespace, protocol) = (self.namespace.as_deref(), self.protocol.as_deref());
+        admin.require(Right::Manage)?;
+        namespace.map(|name| admin.namespace(name)).transpose()?;
+        let (names, node, query) = (admin.namespace_names(), admin.node_id(), self.query.query()?);
+        let mut selector = Selector::new(&query)?;
+        for view in admin.host.connections().await {
+            let Some(home) = names.get(&view.namespace) else { continue };
+            let is_wanted =
+                namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == view.protocol);
+            if is_wanted && admin.may_see(&view) {
+                selector.offer(Key { detail: &view.holder.0.to_string(), ..Key::within(home, &view.name()) }, view);
+            }
         }
+        Ok(selector.finish_with(|key, view| row(node, key.namespace, view)).into())
+    }
+}
+
+impl Question for FindConnection {
+    const NAME: &'static str = "connection";
+    type Answer = Connection;
+
+    async fn answer(&self, admin: &Admin) -> Result<Connection> {
+        let view = admin.view(self.0).await?;
+        Ok(row(admin.node_id(), admin.namespace_names().get(&view.namespace).map_or("", |name| name), view))
+    }
+}
+
+impl Question for Close {
+    const NAME: &'static str = "close";
+    type Answer = ();
+
+    async fn answer(&self, admin: &Admin) -> Result<()> {
+        let Close { id, reason } = self;
+        let view = admin.view(*id).await?;
+        if view.user.as_ref() != Some(&admin.user) {
+            admin.require(Right::Administer)?;
+        }
+        admin.trusted("").requester().changed(format_args!("connection {id} from {}", view.peer), "closed");
+        admin.host.close_connection(view.holder, reason);
+        Ok(())
+    }
+}
+
+impl Question for CloseNamespace {
+    const NAME: &'static str = "close_namespace";
+    type Answer = ();
+
+    async fn answer(&self, admin: &Admin) -> Result<()> {
+        admin.require(Right::Administer)?;
+        let namespace = Scope::system(&admin.host, &self.0)?.ctx.namespace;
+        for view in admin.host.connections().await.iter().filter(|view| view.namespace == namespace) {
+            admin.host.close_connection(view.holder, &format!("vhost '{}' is deleted", self.0));
+        }
+        Ok(())
+    }
+}
+
+impl Question for ListConsuming {
+    const NAME: &'static str = "consuming";
+    type Answer = Vec<Consuming>;
+
+    async fn answer(&self, admin: &Admin) -> Result<Vec<Consuming>> {
+        let scopes = admin.enter_each(self.0.as_deref())?;
+        let scopes: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace, scope)).collect();
+        let (node, mut found) = (admin.node_id(), Vec::new());
+        for view in admin.host.connections().await {
+            let Some(scope) = scopes.get(&view.namespace) else { continue };
+            found.extend(view.client.consumers.iter().map(|consumer| Consuming {
+                holder: view.holder.0,
+                id: consumer.id.0,
+                namespace: view.namespace.0,
+                tag: consumer.tag.clone(),
+                arguments: scope.dialect().decode_arguments(&consumer.arguments),
+                client: admin.may_see(&view).then(|| ConsumerClient {
+                    connection_id: view.holder.0,
+                    node,
+                    connection_name: view.name(),
+                    channel: consumer.channel,
+                    user: view.user.as_deref().map(str::to_owned),
+                    peer: view.peer.into(),
+                }),
+                stream: consumer.reader.as_ref().map(|reader| reader.topic.clone()),
+                stream_prefetch: consumer.reader.as_ref().map_or(0, |reader| reader.prefetch),
+                stream_unacked: consumer.reader.as_ref().map_or(0, |reader| reader.unacked),
+            }));
+        }
+        Ok(found)
+    }
+}
+
+fn consumer_row(key: Key<'_>, (_, figures, settings): Found<'_>, known: Option<&Consuming>) -> Consumer {
+    Consumer {
+        namespace: key.namespace.to_owned(),
+        queue: key.name.to_owned(),
+        tag: known.map(|known| known.tag.clone()).unwrap_or_default(),
+        client: known.and_then(|known| known.client.clone()),
+        acknowledges: !figures.no_ack,
+        exclusive: figures.exclusive,
+        active: figures.is_active,
+        single_active: settings.as_ref().is_some_and(|settings| settings.single_active),
+        arguments: known.map(|known| known.arguments.clone()).unwrap_or_default(),
+        ack_timeout_ms: settings.and_then(|settings| settings.lease_ms_max),
+        prefetch: figures.records_max,
+        unacknowledged: figures.leases,
     }
 }
 
@@ -293,20 +434,17 @@ fn offer_consumer<'a>(selector: &mut Selector<'_, Found<'a>>, queue: &str, found
     selector.offer(Key { detail: &detail, ..Key::within(&scope.name, queue) }, found);
 }
 
-/// Returns the topic and the figures of a consumer that reads a stream.
-fn as_reader(holder: HolderId, consumer: &ConsumerView) -> Option<(&str, ConsumerFigures)> {
-    let reader = consumer.reader.as_ref()?;
-    let figures = ConsumerFigures {
-        holder,
-        consumer: consumer.id,
+fn reader_figures(reader: &Consuming) -> ConsumerFigures {
+    ConsumerFigures {
+        holder: HolderId(reader.holder),
+        consumer: ConsumerId(reader.id),
         priority: 0,
         no_ack: false,
         exclusive: false,
-        records_max: Some(reader.prefetch),
-        leases: reader.unacked,
+        records_max: Some(reader.stream_prefetch),
+        leases: reader.stream_unacked,
         is_active: true,
-    };
-    Some((&reader.topic, figures))
+    }
 }
 
 async fn consumed_queues(scope: &Scope) -> Result<Vec<String>> {
@@ -316,7 +454,7 @@ async fn consumed_queues(scope: &Scope) -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn row(namespace: &str, view: ConnectionView) -> Connection {
+fn row(node: u32, namespace: &str, view: ConnectionView) -> Connection {
     let channels = view.client.channels.iter().map(|channel| Channel {
         number: channel.number,
         confirming: channel.is_confirming,
@@ -331,6 +469,7 @@ fn row(namespace: &str, view: ConnectionView) -> Connection {
     let compression = compression.map(str::to_owned);
     Connection {
         id: view.holder.0,
+        node,
         name: view.name(),
         protocol: view.protocol.to_owned(),
         listener: view.listener.to_string(),
@@ -342,6 +481,11 @@ fn row(namespace: &str, view: ConnectionView) -> Connection {
         tls: view.is_tls,
         connected_at_ms: view.since_ms,
         blocked: view.client.is_blocked,
+        throttled_by: view.throttled_by.map(str::to_owned),
+        in_rate: view.rates.messages_in,
+        out_rate: view.rates.messages_out,
+        bytes_in_rate: view.rates.bytes_in,
+        bytes_out_rate: view.rates.bytes_out,
         client_name: view.client.name,
         software: view.client.software,
         habits: Habits { acks, compression, batches, records, polls, unlimited_consumers },

@@ -5,12 +5,13 @@
 
 use kernel::error::{AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, ReadError, TrimError};
 use kernel::queue::{Denied, QueueError};
+use serde::{Deserialize, Serialize};
 use std::fmt::{self, Debug};
 
 pub type Result<T> = std::result::Result<T, AdminError>;
 
 /// Tells the caller how to react.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorKind {
     /// Correct the request.
     Invalid,
@@ -26,7 +27,7 @@ pub enum ErrorKind {
     Unavailable,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminError {
     pub kind: ErrorKind,
     pub text: String,

@@ -4,6 +4,7 @@
 //! Owns: the shapes, and the rights check of each series. Must not know: how the series are sampled or stored.
 
 use super::groups::{self, GroupName};
+use super::questions::{Answers, Question};
 use super::scope::busy;
 use super::{Admin, AdminError, Result, Right, queues, topics};
 use crate::history::{Key, Kind, RANGE_MS_MAX, Series};
@@ -15,9 +16,11 @@ use std::collections::BTreeMap;
 /// The owner of some series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// The clients of the answering node, with the backlog and the lag of the whole cluster. Needs [`Right::Monitor`].
+    /// The clients of all nodes, with the backlog and the lag. Needs [`Right::Monitor`].
     Node,
-    /// One protocol's clients of the answering node. Needs [`Right::Monitor`].
+    /// The clients of one node, with the backlog and the lag of the whole cluster. Needs [`Right::Monitor`].
+    OneNode(u32),
+    /// One protocol's clients on all nodes. Needs [`Right::Monitor`].
     Protocol(String),
     Topic {
         namespace: String,
@@ -43,7 +46,7 @@ pub struct HistoryQuery {
     pub range_ms: u64,
 }
 
-/// The recent past of a node, a protocol, a topic, a queue or a group.
+/// The recent past of the cluster, a node, a protocol, a topic, a queue or a group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct History {
     /// The time that one point covers.
@@ -53,6 +56,16 @@ pub struct History {
     /// Points by series, oldest first; null is a gap. `in`, `out`, `bytes_in` and `bytes_out` are means per second.
     /// `backlog`, `lag` and `connections` are the last levels. `publish_p99_ms` is that of the worst five seconds.
     pub series: BTreeMap<String, Vec<Option<f64>>>,
+    /// The nodes that gave no answer. The series lack their clients.
+    #[serde(default)]
+    pub missing_nodes: Vec<u32>,
+}
+
+/// The series of one node's clients, in one protocol or in all.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadClients {
+    protocol: Option<String>,
+    range_ms: u64,
 }
 
 /// The topics and queues with the most traffic.
@@ -100,14 +113,13 @@ impl Admin {
             return Err(AdminError::invalid(format!("range_ms must be between 1 and {RANGE_MS_MAX}")));
         }
         let (mut level, mut is_hidden) = (None, false);
+        let clients = |protocol: Option<&String>| ReadClients { protocol: protocol.cloned(), range_ms: query.range_ms };
         let key = match &query.subject {
-            Subject::Node => self.require(Right::Monitor).map(|_| Key::node())?,
-            Subject::Protocol(name) => {
+            Subject::Node => return self.ask_all(&clients(None)).await.map(sum),
+            Subject::Protocol(name) => return self.ask_all(&clients(Some(name))).await.map(sum),
+            Subject::OneNode(id) => {
                 self.require(Right::Monitor)?;
-                if !self.host.protocols().contains(&name.as_str()) {
-                    return Err(AdminError::not_found("protocol", name));
-                }
-                Key::protocol(name)
+                return self.ask_one(*id, &clients(None)).await;
             }
             Subject::Topic { namespace, name } => {
                 let topic = topics::find(&self.enter(namespace)?, name)?;
@@ -128,13 +140,18 @@ impl Admin {
                 Key::new(Kind::Group { protocol: protocol.into() }, scope.ctx.namespace, name.as_str())
             }
         };
-        let mut recorder = self.host.history().lock();
-        recorder.pin(&key, level);
-        let (step_ms, end_ms, series) = recorder.read(&key, self.host.now().wall_ms, query.range_ms);
-        let named = series.into_iter().map(|(series, points)| {
-            (series.word().to_owned(), if is_hidden { vec![None; points.len()] } else { points })
-        });
-        Ok(History { step_ms, end_ms, series: named.collect() })
+        self.host.history().lock().pin(&key, level);
+        let mut history = self.recorded(&key, query.range_ms);
+        if is_hidden {
+            history.series.values_mut().for_each(|points| points.fill(None));
+        }
+        Ok(history)
+    }
+
+    fn recorded(&self, key: &Key, range_ms: u64) -> History {
+        let (step_ms, end_ms, series) = self.host.history().lock().read(key, self.host.now().wall_ms, range_ms);
+        let series = series.into_iter().map(|(series, points)| (series.word().to_owned(), points)).collect();
+        History { step_ms, end_ms, series, missing_nodes: Vec::new() }
     }
 
     /// Returns up to `limit` visible objects, by the sum of both rates. This method asks no shard.
@@ -167,4 +184,44 @@ impl Admin {
         objects.truncate(limit);
         Ok(Busiest { objects })
     }
+}
+
+impl Question for ReadClients {
+    const NAME: &'static str = "history";
+    type Answer = History;
+
+    async fn answer(&self, admin: &Admin) -> Result<History> {
+        admin.require(Right::Monitor)?;
+        let key = match self.protocol.as_deref() {
+            None => Key::node(),
+            Some(name) if admin.host.protocols().contains(&name) => Key::protocol(name),
+            Some(name) => return Err(AdminError::not_found("protocol", name)),
+        };
+        Ok(admin.recorded(&key, self.range_ms))
+    }
+}
+
+/// Joins the nodes' series on the first node's axis. A point is a gap only if the point is a gap on every node.
+fn sum(Answers { given, missing_nodes }: Answers<History>) -> History {
+    let mut histories = given.into_iter();
+    let mut sum = History { missing_nodes, ..histories.next().unwrap_or_default() };
+    for other in histories {
+        let shift = (sum.end_ms as i64 - other.end_ms as i64) / sum.step_ms.max(1) as i64;
+        for (name, points) in &mut sum.series {
+            let Some(theirs) = other.series.get(name) else { continue };
+            let join: fn(f64, f64) -> f64 = match name.as_str() {
+                // Every node records these two for the whole cluster.
+                "backlog" | "lag" => |own, _| own,
+                "publish_p99_ms" => f64::max,
+                _ => |own, added| own + added,
+            };
+            for (at, point) in (shift..).zip(points) {
+                // A node may be one sample ahead or behind. Its nearest point then stands in, or the sum would dip.
+                let at = if shift.abs() == 1 { at.min(theirs.len() as i64 - 1).max(0) } else { at };
+                let added = usize::try_from(at).ok().and_then(|at| *theirs.get(at)?);
+                *point = point.iter().copied().chain(added).reduce(join);
+            }
+        }
+    }
+    sum
 }

@@ -7,7 +7,9 @@ use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use super::settings::NodeSettings;
+use crate::api::shapes::NodeAnswer;
 use crate::history::Recorder;
+use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
@@ -80,6 +82,15 @@ pub trait Host: Send + Sync {
     fn close_connection(&self, holder: HolderId, reason: &str);
 
     fn cluster(&self) -> Cluster;
+
+    /// Describes this node.
+    fn describe(&self) -> Pending<'_, Result<NodeAnswer>>;
+
+    /// True if the connection with this id may belong to `node`.
+    fn may_hold(&self, node: NodeId, holder: HolderId) -> bool;
+
+    /// Sends a question at once, for [`super::questions::answer`] of other nodes. `None` is a missing answer.
+    fn ask_nodes(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>>;
 
     /// The names of the protocols that the binary speaks.
     fn protocols(&self) -> Vec<&'static str>;

@@ -7,11 +7,13 @@
 //! Owns: the order of lists and the form of cursors. Must not know: any kind of object.
 //! Invariant: a selector holds at most `2 * (skip + limit) + SLACK` entries, however many objects exist.
 
+use super::questions::Answers;
 use super::{AdminError, Result};
 use kernel::auth::Pattern;
 use kernel::survey::QueueMeasure;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{SerializeMap, Serializer};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -26,7 +28,8 @@ pub enum NameFilter {
     Contains(String),
     /// Only ASCII letters have a case here.
     ContainsInAnyCase(String),
-    Matches(Pattern),
+    /// A compiled expression, and its text.
+    Matches(Pattern, String),
 }
 
 impl NameFilter {
@@ -35,7 +38,8 @@ impl NameFilter {
     /// # Errors
     /// `Invalid` if the expression does not compile.
     pub fn regex(text: &str) -> Result<NameFilter> {
-        Pattern::filter(text).map(NameFilter::Matches).map_err(|error| AdminError::invalid(error.to_string()))
+        let pattern = Pattern::filter(text).map_err(|error| AdminError::invalid(error.to_string()))?;
+        Ok(NameFilter::Matches(pattern, text.to_owned()))
     }
 
     fn accepts(&self, name: &str) -> bool {
@@ -46,7 +50,7 @@ impl NameFilter {
                 part.is_empty()
                     || name.as_bytes().windows(part.len()).any(|run| run.eq_ignore_ascii_case(part.as_bytes()))
             }
-            NameFilter::Matches(pattern) => pattern.matches(name.as_bytes()),
+            NameFilter::Matches(pattern, _) => pattern.matches(name.as_bytes()),
         }
     }
 }
@@ -96,16 +100,24 @@ pub struct Page<T> {
     pub rows: Vec<T>,
     /// The cursor of the next page, or `None` on the last page.
     pub next_after: Option<String>,
+    /// The nodes whose part of the list is missing. See [`Row::ASKS_NODES`].
+    pub missing_nodes: Vec<u32>,
 }
 
 impl<T> Page<T> {
     pub fn map<U>(self, build: impl FnMut(T) -> U) -> Page<U> {
-        let Page { total, matched, rows, next_after } = self;
-        Page { total, matched, rows: rows.into_iter().map(build).collect(), next_after }
+        let Page { total, matched, rows, next_after, missing_nodes } = self;
+        Page { total, matched, rows: rows.into_iter().map(build).collect(), next_after, missing_nodes }
     }
 
     pub(super) fn with_rows<U>(self, rows: Vec<U>) -> Page<U> {
-        Page { total: self.total, matched: self.matched, rows, next_after: self.next_after }
+        Page {
+            total: self.total,
+            matched: self.matched,
+            rows,
+            next_after: self.next_after,
+            missing_nodes: self.missing_nodes,
+        }
     }
 }
 
@@ -113,15 +125,20 @@ impl<T> Page<T> {
 pub trait Row: JsonSchema + Serialize {
     /// The field of a page that holds the rows, in lower-case ASCII.
     const PLURAL: &'static str;
+    /// Each node gives a part of the list, so a page has the field `missing_nodes`.
+    const ASKS_NODES: bool = false;
 }
 
 impl<T: Row> Serialize for Page<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let mut page = serializer.serialize_map(Some(4))?;
+        let mut page = serializer.serialize_map(None)?;
         page.serialize_entry("total", &self.total)?;
         page.serialize_entry("matched", &self.matched)?;
         page.serialize_entry(T::PLURAL, &self.rows)?;
         page.serialize_entry("next_after", &self.next_after)?;
+        if T::ASKS_NODES {
+            page.serialize_entry("missing_nodes", &self.missing_nodes)?;
+        }
         page.end()
     }
 }
@@ -137,7 +154,7 @@ impl<T: Row> JsonSchema for Page<T> {
             schema
         };
         let (count, cursor) = (u64::json_schema(generator), Option::<String>::json_schema(generator));
-        json_schema!({
+        let mut schema = json_schema!({
             "type": "object",
             "description": "One page of a list.",
             "properties": {
@@ -147,7 +164,12 @@ impl<T: Row> JsonSchema for Page<T> {
                 "next_after": described(cursor, "The `after` of the next page; null on the last page."),
             },
             "required": ["total", "matched", T::PLURAL, "next_after"],
-        })
+        });
+        if let Some(properties) = schema.get_mut("properties").filter(|_| T::ASKS_NODES) {
+            let meaning = "The nodes that gave no answer. The list lacks their part.";
+            properties["missing_nodes"] = described(Vec::<u32>::json_schema(generator), meaning).into();
+        }
+        schema
     }
 }
 
@@ -270,7 +292,7 @@ impl<'a, T> Selector<'a, T> {
         self.prune();
         let next_after = self.cutoff.and(self.kept.last()).map(|(key, _)| key.get().to_cursor());
         let rows = self.kept.into_iter().skip(self.query.skip).map(|(key, handle)| build(key.get(), handle));
-        Page { total: self.total, matched: self.matched, rows: rows.collect(), next_after }
+        Page { total: self.total, matched: self.matched, rows: rows.collect(), next_after, missing_nodes: Vec::new() }
     }
 
     fn wanted(&self) -> usize {
@@ -285,6 +307,78 @@ impl<'a, T> Selector<'a, T> {
             self.kept.truncate(self.wanted());
         }
     }
+}
+
+/// A [`Query`] on its way to each node, which selects every row that can reach the joined page.
+#[derive(Serialize, Deserialize)]
+pub(super) struct PartQuery {
+    filter: FilterText,
+    sorts_by_name: bool,
+    descending: bool,
+    after: Option<String>,
+    limit: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+enum FilterText {
+    Contains(String),
+    ContainsInAnyCase(String),
+    Matches(String),
+}
+
+/// One node's answer to a [`PartQuery`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct Part<T> {
+    total: u64,
+    matched: u64,
+    rows: Vec<T>,
+    has_more: bool,
+}
+
+impl PartQuery {
+    pub fn of(query: &Query) -> PartQuery {
+        let filter = match &query.filter {
+            NameFilter::Any => FilterText::Contains(String::new()),
+            NameFilter::Contains(part) => FilterText::Contains(part.clone()),
+            NameFilter::ContainsInAnyCase(part) => FilterText::ContainsInAnyCase(part.clone()),
+            NameFilter::Matches(_, text) => FilterText::Matches(text.clone()),
+        };
+        let (after, limit) = (query.after.clone(), query.skip.saturating_add(query.limit));
+        PartQuery { filter, sorts_by_name: query.sort == Sort::Name, descending: query.descending, after, limit }
+    }
+
+    pub fn query(&self) -> Result<Query> {
+        let filter = match &self.filter {
+            FilterText::Contains(part) => NameFilter::Contains(part.clone()),
+            FilterText::ContainsInAnyCase(part) => NameFilter::ContainsInAnyCase(part.clone()),
+            FilterText::Matches(text) => NameFilter::regex(text)?,
+        };
+        let sort = if self.sorts_by_name { Sort::Name } else { Sort::Namespace };
+        Ok(Query { filter, sort, descending: self.descending, after: self.after.clone(), skip: 0, limit: self.limit })
+    }
+}
+
+impl<T> From<Page<T>> for Part<T> {
+    fn from(page: Page<T>) -> Part<T> {
+        Part { total: page.total, matched: page.matched, has_more: page.next_after.is_some(), rows: page.rows }
+    }
+}
+
+/// Joins the nodes' parts into the page of `query`. `key` returns a row's namespace, name and detail.
+pub(super) fn join<T>(query: &Query, parts: Answers<Part<T>>, key: impl Fn(&T) -> [String; 3]) -> Result<Page<T>> {
+    let (mut selector, mut total, mut matched, mut has_more) = (Selector::new(query)?, 0, 0, false);
+    for part in parts.given {
+        (total, matched, has_more) = (total + part.total, matched + part.matched, has_more || part.has_more);
+        for row in part.rows {
+            let [namespace, name, detail] = key(&row);
+            selector.offer(Key { detail: &detail, ..Key::within(&namespace, &name) }, row);
+        }
+    }
+    selector.prune();
+    if has_more {
+        selector.cutoff = selector.kept.last().map(|(key, _)| key.clone());
+    }
+    Ok(Page { total, matched, missing_nodes: parts.missing_nodes, ..selector.finish() })
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ pub mod offsets;
 mod own_records;
 pub mod permissions;
 pub mod policies;
+pub mod questions;
 pub mod queues;
 mod registry;
 mod rights;

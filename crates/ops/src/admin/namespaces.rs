@@ -138,10 +138,11 @@ impl Admin {
         }
         let scope = Scope::system(&self.host, name)?;
         self.check_changeable(&scope)?;
-        close_connections(&scope).await;
+        let close = super::connections::CloseNamespace(name.to_owned());
+        self.ask_all(&close).await?;
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
         registry::remove_grants(self, scope.ctx.namespace).await?;
-        close_connections(&scope).await;
+        self.ask_all(&close).await?;
         delete_contents(&scope).await?;
         super::transactions::purge(&scope).await?;
         delete_all(&scope, self.host.purges()).await?;
@@ -153,14 +154,6 @@ impl Admin {
     /// A monitoring user sees a namespace's own row without a permission in that namespace.
     fn observe(&self, name: &str) -> Result<Scope> {
         if self.has(Right::Monitor) { Scope::system(&self.host, name) } else { self.enter(name) }
-    }
-}
-
-async fn close_connections(scope: &Scope) {
-    for connection in scope.host.connections().await {
-        if connection.namespace == scope.ctx.namespace {
-            scope.host.close_connection(connection.holder, &format!("vhost '{}' is deleted", scope.name));
-        }
     }
 }
 

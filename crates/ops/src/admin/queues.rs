@@ -3,6 +3,7 @@
 //!
 //! Owns: the operations on queues and their figures. Must not know: the meaning of a queue's arguments.
 
+use super::connections::ListConsuming;
 use super::dialect::QueueChange;
 use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
@@ -49,7 +50,7 @@ pub struct Queue {
     pub bytes: u64,
     /// The size of the ready messages.
     pub ready_bytes: u64,
-    /// The number of consumers; null for a stream in a cluster, where each node knows only its own readers.
+    /// The number of consumers; null for a stream while a node does not answer.
     pub consumers: Option<u64>,
     /// The last use of a queue without consumers, in milliseconds since 1970.
     pub idle_since_ms: Option<u64>,
@@ -205,15 +206,13 @@ impl Admin {
         Ok(rows)
     }
 
-    /// Returns `None` in a cluster.
+    /// Returns `None` if a node's readers are unknown.
     async fn reader_counts(&self) -> Option<ReaderCounts> {
-        if self.host.cluster().nodes.len() > 1 {
-            return None;
-        }
+        let answers = self.ask_all(&ListConsuming(None)).await.ok().filter(|it| it.missing_nodes.is_empty())?;
         let mut counts = ReaderCounts::new();
-        for view in self.host.connections().await {
-            for reader in view.client.consumers.into_iter().filter_map(|consumer| consumer.reader) {
-                *counts.entry((view.namespace, reader.topic)).or_default() += 1;
+        for consumer in answers.given.into_iter().flatten() {
+            if let Some(stream) = consumer.stream {
+                *counts.entry((NamespaceId(consumer.namespace), stream)).or_default() += 1;
             }
         }
         Some(counts)

@@ -10,6 +10,7 @@
 use super::{Admin, AdminError, Result, Scope};
 use kernel::auth::Principal;
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER, is_disabled};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The log's name for the holder of the operator's token.
@@ -29,7 +30,7 @@ pub enum Right {
 }
 
 /// The namespaces in which a monitoring user sees every object. An administrator always observes all namespaces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Observed {
     /// The namespaces in which the user has any permission, even an empty one.
     Permitted,

@@ -54,6 +54,32 @@ pub struct NodeAnswer {
     pub memory: MemoryShape,
     /// Open client connections.
     pub connections: u64,
+    /// The work for the node's own clients.
+    #[serde(default)]
+    pub load: LoadShape,
+}
+
+/// A node's present work. The rates are the means of the last 15 seconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LoadShape {
+    /// Published messages per second.
+    pub in_rate: f64,
+    /// Delivered messages per second.
+    pub out_rate: f64,
+    /// Bytes from clients per second.
+    pub bytes_in_rate: f64,
+    /// Bytes to clients per second.
+    pub bytes_out_rate: f64,
+    /// The part of the last second in which the threads for clients worked; 100 is all threads.
+    pub busy_percent: u64,
+    /// The number of processors that the node may use.
+    pub processors: u64,
+    /// The id of the node's process on its machine.
+    pub process_id: u32,
+    /// Open files and sockets.
+    pub open_files: u64,
+    /// The limit on `open_files`.
+    pub open_files_max: u64,
 }
 
 /// A client listener.
@@ -85,6 +111,9 @@ pub struct StorageShape {
     pub disk_bytes: Option<u64>,
     /// Free space available to this process.
     pub disk_free_bytes: Option<u64>,
+    /// The disk is full, so the node refuses publishes.
+    #[serde(default)]
+    pub disk_full: bool,
     /// The object store; null without a bucket.
     pub bucket: Option<BucketShape>,
     /// The shards, each with its own write-ahead log.
@@ -148,6 +177,9 @@ pub struct ShardShape {
 pub struct MemoryShape {
     /// The resident set size of the process.
     pub resident_bytes: Option<u64>,
+    /// The setting `memory.bytes_max`.
+    #[serde(default)]
+    pub bytes_max: u64,
     /// Log data not yet in segments, over all shards.
     pub tail_bytes: u64,
     /// Batches queued for a shard.

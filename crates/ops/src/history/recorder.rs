@@ -338,6 +338,15 @@ impl Recorder {
         self.past.tracks.get(key).map(|track| self.rates_of(track)).unwrap_or_default()
     }
 
+    /// The present messages and bytes per second of this node's clients, each as in and out.
+    pub fn node_rates(&self, now_ms: u64) -> [f64; 4] {
+        let (_, _, series) = self.read(&Key::node(), now_ms, RATE_STEPS * STEP_MS);
+        [Series::In, Series::Out, Series::BytesIn, Series::BytesOut].map(|wanted| {
+            let points = series.iter().filter(|(known, _)| *known == wanted).flat_map(|(_, points)| points).flatten();
+            points.clone().fold(0.0, |sum, point| sum + point) / points.count().max(1) as f64
+        })
+    }
+
     /// The objects of one kind and namespace that have traffic at present.
     pub(crate) fn busy(&self, kind: Kind, namespace: NamespaceId) -> BTreeMap<Arc<str>, Rates> {
         let from = Key::new(kind, namespace, "");

@@ -86,6 +86,8 @@ pub struct ClusterMetrics {
     /// Bytes in the send queues of all links.
     pub queued: Gauge,
     pub link_breaks: Counter,
+    /// Questions that another node did not answer in time.
+    pub missing_answers: Counter,
     /// Connections to the cluster port that proved no membership.
     pub refusals: Counter,
     pub opened: Counter,
@@ -203,6 +205,8 @@ pub struct Metrics {
     /// The revision of the central settings that the node has acted on, and the settings that wait for a restart.
     pub settings_revision: Gauge,
     pub settings_pending: Gauge,
+    /// The part of the last second in which the socket threads worked.
+    pub busy_percent: Gauge,
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     scrapes: Counter,

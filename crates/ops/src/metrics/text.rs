@@ -88,6 +88,8 @@ impl Scrape {
         page.counts("cluster_link", Measure::Bytes, "Bytes exchanged with other nodes", traffic)?;
         let faults = labelled("kind", [("broken", metrics.link_breaks.get()), ("refused", metrics.refusals.get())]);
         page.counts("cluster_link_faults", Measure::Count, "Broken links to other nodes, and refused callers", faults)?;
+        let help = "Questions that another node did not answer";
+        page.counts("cluster_missing_answers", Measure::Count, help, one(metrics.missing_answers.get()))?;
         page.levels("cluster_link_backlog", Measure::Bytes, "Unsent bytes for other nodes", one(metrics.queued.get()))
     }
 

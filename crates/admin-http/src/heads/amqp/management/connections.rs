@@ -17,8 +17,8 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             request.listing.list(&[], fetch, |connection| row(request, connection)).await
         }
         ("GET", ["connections", "username", user]) => {
-            let row = |Connection { name, user, namespace, .. }: &Connection| {
-                let node = request.node_name();
+            let row = |Connection { name, user, namespace, node, .. }: &Connection| {
+                let node = request.member_name(*node);
                 json!({ "name": name, "node": node, "user": user, "vhost": namespace })
             };
             request.listing.list_named(&of_user(request, user, Right::Monitor).await?, row).await
@@ -103,7 +103,7 @@ fn row(request: &Request<'_>, connection: &Connection) -> Value {
         "user": connection.user,
         "user_who_performed_action": connection.user,
         "vhost": connection.namespace,
-        "node": request.node_name(),
+        "node": request.member_name(connection.node),
         "type": "network",
         "protocol": "AMQP 0-9-1",
         "state": if connection.blocked { "blocked" } else { "running" },
@@ -131,7 +131,7 @@ fn channel_row(request: &Request<'_>, connection: &Connection, channel: &Channel
     json!({
         "name": channel_name(&connection.name, channel.number),
         "number": channel.number,
-        "node": request.node_name(),
+        "node": request.member_name(connection.node),
         "user": connection.user,
         "user_who_performed_action": connection.user,
         "vhost": connection.namespace,
@@ -153,7 +153,7 @@ pub fn consumer_row(request: &Request<'_>, consumer: &Consumer) -> Value {
             "name": channel_name(&client.connection_name, client.channel),
             "number": client.channel,
             "connection_name": client.connection_name,
-            "node": request.node_name(),
+            "node": request.member_name(client.node),
             "peer_host": client.peer.host,
             "peer_port": client.peer.port,
             "user": client.user,

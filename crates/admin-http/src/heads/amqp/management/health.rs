@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/health/checks`. A check either tests what its name says, or is refused.
 
+use super::nodes::described;
 use super::overview::listener;
 use super::request::{Answer, Request, lacking, merged, not_found};
 use crate::about::{DISK_FULL, is_disk_full};
@@ -20,7 +21,11 @@ enum Outcome {
 pub async fn serve(request: &Request<'_>, check: &[&str]) -> Answer {
     let outcome = match check {
         _ if request.verb != "GET" => return Err(not_found()),
-        [] | ["alarms" | "local-alarms"] => alarms(request),
+        [] | ["local-alarms"] => alarms(Vec::from_iter(is_disk_full(request.pages).then(|| request.node_name()))),
+        ["alarms"] => {
+            let full = described(request).await.into_iter().filter(|node| node.storage.disk_full);
+            alarms(full.map(|node| request.member_name(node.node_id as u32)).collect())
+        }
         ["virtual-hosts"] => virtual_hosts(request)?,
         ["port-listener", port] => {
             port_listener(request, port.parse().map_err(|_| AdminError::invalid("Invalid port"))?)
@@ -41,11 +46,12 @@ pub async fn serve(request: &Request<'_>, check: &[&str]) -> Answer {
     Ok(serialized(status, JSON_TYPE, &merged(json!({ "status": word }), fields)))
 }
 
-fn alarms(request: &Request<'_>) -> Outcome {
-    if !is_disk_full(request.pages) {
+fn alarms(full_nodes: Vec<String>) -> Outcome {
+    if full_nodes.is_empty() {
         return Outcome::Passed(json!({}));
     }
-    Outcome::Failed(json!({ "reason": DISK_FULL, "alarms": [{ "node": request.node_name(), "resource": "disk" }] }))
+    let alarms: Vec<_> = full_nodes.iter().map(|node| json!({ "node": node, "resource": "disk" })).collect();
+    Outcome::Failed(json!({ "reason": DISK_FULL, "alarms": alarms }))
 }
 
 fn virtual_hosts(request: &Request<'_>) -> Result<Outcome, AdminError> {

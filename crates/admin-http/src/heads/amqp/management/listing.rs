@@ -112,7 +112,7 @@ impl Listing {
     ) -> Result<Page<String>> {
         let mut kept: Vec<(Option<Value>, String)> = Vec::new();
         loop {
-            let Page { total, matched, rows, next_after } = fetch(query.clone()).await?;
+            let Page { total, matched, rows, next_after, missing_nodes } = fetch(query.clone()).await?;
             for object in rows {
                 let row = row(&object);
                 kept.push((column.and_then(|column| at(&row, column)).cloned(), self.project(row).to_string()));
@@ -123,7 +123,7 @@ impl Listing {
             });
             kept.truncate(count);
             if next_after.is_none() {
-                return Ok(Page { total, matched, rows: kept, next_after }.map(|(_, text)| text));
+                return Ok(Page { total, matched, rows: kept, next_after, missing_nodes }.map(|(_, text)| text));
             }
             query.after = next_after;
         }

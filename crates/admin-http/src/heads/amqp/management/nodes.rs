@@ -4,12 +4,12 @@
 
 use super::overview::churn;
 use super::request::{Answer, Request, merged, not_found};
-use crate::about::{self, is_disk_full};
-use crate::answer;
-use node::process::machine;
-use ops::admin::Query;
+use crate::{about, answer};
 use ops::admin::cluster::NodeWord;
+use ops::admin::{Query, Right};
+use ops::api::shapes::{MemoryShape, NodeAnswer};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const ERLANG_MEMORY: &str = "allocated_unused atom code connection_channels connection_other metadata_store \
     metadata_store_ets metrics mgmt_db mnesia msg_index other_ets other_proc plugins queue_procs quorum_ets \
@@ -21,67 +21,78 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
         _ if request.verb != "GET" => return Err(not_found()),
         ["nodes"] => nodes(request).await.into(),
         ["nodes", name] => nodes(request).await.into_iter().find(|row| row["name"] == *name).ok_or_else(not_found)?,
-        ["nodes", name, "memory"] if *name == request.node_name() => memory(request).await,
+        ["nodes", name, "memory"] => {
+            let is_named = |node: &NodeAnswer| request.member_name(node.node_id as u32) == *name;
+            memory(&described(request).await.into_iter().find(is_named).ok_or_else(not_found)?.memory)
+        }
         _ => return Err(not_found()),
     }))
 }
 
-/// The answering node comes first, and is the only node with figures.
-async fn nodes(request: &Request<'_>) -> Vec<Value> {
-    let mut rows = vec![node(request).await];
-    for member in request.admin.nodes(&Query::all()).into_iter().flat_map(|page| page.rows) {
-        let is_drained = matches!(member.state, NodeWord::Draining | NodeWord::Drained);
-        if member.is_local {
-            rows[0]["being_drained"] = is_drained.into();
-        } else {
-            rows.push(json!({
-                "name": request.member_name(member.id),
-                "type": "disc",
-                "running": member.is_running(),
-                "being_drained": is_drained,
-                "partitions": Vec::from_iter((member.is_running() && !member.reachable).then(|| request.node_name())),
-            }));
-        }
+/// A user without the tag `monitoring` learns only of the answering node.
+pub async fn described(request: &Request<'_>) -> Vec<NodeAnswer> {
+    if request.admin.has(Right::Monitor)
+        && let Ok(figures) = request.admin.cluster_figures().await
+    {
+        return figures.nodes;
     }
+    vec![about::node(request.pages).await]
+}
+
+/// The answering node comes first. A node that gives no answer has no figures.
+async fn nodes(request: &Request<'_>) -> Vec<Value> {
+    let mut rows: BTreeMap<u32, Value> =
+        described(request).await.iter().map(|node| (node.node_id as u32, row(request, node))).collect();
+    for member in request.admin.nodes(&Query::all()).into_iter().flat_map(|page| page.rows) {
+        let row =
+            rows.entry(member.id).or_insert_with(|| json!({ "name": request.member_name(member.id), "type": "disc" }));
+        row["running"] = member.is_running().into();
+        row["being_drained"] = matches!(member.state, NodeWord::Draining | NodeWord::Drained).into();
+        row["partitions"] =
+            Vec::from_iter((member.is_running() && !member.reachable).then(|| request.node_name())).into();
+    }
+    let (mut rows, own) = (Vec::from_iter(rows.into_values()), request.node_name());
+    rows.sort_by_key(|row| row["name"] != own);
     rows
 }
 
-async fn node(request: &Request<'_>) -> Value {
-    let (node, limits, metrics) =
-        (about::node(request.pages).await, about::machine(request.pages), &request.pages.metrics);
+fn row(request: &Request<'_>, node: &NodeAnswer) -> Value {
+    let name = request.member_name(node.node_id as u32);
     let row = json!({
-        "name": request.node_name(),
+        "name": name,
         "type": "disc",
         "running": true,
         "being_drained": false,
         "partitions": [],
         "uptime": node.uptime_ms,
-        "os_pid": std::process::id().to_string(),
-        "processors": machine::processors(),
+        "os_pid": node.load.process_id.to_string(),
+        "processors": node.load.processors,
         "run_queue": 0,
         "proc_total": 0,
         "rates_mode": "basic",
         "enabled_plugins": [],
         "mem_used": node.memory.resident_bytes,
-        "mem_limit": limits.memory_bytes_max,
+        "mem_limit": node.memory.bytes_max,
         "mem_calculation_strategy": "rss",
         // Memory budgets slow or refuse single clients, so no alarm stops the node.
         "mem_alarm": false,
         "disk_free": node.storage.disk_free_bytes.unwrap_or(0),
         "disk_free_limit": 0,
-        "disk_free_alarm": is_disk_full(request.pages),
-        "fd_used": limits.open_files,
-        "fd_total": limits.open_files_max,
+        "disk_free_alarm": node.storage.disk_full,
+        "fd_used": node.load.open_files,
+        "fd_total": node.load.open_files_max,
         "sockets_used": node.connections,
-        "sockets_total": limits.open_files_max,
-        "io_read_bytes": metrics.blob_read_bytes.get(),
-        "io_write_bytes": metrics.wal_written.get(),
+        "sockets_total": node.load.open_files_max,
     });
-    merged(row, churn(request))
+    if name != request.node_name() {
+        return row;
+    }
+    let metrics = &request.pages.metrics;
+    let io = json!({ "io_read_bytes": metrics.blob_read_bytes.get(), "io_write_bytes": metrics.wal_written.get() });
+    merged(merged(row, io), churn(request))
 }
 
-async fn memory(request: &Request<'_>) -> Value {
-    let memory = about::node(request.pages).await.memory;
+fn memory(memory: &MemoryShape) -> Value {
     let resident = memory.resident_bytes.unwrap_or(0);
     let messages = memory.tail_bytes + memory.mailbox_bytes + memory.fetch_bytes;
     let erlang: Value = ERLANG_MEMORY.split_whitespace().map(|name| (name, 0)).collect();

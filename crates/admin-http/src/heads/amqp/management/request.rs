@@ -39,8 +39,7 @@ impl Request<'_> {
 
     /// The name of the node that serves each vhost. A vhost is missing while no node serves that vhost.
     pub fn homes(&self) -> Result<BTreeMap<String, String>> {
-        let is_cluster = self.pages.node.get().is_some_and(|node| node.peers.get().is_some());
-        let name = |id| if is_cluster { self.member_name(id) } else { self.node_name() };
+        let name = |id| self.member_name(id);
         Ok(self.admin.namespace_nodes()?.into_iter().filter_map(|(vhost, id)| Some((vhost, name(id?)))).collect())
     }
 
@@ -50,7 +49,10 @@ impl Request<'_> {
     }
 
     pub fn member_name(&self, id: u32) -> String {
-        format!("polylog-{id}@{}", self.pages.about.cluster_id)
+        match self.pages.node.get().and_then(|node| node.peers.get()) {
+            Some(_) => format!("polylog-{id}@{}", self.pages.about.cluster_id),
+            None => self.cluster_name(),
+        }
     }
 
     pub fn cluster_name(&self) -> String {

@@ -28,13 +28,13 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 }
 
 async fn page(request: &Request<'_>, query: Query) -> Result<Page<Value>> {
-    let Page { total, matched, rows: vhosts, next_after } = request.admin.namespaces(&query)?;
+    let Page { total, matched, rows: vhosts, next_after, missing_nodes } = request.admin.namespaces(&query)?;
     let mut rows = Vec::with_capacity(vhosts.len());
     let homes = request.homes()?;
     for vhost in &vhosts {
         rows.push(row(request, vhost, &homes).await?);
     }
-    Ok(Page { total, matched, rows, next_after })
+    Ok(Page { total, matched, rows, next_after, missing_nodes })
 }
 
 async fn row(request: &Request<'_>, vhost: &Namespace, homes: &BTreeMap<String, String>) -> Result<Value> {

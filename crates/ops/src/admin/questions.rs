@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Puts one question to every node, for the facts that only each node knows, such as its connections.
+//!
+//! A new question is a type that implements [`Question`], and one name in [`answer`]. An operation passes the question
+//! to [`Admin::ask_all`], joins the answers, and lists `missing_nodes` in its own answer. The console and the command
+//! line name the nodes of that field by themselves.
+//!
+//! Owns: the encoding, which is JSON, and the rule for missing nodes. Must not know: how bytes reach another node.
+//! Invariant: each node answers as the caller, and checks the caller's rights against its own tables.
+
+use super::cluster::{Describe, NodeWord};
+use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
+use super::history::ReadClients;
+use super::host::Host;
+use super::{Admin, AdminError, Observed, Result};
+use model::NodeId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+pub(super) trait Question: Serialize + DeserializeOwned + Sync {
+    /// Names the question between nodes. A node that lacks the name counts as missing.
+    const NAME: &'static str;
+    type Answer: Serialize + DeserializeOwned + Send;
+
+    /// Checks the caller's rights, and answers for this node alone.
+    fn answer(&self, admin: &Admin) -> impl Future<Output = Result<Self::Answer>> + Send;
+}
+
+/// The answers of the cluster.
+pub(super) struct Answers<T> {
+    /// This node's answer comes first.
+    pub given: Vec<T>,
+    /// The nodes that are dead, gave no answer in two seconds, or refused. A node that left in good order is absent.
+    pub missing_nodes: Vec<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    user: String,
+    skips_permissions: bool,
+    observes: Option<Observed>,
+    address: IpAddr,
+    name: String,
+    question: Box<RawValue>,
+}
+
+/// Answers the question of another node, which has verified the caller's login.
+pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
+    let Ok(Envelope { user, skips_permissions, observes, address, name, question }) = serde_json::from_slice(envelope)
+    else {
+        return encoded::<()>(&Err(unreadable()));
+    };
+    let admin = Admin { skips_permissions, observes, ..Admin::new(host, user.into(), address) };
+    macro_rules! one_of {
+        ($($kind:ty),+ $(,)?) => { $(
+            if name == <$kind as Question>::NAME {
+                return answer_as::<$kind>(&admin, &question).await;
+            }
+        )+ };
+    }
+    one_of!(Describe, ReadClients);
+    one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
+    encoded::<()>(&Err(unreadable()))
+}
+
+async fn answer_as<Q: Question>(admin: &Admin, question: &RawValue) -> Vec<u8> {
+    match serde_json::from_str::<Q>(question.get()) {
+        Ok(question) => encoded(&question.answer(admin).await),
+        Err(_) => encoded::<()>(&Err(unreadable())),
+    }
+}
+
+impl Admin {
+    /// Asks every node, including this node. A node without a cluster asks only itself, and encodes nothing.
+    ///
+    /// # Errors
+    /// The error of this node's own answer.
+    pub(super) async fn ask_all<Q: Question>(&self, question: &Q) -> Result<Answers<Q::Answer>> {
+        let others = self.host.cluster().nodes.into_iter().filter(|node| !node.is_local);
+        let others: Vec<_> = others.filter(|node| node.state != NodeWord::Left).map(|node| NodeId(node.id)).collect();
+        let asked = if others.is_empty() { None } else { Some(self.host.ask_nodes(others, &self.envelope(question)?)) };
+        let mut answers = Answers { given: vec![question.answer(self).await?], missing_nodes: Vec::new() };
+        let Some(asked) = asked else { return Ok(answers) };
+        for (node, answer) in asked.await {
+            match decoded(node, answer.as_deref()) {
+                Ok(answer) => answers.given.push(answer),
+                Err(_) => answers.missing_nodes.push(node.0),
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Asks one node, which may be this node.
+    ///
+    /// # Errors
+    /// The node's own error. `NotFound` for an unknown or stopped node, and `Unavailable` without an answer.
+    pub(super) async fn ask_one<Q: Question>(&self, id: u32, question: &Q) -> Result<Q::Answer> {
+        let node = self.host.cluster().nodes.into_iter().find(|node| node.id == id && node.state != NodeWord::Left);
+        if node.ok_or_else(|| AdminError::not_found("node", &id.to_string()))?.is_local {
+            return question.answer(self).await;
+        }
+        let answers = self.host.ask_nodes(vec![NodeId(id)], &self.envelope(question)?).await;
+        decoded(NodeId(id), answers.first().and_then(|(_, answer)| answer.as_deref()))
+    }
+
+    fn envelope<Q: Question>(&self, question: &Q) -> Result<Vec<u8>> {
+        let Admin { skips_permissions, observes, address, .. } = *self;
+        let question = serde_json::value::to_raw_value(question).map_err(|_| unreadable())?;
+        let (user, name) = (self.user.to_string(), Q::NAME.to_owned());
+        serde_json::to_vec(&Envelope { user, skips_permissions, observes, address, name, question })
+            .map_err(|_| unreadable())
+    }
+}
+
+/// An answer that cannot be encoded becomes empty, which the asker reports as unreadable.
+fn encoded<T: Serialize>(answer: &Result<T>) -> Vec<u8> {
+    serde_json::to_vec(answer).unwrap_or_default()
+}
+
+fn decoded<T: DeserializeOwned>(node: NodeId, answer: Option<&[u8]>) -> Result<T> {
+    let answer = answer.ok_or_else(|| AdminError::unavailable(format!("node {node} did not answer")))?;
+    serde_json::from_slice::<Result<T>>(answer).map_err(|_| unreadable())?
+}
+
+fn unreadable() -> AdminError {
+    AdminError::unavailable("two nodes do not understand each other: check that their versions match")
+}
