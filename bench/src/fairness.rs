@@ -22,9 +22,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 const KEPT_MIN: f64 = 0.8;
-const MESSAGE_BYTES: usize = 1_000;
+pub const MESSAGE_BYTES: usize = 1_000;
 const HEAVY_CONNECTIONS: usize = 4;
 const KAFKA_BATCH_MESSAGES: usize = 128;
 const KAFKA_REQUESTS_IN_FLIGHT: usize = 5;
@@ -32,7 +32,7 @@ const KAFKA_REQUESTS_IN_FLIGHT: usize = 5;
 /// The light user's unconfirmed messages, and the heavy user's load.
 const PAIRINGS: [(u64, Load); 3] = [(1, Load::Kafka), (20, Load::Kafka), (1, Load::Amqp { window: 1_000 })];
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 pub struct FairnessPlan {
     /// The length of each phase: warming up, the light user alone, and both users.
@@ -116,6 +116,18 @@ fn measure(plan: &FairnessPlan, data: &Path, fairness: bool, window: u64, load: 
     rates
 }
 
+/// Logs in, declares a short durable queue with the user's name, and turns confirms on.
+pub fn open_publisher(endpoints: Endpoints, user: &str) -> Outcome<AmqpConnection> {
+    const DURABLE: u8 = 2;
+    let stream = TcpStream::connect(endpoints.amqp.ok_or("the broker has no AMQP listener")?)?;
+    stream.set_nodelay(true)?;
+    let mut connection = AmqpConnection::log_in(stream, user, user)?;
+    let queue = Arguments::default().u16(0).short(user).u8(DURABLE).table_with(&[], &[("x-max-length", 1_000)]);
+    connection.call(frames::QUEUE_DECLARE, &queue, frames::QUEUE_DECLARE_OK)?;
+    connection.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
+    Ok(connection)
+}
+
 impl Sender<'_> {
     fn send(&self, load: Load) -> Outcome<()> {
         match load {
@@ -125,14 +137,7 @@ impl Sender<'_> {
     }
 
     fn publish(&self, window: u64) -> Outcome<()> {
-        const DURABLE: u8 = 2;
-        let stream = TcpStream::connect(self.endpoints.amqp.ok_or("the broker has no AMQP listener")?)?;
-        stream.set_nodelay(true)?;
-        let mut connection = AmqpConnection::log_in(stream, self.user, self.user)?;
-        let queue =
-            Arguments::default().u16(0).short(self.user).u8(DURABLE).table_with(&[], &[("x-max-length", 1_000)]);
-        connection.call(frames::QUEUE_DECLARE, &queue, frames::QUEUE_DECLARE_OK)?;
-        connection.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
+        let mut connection = open_publisher(self.endpoints, self.user)?;
         let properties = Properties { persistent: true, ..Properties::default() };
         let mut unconfirmed = Unconfirmed::default();
         while !self.is_over.load(Relaxed) {

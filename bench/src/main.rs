@@ -16,6 +16,7 @@
 mod amqp;
 mod bare;
 mod bucket;
+mod burst;
 mod cells;
 mod chart;
 mod comparison;
@@ -110,11 +111,14 @@ enum Command {
     Mqtt(mqtt::MqttPlan),
     /// Measure tiered storage, the log in a bucket and the cluster (parts: history, latency, throughput, costs)
     Bucket(rig::bucket::Options),
-    /// Measure the rate that a light user keeps beside a user who publishes at full speed
+    /// Measure the rate that a light user keeps beside a heavy user, and the harm of a burst under a quota
     Fairness {
-        /// Duration of each of the 18 phases
+        /// Duration of each of the 31 phases
         #[arg(long, default_value_t = 10)]
         seconds: u64,
+        /// Measure only the burst, in 13 phases of 5 s
+        #[arg(long, conflicts_with = "seconds")]
+        quick: bool,
     },
     /// Measure lists among 100,000 objects, searches among 10 million records, and the price of the trace
     Console,
@@ -161,11 +165,12 @@ fn comparisons() -> [comparison::Comparison; 4] {
 
 fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool, String> {
     match command {
-        Command::Fairness { seconds } => fairness::run(&fairness::FairnessPlan {
-            phase: std::time::Duration::from_secs(seconds),
-            program,
-            folder: root.join("target").join("bench"),
-        }),
+        Command::Fairness { seconds, quick } => {
+            let phase = std::time::Duration::from_secs(if quick { 5 } else { seconds });
+            let plan = fairness::FairnessPlan { phase, program, folder: root.join("target").join("bench") };
+            let is_fair = quick || fairness::run(&plan)?;
+            Ok(burst::run(&plan)? && is_fair)
+        }
         Command::Kafka { quick, only, bulk_gb, unrecorded, alone, peer_only } => {
             let bulk_gb = bulk_gb.unwrap_or(if quick { 1.0 } else { 10.0 });
             kafka::run(kafka::KafkaPlan { quick, only, root, program, alone, peer_only, unrecorded, bulk_gb })

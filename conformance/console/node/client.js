@@ -151,6 +151,22 @@ async function journeys(browser) {
   await see('h1', 'Topics');
   assert.equal(await page.getByRole('link', { name: 'journey' }).count(), 0);
 
+  // A quota with a burst throttles a running client, and the page explains the present limit.
+  await page.goto(`${ROOT}/quotas`);
+  await act('Set quota');
+  await dialog.getByLabel('IP address').fill('127.0.0.1');
+  await dialog.getByLabel('Limits').fill('out_bytes_per_s=100\nburst=2');
+  await press('Set quota');
+  await see('td', 'burst ×2');
+  await see('td', 'Throttled');
+  await see('dd', 'The limit has reached the ceiling.');
+  await audit(page, 'quota explained', { theme: 'light', language: 'en', width: 1360 });
+  await act('Set quota');
+  await dialog.getByLabel('IP address').fill('127.0.0.1');
+  await dialog.getByLabel('Limits').fill('out_bytes_per_s=\nburst=');
+  await press('Set quota');
+  await page.locator('td', { hasText: 'burst ×2' }).waitFor({ state: 'detached' });
+
   // A reset shows its moves first.
   await page.goto(`${ROOT}/group?name=archive`);
   await act('Reset offsets');

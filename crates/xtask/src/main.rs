@@ -62,7 +62,7 @@ cargo xtask COMMAND [--install]
   bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)
   bench rocketmq [--quick] [--only ROW]
                                       compare with Apache RocketMQ
-  bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
+  bench fairness [--quick]            measure a light user beside a heavy user, and a burst under a quota
   bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer|--cluster] [--release]

@@ -27,6 +27,7 @@ use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
+use ops::admin::limits::Reading;
 use ops::admin::settings::NodeSettings;
 use ops::api::shapes::NodeAnswer;
 use ops::history::Recorder;
@@ -136,6 +137,10 @@ impl Host for NodeHost {
             let pages = self.pages.upgrade().ok_or(NoReply::Stopping)?;
             Ok(about::node(&pages).await)
         })
+    }
+
+    fn quota_readings(&self) -> Vec<Reading> {
+        node::quotas::rounds::readings(&self.node)
     }
 
     fn may_hold(&self, node: NodeId, holder: HolderId) -> bool {

@@ -1,17 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog quota` manages the quotas of users, client ids, vhosts and addresses.
 //!
-//! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits, usage}]}`; the other commands print
-//! `{"done": [subject]}`.
+//! JSON: `list` prints `{"quotas": [{user, client_id, vhost, address, limits, usage, uses}]}`, and `explain`
+//! prints `{"uses": [...]}`. The other commands print `{"done": [subject]}`.
 
 use crate::outcome::CommandError;
-use crate::remote::api::Api;
-use crate::terminal::output::Column;
+use crate::remote::api::{Api, Shown};
+use crate::terminal::output::{Column, age};
 use clap::{Args, Subcommand};
-use ops::admin::limits::{NewLimits, no_limits};
-use serde_json::{Number, json};
+use ops::admin::limits::{LimitReason, NewLimits, Quota, QuotaUse, no_limits};
+use ops::text::bytes;
+use serde_json::{Number, Value, json};
 
 const UNITS: [(&str, f64); 3] = [("KiB", 1024.0), ("MiB", 1024.0 * 1024.0), ("GiB", 1024.0 * 1024.0 * 1024.0)];
+const USES: &[Shown] = &[
+    (Column::Text("HOLDER"), "holder"),
+    (Column::Text("MEASURE"), "measure"),
+    (Column::Number("USED"), "used"),
+    (Column::Number("LIMIT"), "limit"),
+    (Column::Number("GUARANTEE"), "guarantee"),
+    (Column::Number("CEILING"), "ceiling"),
+    (Column::Number("THROTTLED"), "throttled"),
+    (Column::Text("NODE:SHARE"), "shares"),
+    (Column::Text("WHY"), "why"),
+];
 
 #[derive(Subcommand, Debug)]
 pub enum QuotaCommand {
@@ -19,7 +31,8 @@ pub enum QuotaCommand {
     #[command(override_usage = "polylog quota set [OPTIONS] <--user|--vhost|...> <MEASURE=AMOUNT>...")]
     Set {
         /// Measures: in_bytes_per_s, out_bytes_per_s, requests_per_s, busy_percent, connections_per_s,
-        /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max, stored_bytes_max
+        /// declarations_per_s, connections_max, channels_max, queues_max, declared_bytes_max, stored_bytes_max.
+        /// burst=FACTOR lets the rates rise while a node has headroom
         #[arg(value_name = "MEASURE=AMOUNT", required = true, value_parser = read_limit)]
         limits: Vec<(String, Option<Number>)>,
         #[command(flatten)]
@@ -29,6 +42,11 @@ pub enum QuotaCommand {
     },
     /// List quotas, and each vhost's use of its maximums
     List {
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Show the use of rates and connections on all nodes, and the reason for each present limit
+    Explain {
         #[command(flatten)]
         api: Api,
     },
@@ -72,6 +90,10 @@ impl QuotaCommand {
                 let named = measures.iter().map(|measure| (measure.clone(), None));
                 subject.change(api, "cleared", &if measures.is_empty() { no_limits() } else { named.collect() })
             }
+            QuotaCommand::Explain { api } => {
+                let uses: Vec<QuotaUse> = api.rows::<Quota>("quotas", "")?.into_iter().flat_map(|it| it.uses).collect();
+                api.print(&json!({ "uses": uses }), &uses.iter().map(explained).collect::<Vec<_>>(), USES)
+            }
             QuotaCommand::List { api } => {
                 let columns = [
                     (Column::Text("USER"), "user"),
@@ -96,6 +118,36 @@ impl Subject {
         api.call(&name, "POST", "quotas", Some(&body))?;
         api.say(verb, &[name])
     }
+}
+
+fn explained(it: &QuotaUse) -> Value {
+    let amount = |amount: f64| match it.measure.contains("bytes") {
+        true => bytes(amount as u64),
+        false => ((amount * 10.0).round() / 10.0).to_string(),
+    };
+    let shares = it.nodes.iter().map(|node| format!("{}:{:.0}%", node.node, 100.0 * node.share));
+    let why = match it.reason {
+        LimitReason::Fixed => "no burst is set",
+        LimitReason::Enough => "no client waits",
+        LimitReason::Rising => "rising: the node has headroom",
+        LimitReason::Ceiling => "at the ceiling",
+        LimitReason::NoHeadroom => "held: the node has no more headroom",
+        LimitReason::StorageBehind => "lowered: publishes waited for storage",
+        LimitReason::ThreadsBusy => "lowered: the threads were busy",
+        LimitReason::OthersSlowed => "lowered: other users became slower",
+    };
+    let is_rate = !it.measure.ends_with("_max");
+    json!({
+        "holder": it.holder,
+        "measure": it.measure,
+        "used": amount(it.used),
+        "limit": amount(it.limit),
+        "guarantee": amount(it.guarantee),
+        "ceiling": amount(it.ceiling),
+        "throttled": it.throttled_for_ms.map(age),
+        "shares": is_rate.then(|| shares.collect::<Vec<_>>()),
+        "why": is_rate.then_some(why),
+    })
 }
 
 fn read_limit(text: &str) -> Result<(String, Option<Number>), &'static str> {

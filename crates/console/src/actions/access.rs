@@ -314,8 +314,8 @@ pub static ACTIONS: &[Action] = &[
                 .required()
                 .example("in_bytes_per_s=1048576\nconnections_max=50")
                 .hint((
-                    "One MEASURE=NUMBER on each line. An empty value lifts a limit.",
-                    "每行一个“指标=数值”，值留空则取消限额。",
+                    "One MEASURE=NUMBER on each line. An empty value lifts a limit. burst=5 lets rates rise fivefold.",
+                    "每行一个“指标=数值”，值留空则取消限额。burst=5 表示速率最多可突发到 5 倍。",
                 )),
         ],
         operation: "change_quota",

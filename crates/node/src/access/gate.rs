@@ -418,10 +418,18 @@ impl Gate {
         // `peer` no longer names the address of a foreign web page.
         let network = memory::network(self.memory.address());
         let parties = Parties { vhost, user: user.clone(), network, protocol };
-        let slot = node.connection_limits.enter(parties, namespace_limit, user_limit).map_err(|full| {
+        let namespace_left = namespace_limit.map(|max| node.usage.connections_left(Party::Namespace, namespace, max));
+        let user_left = user_limit.map(|max| node.usage.connections_left(Party::User, user, max));
+        let slot = node.connection_limits.enter(parties, namespace_left, user_left).map_err(|full| {
             let (refusal, setting, party) = match full {
-                LimitReached::Vhost { limit } => (Refusal::NamespaceFull { limit }, "quota connections_max", "vhost"),
-                LimitReached::User { limit } => (Refusal::UserFull { limit }, "quota connections_max", "user"),
+                LimitReached::Vhost { limit } => (
+                    Refusal::NamespaceFull { limit: namespace_limit.unwrap_or(limit) },
+                    "quota connections_max",
+                    "vhost",
+                ),
+                LimitReached::User { limit } => {
+                    (Refusal::UserFull { limit: user_limit.unwrap_or(limit) }, "quota connections_max", "user")
+                }
                 LimitReached::Address => (Refusal::NodeFull, PER_ADDRESS_SETTING, "address"),
                 LimitReached::Node => (Refusal::NodeFull, CONNECTIONS_SETTING, "node"),
             };

@@ -12,6 +12,7 @@
 //! - A user who harms nobody has no limit, so a single user gets the whole node.
 //! - A limit never falls below the rate of the suffering user, below `FLOOR` of the surge, or below `RATE_MIN`.
 
+use super::adaptive::{self, Witness};
 use super::rate::Rate;
 use model::Ticket;
 use parking_lot::Mutex;
@@ -70,6 +71,8 @@ struct Share {
     bytes_per_s_max: AtomicU64,
     rate: Rate,
     is_forgotten: AtomicBool,
+    /// The user waits for a quota or bursts, so the round's latency says nothing about the node.
+    is_pressing: AtomicBool,
 }
 
 /// One connection's link to its user's share. The link times one publish at a time.
@@ -101,12 +104,15 @@ impl Publisher {
         }
     }
 
-    pub fn note_reply(&mut self, now_us: u64, ticket: Ticket) {
+    pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, is_pressing: impl FnOnce() -> bool) {
         if let Some((_, since_us)) = self.timed.take_if(|(timed, _)| *timed == ticket)
             && let Some(share) = &self.share
         {
             share.waited_us.fetch_add(now_us.saturating_sub(since_us), Relaxed);
             share.timed_count.fetch_add(1, Relaxed);
+            if is_pressing() {
+                share.is_pressing.store(true, Relaxed);
+            }
         }
     }
 }
@@ -125,14 +131,22 @@ impl Fairness {
         self.users.lock().len() as u64
     }
 
+    /// See [`adaptive::slowdown`]. Returns `None` while fairness is off, because nothing then times the publishes.
+    pub(super) fn slowdown(&self, is_bursting: bool) -> Option<f64> {
+        adaptive::slowdown(self.users.lock().values_mut().map(|(_, trend)| &mut trend.witness), is_bursting)
+    }
+
     /// Ends a round that took `seconds`, and returns the number of limited users. Counting starts with the first call.
     pub fn end_round(&self, seconds: f64) -> u64 {
         self.is_on.store(true, Relaxed);
         let mut users = self.users.lock();
         users.retain(|_, (share, trend)| {
             let per_s = |counter: &AtomicU64| counter.swap(0, Relaxed) as f64 / seconds;
-            let waiting = per_s(&share.waited_us) / 1e6;
-            trend.observe(Figures { rate: per_s(&share.work_bytes), waiting, timed_per_s: per_s(&share.timed_count) });
+            let (waiting, timed_per_s) = (per_s(&share.waited_us) / 1e6, per_s(&share.timed_count));
+            trend.observe(Figures { rate: per_s(&share.work_bytes), waiting, timed_per_s });
+            if !share.is_pressing.swap(false, Relaxed) {
+                trend.witness.note(waiting * seconds, timed_per_s * seconds);
+            }
             let is_forgotten = trend.idle_rounds > IDLE_ROUNDS_MAX;
             share.is_forgotten.store(is_forgotten, Relaxed);
             !is_forgotten
@@ -182,6 +196,7 @@ struct Trend {
     usual: Figures,
     limit: Option<Limit>,
     idle_rounds: u32,
+    witness: Witness,
 }
 
 impl Trend {

@@ -124,10 +124,7 @@ impl Meter {
         }
         if is_new {
             self.take_turn(now_us, Measure::Connects, 1.0);
-            if self
-                .accounts(Measure::Connections)
-                .any(|account| account.open_count.load(Relaxed) > account.amount as u64)
-            {
+            if self.accounts(Measure::Connections).any(|account| account.open_everywhere() > account.amount as u64) {
                 return Err(TooManyConnections);
             }
         }
@@ -142,7 +139,7 @@ impl Meter {
     /// The quotas that the session must enforce itself.
     pub fn limits(&self) -> Option<Limits> {
         let own_count = self.limited.as_ref()?.channel_count;
-        let room = |account: &Account| account.amount + own_count as f64 - account.open_count.load(Relaxed) as f64;
+        let room = |account: &Account| account.amount + own_count as f64 - account.open_everywhere() as f64;
         Some(Limits {
             answer_bytes_max: self.accounts(Measure::BytesOut).map(|account| account.amount as u32).min(),
             channels_max: self.accounts(Measure::Channels).map(|account| room(account) as u32).min(),
@@ -244,7 +241,10 @@ impl Meter {
     pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, reply: &Reply) {
         match cost::fetched_bytes(reply) {
             Some(bytes) => self.note_records(now_us, bytes),
-            None => self.publisher.note_reply(now_us, ticket),
+            None => {
+                let is_pressing = || self.limited.iter().flat_map(|it| &it.accounts).any(|it| it.is_pressing());
+                self.publisher.note_reply(now_us, ticket, is_pressing);
+            }
         }
     }
 

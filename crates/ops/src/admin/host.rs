@@ -6,6 +6,7 @@
 use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
+use super::limits::Reading;
 use super::settings::NodeSettings;
 use crate::api::shapes::NodeAnswer;
 use crate::history::Recorder;
@@ -82,6 +83,9 @@ pub trait Host: Send + Sync {
     fn close_connection(&self, holder: HolderId, reason: &str);
 
     fn cluster(&self) -> Cluster;
+
+    /// The present use of each quota that has clients on this node.
+    fn quota_readings(&self) -> Vec<Reading>;
 
     /// Describes this node.
     fn describe(&self) -> Pending<'_, Result<NodeAnswer>>;

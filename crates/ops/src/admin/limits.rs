@@ -5,6 +5,7 @@
 //! Must not know: how the node enforces a quota.
 
 use super::listing::{Key, Row, Selector};
+use super::quota_use::{self, ReadUses};
 use super::{Admin, AdminError, Page, Query, Result, Right, Scope};
 use kernel::auth::Access;
 use kernel::auth::facts::{Fact, FactKey};
@@ -14,6 +15,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use std::collections::BTreeMap;
+
+pub use quota_use::{LimitReason, NodeShare, QuotaUse, Reading};
 
 /// Stands for every name that has no quota of its own.
 pub const DEFAULT_NAME: &str = "<default>";
@@ -34,14 +37,18 @@ pub struct Quota {
     pub namespace: Option<String>,
     /// The IP address.
     pub address: Option<String>,
-    /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`.
+    /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`. `burst` is a factor for all rates.
     pub limits: Limits,
     /// A namespace's present use of its `queues_max`, `declared_bytes_max` and `stored_bytes_max`, by measure.
     pub usage: BTreeMap<String, u64>,
+    /// The rates, connections and channels in use on all nodes, the largest use first. A default shows 20 holders.
+    #[serde(default)]
+    pub uses: Vec<QuotaUse>,
 }
 
 impl Row for Quota {
     const PLURAL: &'static str = "quotas";
+    const ASKS_NODES: bool = true;
 }
 
 /// Changes the limits of a user, a client id, both of these, a namespace or an address.
@@ -95,7 +102,13 @@ impl Admin {
             let name = subject.parts().first().and_then(|(_, name)| name.as_deref()).unwrap_or(DEFAULT_NAME);
             selector.offer(Key { detail: &format!("{:?}", subject.parts()), ..Key::named(name) }, subject);
         }
-        let mut page = selector.finish().map(|subject| row(&catalog.access, subject));
+        let answers = self.ask_all(&ReadUses).await?;
+        let mut uses = quota_use::join(answers.given);
+        let mut page = selector.finish().map(|subject| {
+            let uses = uses.remove(&quota_use::key(subject)).unwrap_or_default();
+            Quota { uses, ..row(&catalog.access, subject) }
+        });
+        page.missing_nodes = answers.missing_nodes;
         for quota in &mut page.rows {
             let Some(name) = quota.namespace.as_deref() else { continue };
             // The limits must stay visible while a namespace is missing, or its shard is out of reach.
@@ -195,5 +208,6 @@ fn row(access: &Access, subject: &Subject) -> Quota {
         address: name(Party::Address),
         limits: limits_of(access, subject),
         usage: BTreeMap::new(),
+        uses: Vec::new(),
     }
 }

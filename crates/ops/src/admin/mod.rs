@@ -39,6 +39,7 @@ pub mod permissions;
 pub mod policies;
 pub mod questions;
 pub mod queues;
+mod quota_use;
 mod registry;
 mod rights;
 pub mod rules;

@@ -12,6 +12,7 @@ use super::cluster::{Describe, NodeWord};
 use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
 use super::history::ReadClients;
 use super::host::Host;
+use super::quota_use::ReadUses;
 use super::{Admin, AdminError, Observed, Result};
 use model::NodeId;
 use serde::de::DeserializeOwned;
@@ -61,7 +62,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
             }
         )+ };
     }
-    one_of!(Describe, ReadClients);
+    one_of!(Describe, ReadClients, ReadUses);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

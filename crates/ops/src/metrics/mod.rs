@@ -96,6 +96,16 @@ pub struct ClusterMetrics {
     pub failed: Counter,
 }
 
+/// The rate quotas on this node. Each pair of a holder and a measure counts once.
+#[derive(Debug, Default)]
+pub struct QuotaMetrics {
+    pub throttled: Gauge,
+    /// Rates above their guarantee.
+    pub bursting: Gauge,
+    /// Times that a burst was cut for lack of headroom.
+    pub cuts: Counter,
+}
+
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
@@ -207,6 +217,7 @@ pub struct Metrics {
     pub settings_pending: Gauge,
     /// The part of the last second in which the socket threads worked.
     pub busy_percent: Gauge,
+    pub quotas: QuotaMetrics,
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     scrapes: Counter,

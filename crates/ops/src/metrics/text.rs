@@ -194,6 +194,11 @@ impl Scrape {
         page.levels("vhost_stored", Measure::Bytes, "Records on this node's shards, for a vhost with a quota", stored)?;
         let quotas = labelled("vhost", levels.stored.iter().map(|(name, (_, max))| (name, *max)));
         page.levels("vhost_stored_limit", Measure::Bytes, "The quota stored_bytes_max", quotas)?;
+        let quotas = &metrics.quotas;
+        let rates = labelled("state", [("throttled", quotas.throttled.get()), ("bursting", quotas.bursting.get())]);
+        page.levels("quota_rates", Measure::Count, "Rate quotas that delay clients or exceed their guarantee", rates)?;
+        let help = "Times that a burst was cut for lack of headroom";
+        page.counts("quota_burst_cuts", Measure::Count, help, one(quotas.cuts.get()))?;
         let help = "Users that the node slows for the sake of other users";
         page.levels("slowed_users", Measure::Count, help, one(metrics.slowed_users.get()))?;
         let help = "Users whose publishes fairness compares; 0 while fairness is off";

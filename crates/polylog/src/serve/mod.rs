@@ -32,7 +32,7 @@ use node::process::clock::Clock;
 use node::process::failure::Failure;
 use node::process::notify::Notify;
 use node::process::{logging, machine, spare_memory};
-use node::quotas::fairness;
+use node::quotas::{fairness, rounds};
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
 use node::shards::{directory_watch, inventory, timers, volume};
@@ -246,6 +246,7 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
     if let Some(disk) = storage.disk().filter(|_| storage.has_local_log()) {
         inventory::watch_directory(node, disk, Duration::from_millis(settings.inventory_check_ms));
     }
+    node.runtime.spawn(rounds::run(node.clone()));
     inventory::watch_shards(node);
     timers::start(node);
     spare_memory::start(node);

@@ -3,10 +3,12 @@
 
 mod bad_peers;
 mod bucket;
+mod bursts;
 pub mod cells;
 mod charges;
 mod cluster_forwarding;
 pub mod cluster_members;
+mod cluster_views;
 mod fetch_memory;
 mod logins;
 mod message_sizes;
