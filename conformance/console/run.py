@@ -27,10 +27,11 @@ LOOKS = [
 LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "clients", "nodes", "access", "quotas", "start"]
 LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
-DETAILS += ["settings history", "revision"]
+DETAILS += ["settings history", "revision", "letters"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
     "",
+    "/dead-letters",
     "/topic?name=demo.orders",
     "/queue?name=demo.payments",
     "/exchange?name=demo.events",

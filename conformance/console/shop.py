@@ -91,6 +91,7 @@ def filled_broker():
             try:
                 add_objects(broker)
                 until(lambda: len(broker.nodes[0].operate("GET", "groups")["groups"]) >= 3, 120, "the shop's groups")
+                until(lambda: broker.nodes[0].operate("GET", "dead-letters")["sources"], 120, "a dead letter")
                 with applications.running(broker):
                     yield broker
             finally:

@@ -198,6 +198,19 @@ async function journeys(browser) {
   await act('Central');
   await see('tr', /connections.per_address_max.*auto.*Default/s);
 
+  // A queue's page leads to its dead letters, and a redrive shows its preview and its result.
+  await page.goto(`${ROOT}/queue?name=demo.payments.dead`);
+  await act('See why, and redrive');
+  await see('td', 'Rejected');
+  await page.locator('tbody').getByRole('link', { name: 'Redrive' }).first().press('Enter');
+  await see('dialog tr', /demo\.payments.*Will be sent/s);
+  await see('#equal', 'polylog dead-letters redrive --queue demo.payments.dead --offset');
+  await audit(page, 'redrive', { theme: 'light', language: 'en', width: 1360 });
+  await press('Redrive');
+  await see('.state', 'Done');
+  await see('tr', /demo\.payments.*Sent/s);
+  await audit(page, 'job', { theme: 'light', language: 'en', width: 1360 });
+
   // A user for one topic.
   await page.goto(`${ROOT}/access`);
   await act('Create user');

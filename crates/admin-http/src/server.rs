@@ -102,8 +102,9 @@ impl Server {
         self.pages.node.get_or_init(|| node.clone());
         let About { cluster_id, data_dir, .. } = &self.pages.about;
         let history_bytes_max = values.get::<u64>("history.bytes_max") as usize;
-        let host: Arc<dyn ops::admin::host::Host> =
-            Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max, &self.pages));
+        let host = Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max, &self.pages));
+        node.runtime.spawn(crate::host::jobs::keep_running(node.clone(), host.clone(), host.jobs_are_due.clone()));
+        let host: Arc<dyn ops::admin::host::Host> = host;
         let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());

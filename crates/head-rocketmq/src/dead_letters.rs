@@ -11,9 +11,9 @@
 use crate::copies;
 use crate::errors::Error;
 use crate::filter::Filter;
-use crate::message::Message;
+use crate::message::{Message, View};
 use crate::properties::{DLQ_ORIGIN_TOPIC, LITE_TOPIC, RETRY_TOPIC};
-use crate::read::Pull;
+use crate::read::{Pull, Pulled};
 use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
 use kernel::auth::Action;
@@ -27,6 +27,23 @@ use std::ops::Range;
 pub const RESENT_QUEUE: u32 = 1_000_000;
 /// One call reads at most this much, so the copies fit one batch. The first dead letter may be larger.
 const BYTES_MAX: u32 = 256 * 1024;
+
+/// The property that counts a message's redrives. A message keeps its properties when it dies again.
+const REDRIVES: &str = "POLYLOG_REDRIVES";
+
+/// A message in a group's dead-letter topic.
+#[derive(Clone, Debug)]
+pub struct Letter {
+    pub offset: u64,
+    pub store_ms: i64,
+    pub message: Message,
+}
+
+impl Letter {
+    pub fn redrives(&self) -> u32 {
+        self.message.properties.get(REDRIVES).and_then(|count| count.parse().ok()).unwrap_or(0)
+    }
+}
 
 /// The result of [`Broker::resend`], in messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,25 +80,54 @@ impl Broker {
     /// Needs the right to read the group, the group's dead-letter topic, and each of those dead letters.
     pub async fn resend(&self, group: &str, count_max: u32) -> Result<Resent, Error> {
         let offset = self.waiting_dead_letters(group).await?.start;
-        let mut topic = match self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}")) {
+        let (letters, pulled) = match self.read_letters(group, offset, count_max).await {
             Err(Error::NoTopic(_)) => return Ok(Resent::default()),
-            found => found?,
+            read => read?,
         };
-        // The offset moves past every letter, so a hidden letter must refuse the call.
-        let (asker, topic) = (topic.asker.take(), &topic);
-        let (filter, mut letters) = (&Filter::default(), Vec::new());
-        let pull = Pull { topic, queue: 0, offset, count_max, bytes_max: BYTES_MAX, filter, until_us: 0 };
-        let pulled = self.pull(pull, |_, view| letters.push(view.to_message())).await?;
-        if !letters.iter().all(|letter| copies::is_visible(asker.as_ref(), topic.name(), &letter.view(0))) {
-            return Err(Error::denied());
-        }
-        let resent = self.copy_back(group, letters).await?;
-        self.commit(group, topic, 0, pulled.next).await?;
+        let resent = self.copy_back(group, letters.into_iter().map(|letter| letter.message).collect()).await?;
+        self.pass_dead_letters(group, pulled.next).await?;
         Ok(Resent {
             resent,
             skipped: u64::from(pulled.count) - resent,
             remaining: pulled.max.saturating_sub(pulled.next),
         })
+    }
+
+    /// Reads dead letters from `offset` on. Needs the rights of [`Broker::resend`].
+    pub async fn read_letters(&self, group: &str, offset: u64, count_max: u32) -> Result<(Vec<Letter>, Pulled), Error> {
+        let mut topic = self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
+        // The offset moves past every letter, so a hidden letter must refuse the call.
+        let (asker, topic) = (topic.asker.take(), &topic);
+        let (filter, mut letters) = (&Filter::default(), Vec::new());
+        let pull = Pull { topic, queue: 0, offset, count_max, bytes_max: BYTES_MAX, filter, until_us: 0 };
+        let keep = |offset, view: &View<'_>| {
+            letters.push(Letter { offset, store_ms: view.store_ms, message: view.to_message() });
+        };
+        let pulled = self.pull(pull, keep).await?;
+        if !letters.iter().all(|letter| copies::is_visible(asker.as_ref(), topic.name(), &letter.message.view(0))) {
+            return Err(Error::denied());
+        }
+        Ok((letters, pulled))
+    }
+
+    /// False for a dead letter of a lite topic, of a deleted topic, or without a stated origin.
+    pub fn can_go_back(&self, group: &str, letter: &Message) -> bool {
+        self.destination(group, letter).is_some()
+    }
+
+    /// Sends letters of [`Broker::read_letters`] back, and counts that in each copy. The group's offset stays.
+    pub async fn redrive(&self, group: &str, letters: Vec<Letter>) -> Result<(), Error> {
+        let counted = |mut letter: Letter| {
+            let count = letter.redrives().saturating_add(1);
+            letter.message.properties.set(REDRIVES, &count.to_string());
+            letter.message
+        };
+        self.copy_back(group, letters.into_iter().map(counted).collect()).await.map(drop)
+    }
+
+    /// Marks the dead letters before `offset` as dealt with.
+    pub async fn pass_dead_letters(&self, group: &str, offset: u64) -> Result<(), Error> {
+        self.commit(group, &self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?, 0, offset).await
     }
 
     /// The partition with the messages of `topic` that went back to a leasing group, if any ever did.

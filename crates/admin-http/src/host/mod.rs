@@ -6,6 +6,7 @@
 
 pub mod dialects;
 pub mod history;
+pub mod jobs;
 mod nodes;
 
 use crate::about;
@@ -47,13 +48,22 @@ pub struct NodeHost {
     dialects: Dialects,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
+    pub(crate) jobs_are_due: Arc<tokio::sync::Notify>,
     history: parking_lot::Mutex<Recorder>,
 }
 
 impl NodeHost {
     pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize, pages: &Arc<Pages>) -> NodeHost {
         let (history, pages) = (Recorder::new(history_bytes_max).into(), Arc::downgrade(pages));
-        NodeHost { node, pages, dialects, policies_lock: Mutex::new(()), registry_lock: Mutex::new(()), history }
+        NodeHost {
+            node,
+            pages,
+            dialects,
+            policies_lock: Mutex::new(()),
+            registry_lock: Mutex::new(()),
+            jobs_are_due: Arc::default(),
+            history,
+        }
     }
 }
 
@@ -181,6 +191,10 @@ impl Host for NodeHost {
 
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::move_shard(&self.node, shard, to))
+    }
+
+    fn wake_jobs(&self) {
+        self.jobs_are_due.notify_one();
     }
 
     fn purges(&self) -> Vec<Command> {

@@ -99,6 +99,15 @@ pub const REVISIONS: Group = &[
     Parameter::of::<u64>("from", "The revision with the old values. The default is the revision before `to`."),
     Parameter::of::<u64>("to", "The revision with the new values. The default is the newest revision."),
 ];
+pub const SOURCE: Group = &[
+    Parameter::of::<String>("queue", "The queue that holds the dead letters."),
+    Parameter::of::<String>("topic", "The topic that holds the dead letters."),
+];
+pub const LETTERS: Group = &[
+    LIMIT,
+    Parameter::of::<String>("after", "The `next_after` of the previous page."),
+    Parameter::of::<String>("reason", "Only letters with this reason."),
+];
 pub const IF_UNUSED: Group =
     &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or an exchange with bindings.")];
 pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];

@@ -12,6 +12,8 @@ use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest}
 use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
+use ops::admin::dead_letters::LetterQuery;
+use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSources, NewJob, StartedJob};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::history::{Busiest, History};
@@ -129,6 +131,34 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Sends a group's dead letters back to that group.
     resend: POST "/v1/groups/{id}/resend", Manage, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
         call.admin()?.resend(call.namespace(), call.group(), resend).await;
+
+    /// Finds the queues and topics with waiting dead letters, and counts the letters by reason.
+    letter_sources: GET "/v1/dead-letters", Manage, [NAMESPACE, SOURCE] -> LetterSources =
+        call.admin()?.letter_sources(call.namespace(), call.text("queue"), call.text("topic")).await;
+    /// Lists the waiting dead letters of one queue or topic.
+    dead_letters: GET "/v1/dead-letters/letters", Manage, [NAMESPACE, SOURCE, LETTERS] -> DeadLetters = {
+        let [queue, topic, reason, after] = ["queue", "topic", "reason", "after"].map(|name| call.text(name));
+        let query = LetterQuery { queue, topic, reason, after, limit: call.limit()? };
+        call.admin()?.dead_letters(call.namespace(), &query).await
+    };
+    /// Starts a job that sends dead letters back to where they died.
+    redrive: POST "/v1/dead-letters/redrive", Manage, [NAMESPACE] (job: NewJob) -> StartedJob =
+        call.admin()?.start_job(call.namespace(), JobKind::Redrive, job).await;
+    /// Starts a job that gives dead letters up.
+    discard: POST "/v1/dead-letters/discard", Manage, [NAMESPACE] (job: NewJob) -> StartedJob =
+        call.admin()?.start_job(call.namespace(), JobKind::Discard, job).await;
+    /// Starts a job that moves the queue's ready messages to another queue.
+    move_messages: POST "/v1/queues/{name}/move", Manage, [NAMESPACE] (job: NewJob) -> StartedJob = {
+        let job = NewJob { queue: Some(call.name().to_owned()), ..job };
+        call.admin()?.start_job(call.namespace(), JobKind::Move, job).await
+    };
+    /// Lists the jobs that redrive, discard or move messages.
+    jobs: GET "/v1/jobs", Manage, [NAMESPACE] -> Jobs = call.admin()?.jobs(call.namespace()).await;
+    /// Describes a job with its results.
+    job: GET "/v1/jobs/{id}", Manage, [NAMESPACE] -> Job = call.admin()?.job(call.namespace(), call.name()).await;
+    /// Stops a job, or answers 409 if the job has ended.
+    cancel_job: POST "/v1/jobs/{id}/cancel", Manage, [NAMESPACE] -> Job =
+        call.admin()?.cancel_job(call.namespace(), call.name()).await;
 
     /// Lists open transactions with their ages and partitions.
     transactions: GET "/v1/transactions", Manage, [ANY_NAMESPACE, LIST] -> Page<Transaction> =

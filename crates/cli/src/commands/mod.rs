@@ -7,6 +7,7 @@ mod connection;
 mod console;
 mod consume;
 mod context;
+mod dead_letters;
 mod definitions;
 mod demo;
 mod exchange;
@@ -59,6 +60,9 @@ pub enum Command {
     /// Create, list, describe, purge and delete queues
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// List, redrive and discard dead letters
+    #[command(subcommand)]
+    DeadLetters(dead_letters::DeadLettersCommand),
     /// Create, list, describe and delete exchanges
     #[command(subcommand)]
     Exchange(exchange::ExchangeCommand),
@@ -120,6 +124,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["message"], "Find, show and follow messages of any protocol"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
+    Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "demo"], "Say whether the broker is well; run a sample shop"),
@@ -141,6 +146,7 @@ impl Command {
             Command::Group(command) => command.run(),
             Command::Transaction(command) => command.run(),
             Command::Queue(command) => command.run(),
+            Command::DeadLetters(command) => command.run(),
             Command::Exchange(command) => command.run(),
             Command::Binding(command) => command.run(),
             Command::Policy(command) => command.run(),

@@ -37,6 +37,8 @@ pub enum QueueCommand {
     List(InVhosts),
     /// Show messages, options, bindings and consumers
     Describe(Describe),
+    /// Move the messages that wait to another queue, each exactly once
+    Move(super::dead_letters::Move),
     /// Delete the messages that wait for a consumer
     Purge(Purge),
     /// Delete queues with their messages and bindings
@@ -105,6 +107,7 @@ impl QueueCommand {
             QueueCommand::Create(create) => create.run(),
             QueueCommand::List(place) => place.api.list("queues", &place.parameter(), COLUMNS),
             QueueCommand::Describe(describe) => describe.run(),
+            QueueCommand::Move(command) => command.run(),
             QueueCommand::Purge(purge) => purge.run(),
             QueueCommand::Delete(delete) => delete.run(),
         }

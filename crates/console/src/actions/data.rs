@@ -291,16 +291,6 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
-        id: "resend",
-        title: ("Resend dead letters", "重发死信"),
-        effect: ("Sends up to 1,000 dead letters back to this group alone.", "把最多 1,000 条死信重新投递给该消费组。"),
-        operation: "resend",
-        parameters: &["protocol"],
-        command: |it| it.line("group resend {name} --count 1000"),
-        then: "group?name&protocol",
-        ..ACTION
-    },
-    Action {
         id: "delete-group",
         title: ("Delete", "删除"),
         effect: (

@@ -7,6 +7,7 @@
 mod access;
 mod data;
 mod input;
+mod jobs;
 mod settings;
 mod trace;
 
@@ -42,8 +43,11 @@ pub struct Action {
     body: fn(&Input) -> std::result::Result<Value, Fault>,
     /// The operation would replace an existing object, so this other operation must first find no object.
     new_by: Option<&'static str>,
-    /// The operation takes `dry_run`, and answers with moves.
+    /// The operation takes `dry_run`, and answers with what `preview` shows.
     has_preview: bool,
+    /// The empty form already shows the preview.
+    opens_with_preview: bool,
+    preview: fn(&View, Value) -> Result<Markup>,
     /// The object belongs to no namespace.
     is_global: bool,
     command: fn(&Input) -> Option<String>,
@@ -64,6 +68,8 @@ const ACTION: Action = Action {
     body: |_| Ok(serde_json::json!({})),
     new_by: None,
     has_preview: false,
+    opens_with_preview: false,
+    preview: moves,
     is_global: false,
     command: |_| None,
     then: "",
@@ -124,6 +130,7 @@ fn find(id: &str) -> Option<&'static Action> {
     data::ACTIONS
         .iter()
         .chain(access::ACTIONS)
+        .chain(jobs::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
         .find(|action| action.id == id)
@@ -166,13 +173,17 @@ pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     }
     let input = Input { view, action };
     // The script asks for the step `show` to update the command.
-    let (body, error) = match view.form.as_ref().map(|form| form.get("step")) {
+    let first_step = action.opens_with_preview.then_some("preview");
+    let (body, error) = match view.form.as_ref().map(|form| form.get("step")).or(first_step) {
         None | Some("show") => (form(&input, None, html! {}), None),
         Some(step) => {
             let is_preview = action.has_preview && step == "preview";
             match (submit(&input, is_preview).await, is_preview) {
                 (Err(fault), _) => (form(&input, Some(&fault), html! {}), Some(fault.error)),
-                (Ok(answer), true) => (form(&input, None, moves(view, answer)?), None),
+                (Ok(answer), true) => (form(&input, None, (action.preview)(view, answer)?), None),
+                (Ok(answer), false) if answer["job"].is_object() => {
+                    return Ok(Outcome::Redirect(view.link("job", &[("name", &answer["job"]["id"].to_string())])));
+                }
                 (Ok(answer), false) => match answer["secret"].as_str() {
                     Some(secret) => (issued(&input, secret), None),
                     None => return Ok(Outcome::Redirect(next_page(&input))),

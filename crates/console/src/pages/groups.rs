@@ -71,10 +71,15 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         (diagnosis(view, &group))
     };
     let this = [("name", name), ("protocol", group.protocol.as_str())];
-    let can_resend = group.protocol == "rocketmq" && group.unfinished.as_ref().is_some_and(|it| it.dead_letters > 0);
+    let has_letters = group.protocol == "rocketmq" && group.unfinished.as_ref().is_some_and(|it| it.dead_letters > 0);
     let buttons = html! {
         (button(view, "delete-group", &this))
-        @if can_resend { (button(view, "resend", &this)) }
+        @if has_letters {
+            @let topic = group.unfinished.as_ref().map_or("", |it| it.dead_letter_topic.as_str());
+            a.button href=(view.link("letters", &[("name", topic), ("kind", "topic")])) {
+                (view.t(("Dead letters", "死信")))
+            }
+        }
         (primary(view, "reset-group", &this))
     };
     let body = html! { (chart::tiles(tiles)) (tabs) (content) };

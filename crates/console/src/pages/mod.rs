@@ -5,6 +5,7 @@ pub mod access;
 mod access_check;
 mod audit;
 mod clients;
+mod dead_letters;
 mod finder;
 mod groups;
 pub mod login;
@@ -46,6 +47,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "exchange" => routing::one(view).await,
         "groups" => groups::list(view).await,
         "group" => groups::one(view).await,
+        "dead-letters" => dead_letters::list(view).await,
+        "letters" => dead_letters::letters(view).await,
+        "job" => dead_letters::job(view).await,
         "transactions" => transactions::list(view).await,
         "clients" => clients::list(view).await,
         "connection" => clients::connection(view).await,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The list of queues, and one queue with its traffic, consumers, messages and settings.
 
-use super::{messages, routing};
+use super::{dead_letters, messages, routing};
 use crate::actions::{button, primary};
 use crate::parts::chart::{self, IN, OUT, series, tile};
 use crate::parts::frame::Screen;
@@ -90,10 +90,12 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let buttons = html! {
         (button(view, "delete-queue", &this))
         @if !is_stream { (button(view, "purge-queue", &this)) (super::trace::link(view, "queue", name)) }
+        @if !is_stream { (button(view, "move-messages", &this)) }
         (super::finder::button(view, "queue", name))
         (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
     };
-    let body = html! { (tiles) (tabs) (content) (flow) };
+    let dead = dead_letters::pointer(view, name).await;
+    let body = html! { (dead) (tiles) (tabs) (content) (flow) };
     Ok(Screen::new("queues", name, body).state(sentence).buttons(buttons).live(tab != "messages"))
 }
 

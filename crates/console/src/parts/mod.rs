@@ -6,6 +6,7 @@
 pub mod assets;
 pub mod chart;
 pub mod frame;
+pub mod outcomes;
 pub mod question;
 pub mod table;
 pub mod text;

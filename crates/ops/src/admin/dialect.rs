@@ -6,6 +6,7 @@
 //!
 //! Owns: the traits. Must not know: which head implements a trait.
 
+use super::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
 use super::exchanges::NewExchange;
 use super::groups::{GroupAnswer, GroupSummary, Resent};
 use super::host::Pending;
@@ -23,6 +24,7 @@ use kernel::survey::BindingFigures;
 use model::TopicId;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A change of the queues, exchanges or bindings of one namespace.
@@ -183,6 +185,45 @@ pub trait LogDialect: GroupDialect {
     ) -> Pending<'a, Result<TopicSettings>>;
 }
 
+/// Reads the dead letters that one protocol keeps in topics, and sends the letters back. The scope's rights apply.
+pub trait LetterDialect: Send + Sync {
+    /// A topic of this name may hold the protocol's dead letters.
+    fn claims(&self, topic: &str) -> bool;
+
+    /// The consequences of every redrive.
+    fn warnings(&self) -> &'static [JobWarning];
+
+    /// The offsets of each partition that the protocol has not dealt with.
+    fn waiting<'a>(&'a self, scope: &'a Scope, topic: &'a Topic) -> Pending<'a, Result<Vec<Range<u64>>>>;
+
+    /// Returns the dead letters among at most `count_max` records from `offset` on, and the next offset.
+    fn read<'a>(
+        &'a self,
+        scope: &'a Scope,
+        topic: &'a Topic,
+        partition: u32,
+        offset: u64,
+        count_max: u32,
+    ) -> Pending<'a, Result<(Vec<DeadLetter>, u64)>>;
+
+    /// The result that a letter for this destination would have now.
+    fn probe(&self, scope: &Scope, destination: &str) -> JobOutcome;
+
+    /// Stores a copy of each letter in its destination. Returns one result for each of the ascending offsets.
+    fn send_back<'a>(
+        &'a self,
+        scope: &'a Scope,
+        topic: &'a Topic,
+        partition: u32,
+        offsets: &'a [u64],
+    ) -> Pending<'a, Result<Vec<JobOutcome>>>;
+
+    /// Tells that no letter before `offset` waits. Returns true if [`LetterDialect::waiting`] starts there from now on.
+    fn pass<'a>(&'a self, _scope: &'a Scope, _topic: &'a Topic, _offset: u64) -> Pending<'a, Result<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+}
+
 /// Talks to the coordinator of one protocol's consumer groups.
 pub trait GroupDialect: Send + Sync {
     fn protocol(&self) -> &'static str;
@@ -207,6 +248,8 @@ pub trait GroupDialect: Send + Sync {
         id: &'a str,
         offsets: &'a [(Arc<Topic>, u32, u64)],
     ) -> Pending<'a, Result<()>>;
+
+    fn letters(&self) -> &dyn LetterDialect;
 
     /// Sends up to `count_max` dead letters back to the group.
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>>;

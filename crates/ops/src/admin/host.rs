@@ -120,6 +120,9 @@ pub trait Host: Send + Sync {
     /// Waits until node `to` serves the shard.
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;
 
+    /// Makes the node look for running jobs now.
+    fn wake_jobs(&self);
+
     /// The commands that make the heads' coordinators forget the namespace of the commands' context.
     fn purges(&self) -> Vec<Command>;
 

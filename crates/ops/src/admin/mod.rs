@@ -20,6 +20,7 @@ pub mod bindings;
 pub mod cluster;
 pub mod connections;
 pub mod consoles;
+pub mod dead_letters;
 pub mod dialect;
 mod error;
 pub mod exchanges;

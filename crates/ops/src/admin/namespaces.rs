@@ -145,6 +145,7 @@ impl Admin {
         self.ask_all(&close).await?;
         delete_contents(&scope).await?;
         super::transactions::purge(&scope).await?;
+        super::dead_letters::purge(&scope).await?;
         delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());

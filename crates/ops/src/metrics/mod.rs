@@ -218,6 +218,9 @@ pub struct Metrics {
     /// The part of the last second in which the socket threads worked.
     pub busy_percent: Gauge,
     pub quotas: QuotaMetrics,
+    pub jobs_running: Gauge,
+    /// The messages that jobs have finished, by the result's word.
+    pub job_messages: parking_lot::Mutex<BTreeMap<&'static str, u64>>,
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     scrapes: Counter,

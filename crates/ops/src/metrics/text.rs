@@ -207,6 +207,11 @@ impl Scrape {
         page.levels("settings_revision", Measure::Count, help, one(metrics.settings_revision.get()))?;
         let help = "Central settings that wait for a restart of the node";
         page.levels("settings_pending", Measure::Count, help, one(metrics.settings_pending.get()))?;
+        page.levels("jobs_running", Measure::Count, "Jobs that this node runs", one(metrics.jobs_running.get()))?;
+        let mut finished = metrics.job_messages.lock().clone();
+        finished.entry("sent").or_default();
+        let help = "Messages that redrive, discard and move jobs have finished";
+        page.counts("job_messages", Measure::Count, help, labelled("result", finished))?;
         let waits = [("requests", metrics.request_memory_waits.get()), ("fetch", metrics.fetch_memory_waits.get())];
         page.counts(
             "memory_waits",

@@ -17,7 +17,7 @@ use kernel::catalog::Topic;
 use kernel::command::TopicSettings;
 use kernel::{Command, Reply};
 use model::TopicId;
-use ops::admin::dialect::{Commits, Committed, GroupDialect, LogDialect, SettingChanges};
+use ops::admin::dialect::{Commits, Committed, GroupDialect, LetterDialect, LogDialect, SettingChanges};
 use ops::admin::groups::{GroupAnswer, GroupSummary, MemberShape, Resent};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
@@ -168,10 +168,12 @@ impl GroupDialect for KafkaDialect {
         })
     }
 
+    fn letters(&self) -> &dyn LetterDialect {
+        &super::letters::KafkaLetters
+    }
+
     fn resend<'a>(&'a self, _: &'a Scope, _: &'a str, _: u32) -> Pending<'a, Result<Resent>> {
-        Box::pin(async {
-            Err(AdminError::invalid("a Kafka group cannot resend: consume a share group's dead-letter topic"))
-        })
+        Box::pin(async { Err(AdminError::invalid("a Kafka group cannot resend: redrive its dead-letter topic")) })
     }
 
     fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>> {

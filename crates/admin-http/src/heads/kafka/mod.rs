@@ -2,6 +2,7 @@
 //! Kafka's administration: the dialect of topics and consumer groups, and the metrics of those groups.
 
 mod dialect;
+mod letters;
 pub(super) mod metrics;
 mod share;
 

@@ -12,7 +12,7 @@ use head_rocketmq::{Broker, Error, RocketMq, progress};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::lease::LedgerFigures;
-use ops::admin::dialect::{Commits, Committed, GroupDialect};
+use ops::admin::dialect::{Commits, Committed, GroupDialect, LetterDialect};
 use ops::admin::groups::{GroupAnswer, GroupSummary, LeaseShape, MemberShape, Resent, Unfinished};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
@@ -35,7 +35,7 @@ impl RocketMqDialect {
         RocketMqDialect { runner, resending: Mutex::new(()) }
     }
 
-    async fn run<T, F>(&self, scope: &Scope, start: impl FnOnce(Broker) -> F) -> Result<T>
+    pub(super) async fn run<T, F>(&self, scope: &Scope, start: impl FnOnce(Broker) -> F) -> Result<T>
     where
         F: Future<Output = Outcome<T>> + Send + 'static,
     {
@@ -87,6 +87,10 @@ impl GroupDialect for RocketMqDialect {
             }
             Ok(())
         }))
+    }
+
+    fn letters(&self) -> &dyn LetterDialect {
+        self
     }
 
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {

@@ -4,6 +4,7 @@
 pub(super) mod census;
 mod count;
 mod dialect;
+mod letters;
 mod records;
 mod runner;
 

@@ -139,7 +139,9 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
 
     let document = broker.ok("GET /v1/openapi.json");
     // A drain needs a second node, so a drain succeeds only in `cluster_members.rs`.
-    let (mut succeeded, mut binding) = (BTreeSet::from([json!("drain_node").to_string()]), String::new());
+    // A cancellation needs a job that lasts, as in `dead_letters.rs`.
+    let mut succeeded = BTreeSet::from(["drain_node", "cancel_job"].map(|id| json!(id).to_string()));
+    let mut binding = String::new();
     let mut device = None;
     for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         // An earlier client would appear in the script's lists of queues and exchanges.

@@ -4,6 +4,7 @@
 mod admin;
 mod central_settings;
 mod console;
+mod dead_letters;
 mod history;
 mod http;
 mod https;

@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Kafka's dead letters: records whose headers name their original topic.
+//!
+//! Owns: the headers of each convention, and the copy that goes back. Must not know: jobs, or which letters wait.
+//! Sources: Spring's `KafkaHeaders`, KIP-298 for Connect, and `head-kafka/src/verbs/share/session.rs`.
+
+use kernel::auth::Action;
+use kernel::catalog::Topic;
+use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
+use kernel::error::{PublishError, ReadError};
+use kernel::{Command, Reply};
+use model::batch::{self, Builder, Header, Record, Records};
+use model::partitioner::place_of;
+use model::{Offset, ShardId};
+use ops::admin::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
+use ops::admin::dialect::LetterDialect;
+use ops::admin::host::Pending;
+use ops::admin::{AdminError, Result, Scope};
+use std::ops::Range;
+
+/// Counts a record's redrives as decimal text. Every convention copies this header into the next dead letter.
+const REDRIVES: &[u8] = b"polylog-redrives";
+/// A read asks for this much for each record. The first batch is always whole.
+const RECORD_BYTES: u32 = 4 * 1024;
+const NAME_BYTES_MAX: usize = 249;
+
+struct Convention {
+    topic: &'static str,
+    partition: &'static str,
+    /// Spring writes the partition as four bytes, and the others write decimal text.
+    is_binary: bool,
+    /// The first present header gives the reason.
+    reasons: &'static [&'static str],
+    /// A redrive removes the headers with these prefixes.
+    prefixes: &'static [&'static str],
+}
+
+const CONVENTIONS: [Convention; 4] = [
+    Convention {
+        topic: "kafka_dlt-original-topic",
+        partition: "kafka_dlt-original-partition",
+        is_binary: true,
+        reasons: &["kafka_dlt-exception-cause-fqcn", "kafka_dlt-exception-fqcn"],
+        prefixes: &["kafka_dlt-"],
+    },
+    // Spring's retry topics end in a dead-letter topic with these names.
+    Convention {
+        topic: "kafka_original-topic",
+        partition: "kafka_original-partition",
+        is_binary: true,
+        reasons: &["kafka_exception-cause-fqcn", "kafka_exception-fqcn"],
+        prefixes: &["kafka_original-", "kafka_exception-", "retry_topic-"],
+    },
+    Convention {
+        topic: "__connect.errors.topic",
+        partition: "__connect.errors.partition",
+        is_binary: false,
+        reasons: &["__connect.errors.exception.class.name"],
+        prefixes: &["__connect.errors."],
+    },
+    Convention {
+        topic: "__dlq.errors.topic",
+        partition: "__dlq.errors.partition",
+        is_binary: false,
+        reasons: &[],
+        prefixes: &["__dlq.errors."],
+    },
+];
+
+pub struct KafkaLetters;
+
+impl LetterDialect for KafkaLetters {
+    /// The records of Spring's retry topics carry the same headers, but still have a consumer.
+    fn claims(&self, topic: &str) -> bool {
+        !topic.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '-').ends_with("-retry")
+    }
+
+    fn warnings(&self) -> &'static [JobWarning] {
+        &[JobWarning::EveryGroupReadsAgain, JobWarning::MayRepeat]
+    }
+
+    fn waiting<'a>(&'a self, scope: &'a Scope, topic: &'a Topic) -> Pending<'a, Result<Vec<Range<u64>>>> {
+        Box::pin(async move {
+            let mut commands = Vec::new();
+            for place in topic.partitions.iter() {
+                for by in [LocateBy::Start, LocateBy::End] {
+                    let (partition, isolation) = (place.partition, Isolation::Committed);
+                    commands
+                        .push((place.shard, Command::Locate(Locate { partition, by, isolation, leader_epoch: None })));
+                }
+            }
+            let offset = |reply| match reply {
+                Reply::Located(located) => Ok(located?.offset.map_or(0, |offset| offset.0)),
+                _ => Err(AdminError::wrong_reply()),
+            };
+            let offsets = scope.ask_shards(commands).await?.into_iter().map(offset).collect::<Result<Vec<u64>>>()?;
+            Ok(offsets.chunks_exact(2).map(|pair| pair[0]..pair[1]).collect())
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        scope: &'a Scope,
+        topic: &'a Topic,
+        partition: u32,
+        offset: u64,
+        count_max: u32,
+    ) -> Pending<'a, Result<(Vec<DeadLetter>, u64)>> {
+        Box::pin(async move {
+            let mut letters = Vec::new();
+            let visit = |offset: u64, record: &Record<'_>, _| letters.extend(letter_of(partition, offset, record));
+            let next = scan(scope, topic, (partition, offset), count_max, visit).await?;
+            Ok((letters, next))
+        })
+    }
+
+    fn probe(&self, scope: &Scope, destination: &str) -> JobOutcome {
+        if !scope.ctx.allows_topic(destination, Action::Write) {
+            return JobOutcome::Denied;
+        }
+        scope.catalog().by_name(&scope.ctx, destination).map_or(JobOutcome::NoDestination, |_| JobOutcome::Sent)
+    }
+
+    fn send_back<'a>(
+        &'a self,
+        scope: &'a Scope,
+        topic: &'a Topic,
+        partition: u32,
+        offsets: &'a [u64],
+    ) -> Pending<'a, Result<Vec<JobOutcome>>> {
+        Box::pin(async move {
+            let (mut outcomes, mut done_count) = (vec![JobOutcome::Gone; offsets.len()], 0);
+            while let (Some(first), Some(last)) = (offsets.get(done_count), offsets.last()) {
+                let (mut places, mut commands) = (Vec::new(), Vec::new());
+                let visit = |offset: u64, record: &Record<'_>, origin| {
+                    let Ok(at) = offsets.binary_search(&offset) else { return };
+                    match copy_of(scope, record, origin) {
+                        Copied::Goes(shard, publish) => {
+                            places.push(at);
+                            commands.push((shard, Command::Publish(publish)));
+                        }
+                        Copied::Stays(outcome) => outcomes[at] = outcome,
+                    }
+                };
+                let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
+                let next = scan(scope, topic, (partition, *first), count_max, visit).await?;
+                for (at, reply) in places.into_iter().zip(scope.ask_shards(commands).await?) {
+                    outcomes[at] = outcome_of(reply)?;
+                }
+                done_count = offsets.partition_point(|offset| *offset < next).max(done_count + 1);
+            }
+            Ok(outcomes)
+        })
+    }
+}
+
+/// Visits up to `count_max` committed records of one read, and returns the next offset.
+async fn scan(
+    scope: &Scope,
+    topic: &Topic,
+    (partition, from): (u32, u64),
+    count_max: u32,
+    mut visit: impl FnMut(u64, &Record<'_>, Origin) + Send,
+) -> Result<u64> {
+    let place = topic.partitions.get(partition as usize).ok_or_else(|| AdminError::invalid("no such partition"))?;
+    let (bytes_max, isolation) = (count_max.min(256) * RECORD_BYTES, Isolation::Committed);
+    let read =
+        Read { partition: place.partition, from: Offset(from), bytes_max, isolation, leader_epoch: None, watch: None };
+    let read = match scope.ask_shards(vec![(place.shard, Command::Read(read))]).await?.pop() {
+        // Retention has passed the offset.
+        Some(Reply::Read(Err(ReadError::OutOfRange { start, .. }))) => return Ok(start.0.max(from)),
+        Some(Reply::Read(read)) => read?,
+        _ => return Err(AdminError::wrong_reply()),
+    };
+    let malformed = || AdminError::conflict(format!("a batch from offset {from} on is malformed"));
+    let mut count = 0;
+    for mut piece in read.pieces {
+        while !piece.is_empty() {
+            let header =
+                Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
+            let inflated = batch::inflate(&piece.split_to(header.bytes), &header).map_err(|_| malformed())?;
+            for record in Records::of(&inflated, &header) {
+                let record = record.map_err(|_| malformed())?;
+                let offset = header.base_offset.0 + u64::try_from(record.offset_delta).map_err(|_| malformed())?;
+                if offset >= from {
+                    visit(offset, &record, Origin::of_stored(&header));
+                    count += 1;
+                }
+                if count >= count_max {
+                    return Ok(offset + 1);
+                }
+            }
+        }
+    }
+    Ok(read.next.0)
+}
+
+fn header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
+    record.headers().find(|(known, _)| *known == name)?.1
+}
+
+fn text<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a str> {
+    str::from_utf8(header(record, name)?).ok().filter(|text| (1..=NAME_BYTES_MAX).contains(&text.len()))
+}
+
+fn convention_of(record: &Record<'_>) -> Option<&'static Convention> {
+    CONVENTIONS.iter().find(|convention| header(record, convention.topic.as_bytes()).is_some())
+}
+
+fn redrives(record: &Record<'_>) -> u32 {
+    text(record, REDRIVES).and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+fn letter_of(partition: u32, offset: u64, record: &Record<'_>) -> Option<DeadLetter> {
+    let convention = convention_of(record)?;
+    let reason = convention.reasons.iter().find_map(|name| text(record, name.as_bytes()));
+    Some(DeadLetter {
+        partition,
+        offset,
+        reason: reason.unwrap_or("given_up").to_owned(),
+        destination: text(record, convention.topic.as_bytes()).map(str::to_owned),
+        died_at_ms: u64::try_from(record.timestamp_ms).unwrap_or(0),
+        redrives: redrives(record),
+        excerpt: DeadLetter::excerpt_of(record.value.unwrap_or_default()),
+    })
+}
+
+enum Copied {
+    Goes(ShardId, Publish),
+    Stays(JobOutcome),
+}
+
+/// The copy goes to the original partition, or by its key if that partition does not exist.
+fn copy_of(scope: &Scope, record: &Record<'_>, origin: Origin) -> Copied {
+    let named = convention_of(record).and_then(|it| Some((it, text(record, it.topic.as_bytes())?)));
+    let Some((convention, name)) = named else { return Copied::Stays(JobOutcome::NoDestination) };
+    if !scope.ctx.may_topic(name, Action::Write) {
+        return Copied::Stays(JobOutcome::Denied);
+    }
+    let catalog = scope.catalog();
+    let Some(topic) = catalog.by_name(&scope.ctx, name) else { return Copied::Stays(JobOutcome::NoDestination) };
+    let index = header(record, convention.partition.as_bytes()).and_then(|value| match convention.is_binary {
+        true => Some(u32::from_be_bytes(value.try_into().ok()?)),
+        false => str::from_utf8(value).ok()?.parse().ok(),
+    });
+    let by_key = || topic.partitions.get(record.key.map_or(0, |key| place_of(key, topic.partitions.len())));
+    let Some(place) = index.and_then(|index| topic.partitions.get(index as usize)).or_else(by_key) else {
+        return Copied::Stays(JobOutcome::NoDestination);
+    };
+    let count = redrives(record).saturating_add(1).to_string();
+    let is_own =
+        |name: &[u8]| name != REDRIVES && !convention.prefixes.iter().any(|it| name.starts_with(it.as_bytes()));
+    let (mut headers, mut header_count) = (Vec::new(), 0);
+    for (name, value) in record.headers().filter(|(name, _)| is_own(name)) {
+        batch::write_header(&mut headers, name, value);
+        header_count += 1;
+    }
+    batch::write_header(&mut headers, REDRIVES, Some(count.as_bytes()));
+    // Without its other headers, a verbatim record may begin with a forged header. Its origin stays verbatim.
+    let mut builder = Builder::default();
+    builder.push(scope.host.now().wall_ms as i64, record.key, record.value, (header_count + 1, &headers));
+    let publish = Publish {
+        partition: place.partition,
+        leader_epoch: None,
+        batch: builder.finish(origin.numbering()),
+        has_keys: record.key.is_some(),
+        origin,
+        feeds_queues: true,
+        writer: None,
+    };
+    Copied::Goes(place.shard, publish)
+}
+
+fn outcome_of(reply: Reply) -> Result<JobOutcome> {
+    use PublishError::*;
+    let Reply::Published(published) = reply else { return Err(AdminError::wrong_reply()) };
+    match published {
+        Ok(_) => Ok(JobOutcome::Sent),
+        Err(NotFound) => Ok(JobOutcome::NoDestination),
+        Err(Denied) => Ok(JobOutcome::Denied),
+        Err(Full(_)) => Ok(JobOutcome::Full),
+        Err(error @ (Epoch(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner)) => {
+            Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
+        }
+        Err(TooLarge { .. } | KeysUnknown | KeyMissing { .. } | Malformed | NotStored | OutOfSequence { .. })
+        | Err(DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownWriter) => Ok(JobOutcome::Refused),
+    }
+}

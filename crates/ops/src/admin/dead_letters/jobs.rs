@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Previews, starts, lists and cancels jobs.
+//!
+//! Owns: the checks of a request, the preview, and who sees a job. Must not know: how a job advances.
+
+use super::progress::Progress;
+use super::sending::probe;
+use super::shapes::{
+    Job, JobKind, JobOutcome, JobPreview, JobState, JobWarning, Jobs, NewJob, PlannedMessages, StartedJob,
+};
+use super::source::{Choice, Cursor, Sample, Source, Store};
+use super::{named_source, store};
+use crate::admin::{Admin, AdminError, Result, Right, Scope, queues};
+use std::collections::{BTreeMap, BTreeSet};
+
+const RATE_DEFAULT: u32 = 500;
+const RATE_MAX: u32 = 100_000;
+const OFFSETS_MAX: usize = 1_000;
+const NAME_BYTES_MAX: usize = 255;
+/// A preview estimates its counts beyond this many messages, or beyond this time.
+const PREVIEW_COUNT_MAX: u64 = 5_000;
+const PREVIEW_US_MAX: u64 = 1_000_000;
+/// A preview leaves out the smallest further groups of messages.
+const PLAN_ROWS_MAX: usize = 50;
+
+impl Admin {
+    /// Starts a job, or only previews the job. The job runs with the caller's rights of each moment.
+    ///
+    /// # Errors
+    /// `Conflict` if no message matches, if the source has a running job, or if the namespace runs too many jobs.
+    pub async fn start_job(&self, namespace: &str, kind: JobKind, new: NewJob) -> Result<StartedJob> {
+        let scope = self.enter(namespace)?;
+        self.check_changeable(&scope)?;
+        let (source_kind, name) = named_source(new.queue.as_deref(), new.topic.as_deref())?;
+        let (choice, rate) = checked(kind, &new)?;
+        let source = Source::open(&scope, source_kind, name).await?;
+        let job = Job {
+            id: 0,
+            kind,
+            source_kind,
+            source: name.to_owned(),
+            to: new.to.clone(),
+            owner: (!self.is_operator()).then(|| self.user.to_string()),
+            state: JobState::Running,
+            error: None,
+            rate,
+            started_at_ms: self.host.now().wall_ms,
+            ended_at_ms: None,
+            expected_count: 0,
+            finished_count: 0,
+            outcomes: BTreeMap::new(),
+            results: Vec::new(),
+        };
+        let mut progress = Progress {
+            job,
+            address: self.address,
+            choice,
+            is_forced: new.force == Some(true),
+            source_id: source.id.clone(),
+            ends: source.waiting.iter().map(|range| range.end).collect(),
+            cursor: Cursor::default(),
+            claim: 0,
+            batch: None,
+        };
+        if let Some(to) = &new.to {
+            match probe(&source, kind, to).await? {
+                JobOutcome::NoDestination => return Err(AdminError::not_found("queue", to)),
+                JobOutcome::Denied => return Err(AdminError::forbidden(format!("the user may not write to {to:?}"))),
+                JobOutcome::Refused => return Err(AdminError::invalid(format!("the queue {to:?} is the source"))),
+                _ => {}
+            }
+        }
+        let preview = preview(&source, &progress).await?;
+        if new.dry_run == Some(true) {
+            return Ok(StartedJob { preview, job: None });
+        }
+        if preview.count == 0 && preview.sample_count.is_none() {
+            return Err(AdminError::conflict("no waiting message matches"));
+        }
+        progress.job.expected_count = preview.count;
+        let created = store::create(&scope, self.trusted(namespace), &progress).await;
+        // A request that has timed out may still have stored the job.
+        self.host.wake_jobs();
+        progress.job.id = created?;
+        let (verb, count) = (format!("{kind:?}").to_lowercase(), preview.count);
+        self.audit_job(namespace, &progress.job, &format!("started: {verb} about {count} messages"));
+        Ok(StartedJob { preview, job: Some(progress.job) })
+    }
+
+    pub async fn jobs(&self, namespace: &str) -> Result<Jobs> {
+        let jobs = self.visible_jobs(&self.enter(namespace)?, None).await?;
+        Ok(Jobs { jobs: jobs.into_iter().rev().map(|job| Job { results: Vec::new(), ..job }).collect() })
+    }
+
+    /// # Errors
+    /// `NotFound` also for another user's job, unless the caller is an administrator.
+    pub async fn job(&self, namespace: &str, id: &str) -> Result<Job> {
+        let (scope, missing) = (self.enter(namespace)?, || AdminError::not_found("job", id));
+        self.visible_jobs(&scope, Some(id.parse().map_err(|_| missing())?)).await?.pop().ok_or_else(missing)
+    }
+
+    /// Stops a job after the batch that is under way.
+    ///
+    /// # Errors
+    /// `Conflict` if the job has ended.
+    pub async fn cancel_job(&self, namespace: &str, id: &str) -> Result<Job> {
+        let (scope, id) = (self.enter(namespace)?, self.job(namespace, id).await?.id);
+        let now_ms = self.host.now().wall_ms;
+        let cancelled = store::update(&scope, id, None, |it: &mut Progress| it.end(JobState::Cancelled, now_ms));
+        let job = cancelled.await?.ok_or_else(|| AdminError::conflict(format!("job {id} has already ended")))?.job;
+        self.audit_job(namespace, &job, "cancelled");
+        Ok(job)
+    }
+
+    async fn visible_jobs(&self, scope: &Scope, id: Option<u64>) -> Result<Vec<Job>> {
+        let is_visible = |job: &Job| self.has(Right::Administer) || job.owner.as_deref() == Some(&*self.user);
+        Ok(store::load::<Progress>(scope, id).await?.into_iter().map(|it| it.job).filter(is_visible).collect())
+    }
+
+    fn audit_job(&self, namespace: &str, job: &Job, change: &str) {
+        let object = format!("{} {}", format!("{:?}", job.source_kind).to_lowercase(), job.source);
+        self.trusted(namespace).requester().changed(object, format_args!("job {} {change}", job.id));
+    }
+}
+
+/// Returns the request's choice and rate.
+fn checked(kind: JobKind, new: &NewJob) -> Result<(Choice, u32)> {
+    let rate @ 1..=RATE_MAX = new.rate.unwrap_or(RATE_DEFAULT) else {
+        return Err(AdminError::invalid(format!("rate must be between 1 and {RATE_MAX}")));
+    };
+    if new.offsets.as_ref().is_some_and(|offsets| !(1..=OFFSETS_MAX).contains(&offsets.len())) {
+        return Err(AdminError::invalid(format!("offsets must have 1 to {OFFSETS_MAX} entries")));
+    }
+    if new.reason.as_ref().is_some_and(|reason| !(1..=NAME_BYTES_MAX).contains(&reason.len())) {
+        return Err(AdminError::invalid(format!("a reason has 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    let takes_living = kind == JobKind::Move;
+    if takes_living && (new.to.is_none() || new.queue.is_none()) {
+        return Err(AdminError::invalid("a move needs the fields queue and to"));
+    }
+    if !takes_living && new.to.is_some() {
+        return Err(AdminError::invalid("only a move takes the field to"));
+    }
+    let offsets = Vec::from_iter(BTreeSet::from_iter(new.offsets.iter().flatten().copied()));
+    let partition = new.partition.or(new.offsets.as_ref().map(|_| 0));
+    Ok((Choice { reason: new.reason.clone(), partition, offsets, takes_living }, rate))
+}
+
+async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview> {
+    let sample = Sample::take(source, &progress.choice, PREVIEW_COUNT_MAX, PREVIEW_US_MAX).await?;
+    let mut counts = BTreeMap::new();
+    sample.letters.iter().for_each(|letter| *counts.entry(progress.fate(letter)).or_insert(0) += 1);
+    let planned =
+        |((destination, outcome), count)| PlannedMessages { destination, outcome, count: sample.scaled(count) };
+    let mut plan: Vec<PlannedMessages> = counts.into_iter().map(planned).collect();
+    plan.sort_by_key(|row| std::cmp::Reverse(row.count));
+    plan.truncate(PLAN_ROWS_MAX);
+    let mut warnings = BTreeSet::new();
+    for row in plan.iter_mut().filter(|row| row.outcome == JobOutcome::Sent) {
+        let Some(destination) = &row.destination else { continue };
+        row.outcome = probe(source, progress.job.kind, destination).await?;
+        if row.outcome == JobOutcome::Sent {
+            warnings.extend(warnings_of(source, destination, row.count).await?);
+        }
+    }
+    let count = sample.scaled(sample.letters.len() as u64);
+    Ok(JobPreview { count, sample_count: sample.size(), plan, warnings: warnings.into_iter().collect() })
+}
+
+async fn warnings_of(source: &Source<'_>, destination: &str, count: u64) -> Result<Vec<JobWarning>> {
+    if let Store::Topic { dialect, .. } = &source.store {
+        return Ok(dialect.letters().warnings().to_vec());
+    }
+    let mut warnings = Vec::new();
+    if let Some(figures) = queues::figures(source.scope, destination).await? {
+        if figures.consumer_count == 0 {
+            warnings.push(JobWarning::NoConsumer);
+        }
+        if figures.queue.settings.ledger.records_max.is_some_and(|max| figures.depth.ready + count > max) {
+            warnings.push(JobWarning::MayNotFit);
+        }
+    }
+    Ok(warnings)
+}

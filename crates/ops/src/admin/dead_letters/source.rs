@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads the waiting messages of a queue or a topic, piece by piece, and changes nothing.
+//!
+//! Owns: the order of the walk, its end, and the choice of messages. Must not know: what happens to a message.
+
+use super::marks::Marks;
+use super::shapes::{DeadLetter, SourceKind};
+use super::store;
+use crate::admin::dialect::GroupDialect;
+use crate::admin::{AdminError, Result, Scope, queues, topics};
+use kernel::browse::{Browse, Browsed};
+use kernel::catalog::Topic;
+use kernel::queue::{Delivery, Move, MoveTo, Moved, QueueError};
+use kernel::queue_ledger::{RecordState, SettleReason};
+use kernel::{Command, Reply};
+use model::batch::Record;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The reason of a queue's message that has never died.
+const ALIVE: &str = "";
+/// One piece has at most this many messages.
+pub(super) const PIECE_MAX: u32 = 250;
+
+/// The next message to look at. A queue has only the partition 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub partition: u32,
+    pub offset: u64,
+}
+
+/// The messages that a caller wants.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Choice {
+    pub reason: Option<String>,
+    pub partition: Option<u32>,
+    /// Ascending. Empty for all offsets.
+    pub offsets: Vec<u64>,
+    /// Also the messages of a queue that have never died.
+    pub takes_living: bool,
+}
+
+/// Consecutive messages. The messages of a topic's piece share their partition.
+#[derive(Default)]
+pub(super) struct Piece {
+    pub letters: Vec<DeadLetter>,
+    /// The waiting messages that the piece passes, including those that are no dead letters.
+    pub passed_count: u64,
+    /// The partition and the offsets that the piece of a topic covers.
+    pub span: Option<(u32, Range<u64>)>,
+    /// `None` at the end of the source.
+    pub next: Option<Cursor>,
+}
+
+pub(super) struct Source<'a> {
+    pub scope: &'a Scope,
+    pub name: &'a str,
+    /// Differs from the id of an earlier object with the same name.
+    pub id: String,
+    /// The offsets of each partition that may wait. A queue has one range.
+    pub waiting: Vec<Range<u64>>,
+    pub store: Store<'a>,
+}
+
+pub(super) enum Store<'a> {
+    Queue { ready_count: u64 },
+    Topic { topic: Arc<Topic>, dialect: &'a dyn GroupDialect, marks: Marks },
+}
+
+impl Choice {
+    pub fn takes(&self, letter: &DeadLetter) -> bool {
+        (self.takes_living || letter.reason != ALIVE)
+            && self.reason.as_ref().is_none_or(|reason| *reason == letter.reason)
+            && self.partition.is_none_or(|partition| partition == letter.partition)
+            && self.next_offset(letter.offset) == Some(letter.offset)
+    }
+
+    fn next_offset(&self, from: u64) -> Option<u64> {
+        if self.offsets.is_empty() {
+            return Some(from);
+        }
+        self.offsets.get(self.offsets.partition_point(|offset| *offset < from)).copied()
+    }
+}
+
+impl<'a> Source<'a> {
+    /// # Errors
+    /// The source does not exist, or the caller may not read the source.
+    pub async fn open(scope: &'a Scope, kind: SourceKind, name: &'a str) -> Result<Source<'a>> {
+        if kind == SourceKind::Queue {
+            let Moved { queue, end, .. } = ask_move(scope, name, Vec::new(), MoveTo::Nowhere).await??;
+            let ready_count = queues::figures(scope, name).await?.map_or(0, |figures| figures.depth.ready);
+            let (id, waiting) = (queue.0.to_string(), Vec::from_iter(std::iter::once(0..end)));
+            return Ok(Source { scope, name, id, waiting, store: Store::Queue { ready_count } });
+        }
+        let topic = topics::find(scope, name)?;
+        let dialect = dialect_of(scope, name).ok_or_else(|| AdminError::invalid("the topic holds no dead letters"))?;
+        let waiting = dialect.letters().waiting(scope, &topic).await?;
+        let (id, marks) = (model::base64::write(&topic.id.0), store::marks(scope, topic.id).await?);
+        Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, dialect, marks } })
+    }
+
+    /// The number of waiting messages, including those that are no dead letters.
+    pub fn waiting_count(&self, choice: &Choice) -> u64 {
+        match &self.store {
+            _ if !choice.offsets.is_empty() => choice.offsets.len() as u64,
+            Store::Queue { ready_count } => *ready_count,
+            Store::Topic { marks, .. } => {
+                let chosen = (0..).zip(&self.waiting).filter(|(at, _)| choice.partition.is_none_or(|it| it == *at));
+                chosen.map(|(partition, range)| marks.open_count(partition, range)).sum()
+            }
+        }
+    }
+
+    /// Reads up to `count_max` messages. The piece may hold messages that the choice does not take.
+    pub async fn read(&self, from: Cursor, choice: &Choice, count_max: u32) -> Result<Piece> {
+        let Store::Topic { topic, dialect, marks } = &self.store else {
+            return self.read_queue(from.offset, choice, count_max).await;
+        };
+        let Some(Cursor { partition, offset }) = self.seek(marks, from, choice) else { return Ok(Piece::default()) };
+        let (mut letters, next) = dialect.letters().read(self.scope, topic, partition, offset, count_max).await?;
+        // A read that does not advance has met an open transaction, or the end of a trimmed partition.
+        let end = self.waiting[partition as usize].end;
+        let (span, resumed) = if next > offset { (offset..next.min(end), next) } else { (offset..offset, end) };
+        letters.retain(|it| span.contains(&it.offset) && marks.next_open(partition, it.offset) == it.offset);
+        let chosen_count = choice.offsets.iter().filter(|offset| span.contains(offset)).count() as u64;
+        Ok(Piece {
+            letters,
+            passed_count: if choice.offsets.is_empty() { marks.open_count(partition, &span) } else { chosen_count },
+            span: Some((partition, span)),
+            next: self.seek(marks, Cursor { partition, offset: resumed }, choice),
+        })
+    }
+
+    /// The first place of a topic from `from` on at which a chosen message may wait.
+    fn seek(&self, marks: &Marks, from: Cursor, choice: &Choice) -> Option<Cursor> {
+        let later = (0..).zip(&self.waiting).skip(from.partition as usize);
+        later.filter(|(at, _)| choice.partition.is_none_or(|it| it == *at)).find_map(|(partition, range)| {
+            let offset = if partition == from.partition { from.offset.max(range.start) } else { range.start };
+            let offset = marks.next_open(partition, choice.next_offset(offset)?);
+            (offset < range.end).then_some(Cursor { partition, offset })
+        })
+    }
+
+    async fn read_queue(&self, from: u64, choice: &Choice, count_max: u32) -> Result<Piece> {
+        let end = self.waiting.first().map_or(0, |range| range.end);
+        let wanted = |from: u64| choice.next_offset(from).filter(|offset| *offset < end);
+        let Some(from) = wanted(from) else { return Ok(Piece::default()) };
+        let Browsed { records, next, end: present_end } = browse(self.scope, self.name, from, count_max).await?;
+        let ready = records.iter().filter(|record| record.standing.state == RecordState::Ready);
+        let mut letters: Vec<DeadLetter> = ready.map(|record| letter_of(&record.delivery)).collect();
+        letters.retain(|letter| wanted(letter.offset) == Some(letter.offset));
+        let next = wanted(next).filter(|_| next < present_end).map(|offset| Cursor { partition: 0, offset });
+        Ok(Piece { passed_count: letters.len() as u64, letters, span: None, next })
+    }
+}
+
+/// The dialect of logs reads every topic that no other dialect claims.
+pub(super) fn dialect_of<'a>(scope: &'a Scope, topic: &str) -> Option<&'a dyn GroupDialect> {
+    scope.host.group_dialects().into_iter().rev().find(|dialect| dialect.letters().claims(topic))
+}
+
+pub(super) async fn ask_move(
+    scope: &Scope,
+    queue: &str,
+    offsets: Vec<u64>,
+    to: MoveTo,
+) -> Result<std::result::Result<Moved, QueueError>> {
+    match scope.ask(Command::Move(Box::new(Move { queue: queue.into(), offsets, to }))).await? {
+        Reply::Moved(moved) => Ok(moved),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+pub(super) async fn browse(scope: &Scope, queue: &str, from: u64, records_max: u32) -> Result<Browsed> {
+    match scope.ask(Command::Browse(Browse { queue: queue.into(), from, records_max })).await? {
+        Reply::Browsed(browsed) => Ok(browsed?),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+fn letter_of(delivery: &Delivery) -> DeadLetter {
+    let death = delivery.deaths.as_ref().and_then(|deaths| deaths.rows.first());
+    let reason = death.map_or(ALIVE, |death| match death.why {
+        SettleReason::Expired => "expired",
+        SettleReason::Dropped => "overflow",
+        SettleReason::Failed => "delivery_limit",
+        _ => "rejected",
+    });
+    let body = Record::of(&delivery.record, delivery.timestamp_ms).and_then(|record| record.value);
+    DeadLetter {
+        partition: 0,
+        offset: delivery.lease.handle.key,
+        reason: reason.to_owned(),
+        destination: death.map(|death| death.queue.to_string()),
+        died_at_ms: death.map_or(0, |death| death.first_ms),
+        redrives: delivery.deaths.as_ref().map_or(0, |deaths| deaths.redrives.into()),
+        excerpt: DeadLetter::excerpt_of(body.unwrap_or_default()),
+    }
+}
+
+/// The first messages of a source, which stand for the rest.
+pub(super) struct Sample {
+    /// The chosen messages, without their excerpts.
+    pub letters: Vec<DeadLetter>,
+    /// The passed and the waiting messages. `None` if the sample is the whole source.
+    share: Option<(u64, u64)>,
+}
+
+impl Sample {
+    /// Ends after `count_max` messages, or after the piece that crosses `duration_us`.
+    pub async fn take(source: &Source<'_>, choice: &Choice, count_max: u64, duration_us: u64) -> Result<Sample> {
+        let deadline_us = source.scope.host.now().mono_us + duration_us;
+        let (mut letters, mut passed_count, mut next) = (Vec::new(), 0, Some(Cursor::default()));
+        while let Some(from) = next {
+            let piece = source.read(from, choice, PIECE_MAX).await?;
+            let chosen = piece.letters.into_iter().filter(|letter| choice.takes(letter));
+            letters.extend(chosen.map(|letter| DeadLetter { excerpt: String::new(), ..letter }));
+            (passed_count, next) = (passed_count + piece.passed_count, piece.next);
+            if passed_count >= count_max || source.scope.host.now().mono_us >= deadline_us {
+                break;
+            }
+        }
+        Ok(Sample { letters, share: next.map(|_| (passed_count, source.waiting_count(choice))) })
+    }
+
+    /// `None` if the sample is the whole source.
+    pub fn size(&self) -> Option<u64> {
+        self.share.map(|(passed_count, _)| passed_count)
+    }
+
+    /// Scales a count in the sample to the whole source.
+    pub fn scaled(&self, count: u64) -> u64 {
+        let Some((passed_count, waiting_count)) = self.share else { return count };
+        (count.saturating_mul(waiting_count) / passed_count.max(1)).max(count)
+    }
+}

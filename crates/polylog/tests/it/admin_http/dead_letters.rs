@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Dead letters of three protocols, and the jobs that redrive, discard and move messages through crashes.
+
+use super::admin::Broker;
+use crate::node::cluster_members::{cli, column};
+use crate::support::kafka_client::{Client, produce_request};
+use crate::support::process::{Node, TestDir, serve, until};
+use crate::support::rocketmq_client::{RocketMqClient, request};
+use crate::support::s3::memory::MemoryBucket;
+use head_rocketmq::remoting::wire::stored;
+use model::batch::{self, NewRecord, Numbering};
+use serde_json::{Value, json};
+use std::time::UNIX_EPOCH;
+
+const PUT_TOPIC: i32 = 17;
+const SEND_BACK: i32 = 36;
+const PUT_GROUP: i32 = 200;
+
+fn ready(broker: &Broker, queue: &str) -> u64 {
+    broker.ok(&format!("GET /v1/queues/{queue}"))["ready"].as_u64().unwrap()
+}
+
+/// Declares a queue whose dead letters go to the queue `dead`.
+fn declare(broker: &Broker, name: &str, mut arguments: Value) {
+    broker.ok("PUT /v1/queues/dead {}");
+    (arguments["x-dead-letter-exchange"], arguments["x-dead-letter-routing-key"]) = ("".into(), "dead".into());
+    broker.ok(&format!("PUT /v1/queues/{name} {}", json!({ "arguments": arguments })));
+}
+
+fn publish(broker: &Broker, queue: &str, payloads: &[&str]) {
+    for payload in payloads {
+        broker.ok(&format!("POST /v1/messages {}", json!({ "key": queue, "payload": payload })));
+    }
+}
+
+fn reject_all(broker: &Broker, queue: &str) {
+    let expected = ready(broker, "dead") + ready(broker, queue);
+    until(|| {
+        broker.ok(&format!(r#"POST /v1/queues/{queue}/take {{"count":10000,"settlement":"reject"}}"#));
+        ready(broker, "dead") == expected
+    });
+}
+
+/// Acknowledges all messages, and returns their bodies.
+fn drain(broker: &Broker, queue: &str) -> Vec<String> {
+    let mut bodies = Vec::new();
+    while ready(broker, queue) > 0 {
+        let taken = broker.ok(&format!(r#"POST /v1/queues/{queue}/take {{"count":10000,"settlement":"ack"}}"#));
+        bodies.extend(each(&taken["messages"], "/payload/data").iter().map(|it| it.as_str().unwrap().to_owned()));
+    }
+    bodies
+}
+
+fn each(rows: &Value, pointer: &str) -> Vec<Value> {
+    rows.as_array().unwrap().iter().map(|row| row.pointer(pointer).unwrap().clone()).collect()
+}
+
+fn ended(broker: &Broker, id: &Value) -> Value {
+    until(|| broker.ok(&format!("GET /v1/jobs/{id}"))["state"] != "running");
+    broker.ok(&format!("GET /v1/jobs/{id}"))
+}
+
+fn start(broker: &Broker, user: &str, path: &str, body: &Value) -> Value {
+    broker.ok_as(user, &format!("POST /v1/{path} {body}"))["job"]["id"].take()
+}
+
+/// Runs a job to its end, and returns the counts by result.
+fn run(broker: &Broker, verb: &str, body: &Value) -> Value {
+    let mut job = ended(broker, &start(broker, "guest", &format!("dead-letters/{verb}"), body));
+    assert_eq!(job["state"], "done", "{job}");
+    job["outcomes"].take()
+}
+
+fn reasons(broker: &Broker) -> Value {
+    let sources = broker.ok("GET /v1/dead-letters")["sources"].take();
+    sources.as_array().unwrap().iter().map(|it| json!([it["name"], it["reasons"]])).collect()
+}
+
+/// Fills the queue `dead` with numbered letters of the queue `work`, and returns their bodies.
+fn many_letters(broker: &Broker, count: usize) -> Vec<String> {
+    declare(broker, "work", json!({}));
+    let mut client = Client::connect(broker.node.kafka);
+    client.make_topic("feed");
+    broker.ok(r##"POST /v1/exchanges/feed/bindings {"destination":"work","key":"#"}"##);
+    let bodies: Vec<String> = (0..count).map(|number| number.to_string()).collect();
+    client.produce("feed", &bodies.iter().map(String::as_bytes).collect::<Vec<_>>());
+    until(|| ready(broker, "work") == count as u64);
+    reject_all(broker, "work");
+    bodies
+}
+
+#[test]
+fn a_queues_letter_returns_as_first_published_and_stays_after_three_redrives() {
+    let broker = Broker::start();
+    declare(&broker, "work", json!({ "x-max-priority": 5 }));
+    declare(&broker, "late", json!({ "x-message-ttl": 0 }));
+    publish(&broker, "work", &["a"]);
+    reject_all(&broker, "work");
+    publish(&broker, "late", &["b", "c"]);
+    publish(&broker, "dead", &["alive"]);
+    until(|| ready(&broker, "dead") == 4);
+    assert_eq!(reasons(&broker), json!([["dead", { "expired": 2, "rejected": 1 }]]));
+    let page = broker.ok("GET /v1/dead-letters/letters?queue=dead&reason=expired&limit=1");
+    assert_eq!((each(&page["letters"], "/excerpt"), &page["next_after"]), (vec![json!("b")], &json!("0:2")));
+    let rejected = json!({ "queue": "dead", "reason": "rejected" });
+    for _ in 0..3 {
+        assert_eq!(run(&broker, "redrive", &rejected), json!({ "sent": 1 }));
+        let message = broker.ok("POST /v1/queues/work/take {}")["messages"][0].take();
+        assert_eq!((&message["key"], &message["properties"]["headers"]["x-death"]), (&json!("work"), &Value::Null));
+        reject_all(&broker, "work");
+    }
+    assert_eq!(run(&broker, "redrive", &rejected), json!({ "too_many_redrives": 1 }));
+    let (code, text) = cli(&broker.node, "dead-letters redrive --queue dead --reason rejected --force --yes");
+    assert!(code == 0 && text.contains("1 sent"), "{text}");
+    // These letters expire again at once, and return behind the job's end.
+    assert_eq!(run(&broker, "redrive", &json!({ "queue": "dead", "rate": 5 })), json!({ "sent": 2 }));
+    until(|| ready(&broker, "dead") == 3);
+    let offsets = each(&broker.ok("GET /v1/dead-letters/letters?queue=dead")["letters"], "/offset");
+    assert_eq!(
+        run(&broker, "discard", &json!({ "queue": "dead", "offsets": [offsets[1]] })),
+        json!({ "discarded": 1 })
+    );
+    assert_eq!(cli(&broker.node, "queue move dead work --yes").0, 0);
+    assert_eq!(drain(&broker, "work"), ["a", "alive", "b"]);
+    assert_eq!(broker.node.figure(r#"polylog_job_messages_total{result="discarded"}"#), 1);
+}
+
+#[test]
+fn a_letter_stays_if_its_destination_is_deleted_or_full() {
+    let broker = Broker::start();
+    for (name, arguments) in [("gone", json!({})), ("small", json!({ "x-max-length": 1 }))] {
+        declare(&broker, name, arguments);
+        for payload in ["a", "b"] {
+            publish(&broker, name, &[payload]);
+            reject_all(&broker, name);
+        }
+    }
+    broker.ok("DELETE /v1/queues/gone");
+    let preview = broker.ok(r#"POST /v1/dead-letters/redrive {"queue":"dead","dry_run":true}"#)["preview"].take();
+    assert_eq!(each(&preview["plan"], "/outcome"), ["no_destination", "sent"]);
+    assert_eq!(preview["warnings"], json!(["no_consumer", "may_not_fit"]));
+    let job = ended(&broker, &start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead" })));
+    assert_eq!(each(&job["results"], "/outcome"), ["no_destination", "sent", "full"]);
+    assert_eq!(each(&job["results"], "/offset"), [0, 2, 3]);
+    assert_eq!([drain(&broker, "small"), drain(&broker, "dead")], [vec!["a"], vec!["a", "b", "b"]]);
+}
+
+#[test]
+fn a_job_resumes_after_each_kill_and_every_message_arrives_once() {
+    let mut broker = Broker::start();
+    let bodies = many_letters(&broker, 3_000);
+    let source = broker.ok("GET /v1/dead-letters")["sources"][0].take();
+    assert!(source["count"] == 3_000 && source["sample_count"].as_u64().unwrap() < 3_000, "{source}");
+    // The letters are on the disk after a stop.
+    assert_eq!(broker.node.terminate(), 0);
+    broker.node = Node::start(&broker.dir.data());
+    let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 1_000 }));
+    for count in [1, 700, 1_400] {
+        until(|| ready(&broker, "work") >= count);
+        broker.node.kill();
+        broker.node = Node::start(&broker.dir.data());
+    }
+    assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 3_000 }));
+    assert_eq!((drain(&broker, "work"), ready(&broker, "dead")), (bodies, 0));
+}
+
+#[test]
+fn another_node_finishes_the_job_of_a_killed_node() {
+    let (bucket, dir) = (MemoryBucket::with(Default::default()), TestDir::new());
+    let member = |name: &str| {
+        let mut command = serve(&dir.path().join(name));
+        command.args(["--storage", "bucket", "--shards", "1"]).envs(bucket.env());
+        command.env("POLYLOG_CLUSTER_DEAD_AFTER_MS", "30s");
+        Node::from(command)
+    };
+    let mut owner = member("a");
+    let broker = Broker { node: member("b"), dir: TestDir::new() };
+    let bodies = many_letters(&broker, 300);
+    assert_eq!(column(&broker.node, "shards", "node"), json!([0]));
+    let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 100 }));
+    until(|| ready(&broker, "work") > 0);
+    assert_eq!([&owner, &broker.node].map(|node| node.figure("polylog_jobs_running")), [1, 0]);
+    owner.kill();
+    until(|| broker.node.figure(r#"polylog_job_messages_total{result="sent"}"#) > 0);
+    assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 300 }));
+    assert_eq!(drain(&broker, "work"), bodies);
+}
+
+#[test]
+fn a_job_has_its_owners_current_rights_and_no_other_user_sees_the_job() {
+    let broker = Broker::start();
+    many_letters(&broker, 200);
+    let grant = |write: &str, read: &str| json!({ "configure": "^$", "write": write, "read": read }).to_string();
+    broker.add_user("stranger", "management", &grant("^own", "^own"));
+    broker.add_user("ann", "management", &grant("^$", "^dead$"));
+    assert_eq!(broker.ok_as("stranger", "GET /v1/dead-letters"), json!({ "sources": [], "unsearched_count": 0 }));
+    for request in ["GET /v1/dead-letters/letters?queue=dead", r#"POST /v1/dead-letters/discard {"queue":"dead"}"#] {
+        assert_eq!(broker.status("stranger", request), 403);
+    }
+    for to in ["work", "absent"] {
+        assert_eq!(broker.status("ann", &format!(r#"POST /v1/queues/dead/move {{"to":"{to}"}}"#)), 403);
+    }
+    let redrive = |rate: u32| start(&broker, "ann", "dead-letters/redrive", &json!({ "queue": "dead", "rate": rate }));
+    assert_eq!(ended(&broker, &redrive(10_000))["outcomes"], json!({ "denied": 200 }));
+
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^work$", "^dead$")));
+    let id = redrive(1);
+    assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/discard {"queue":"dead"}"#), 409);
+    assert_eq!(broker.ok_as("stranger", "GET /v1/jobs")["jobs"], json!([]));
+    assert_eq!(broker.status("stranger", &format!("POST /v1/jobs/{id}/cancel")), 404);
+    assert_eq!(broker.ok_as("ann", &format!("POST /v1/jobs/{id}/cancel"))["state"], "cancelled");
+    assert_eq!(broker.status("ann", &format!("POST /v1/jobs/{id}/cancel")), 409);
+
+    let id = redrive(5);
+    until(|| ready(&broker, "work") > 2);
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^work$", "^$")));
+    let job = ended(&broker, &id);
+    assert!(job["state"] == "failed" && job["error"].as_str().unwrap().contains("permission"), "{job}");
+    assert_eq!(ready(&broker, "work") + ready(&broker, "dead"), 200);
+}
+
+#[test]
+fn kafkas_letters_return_to_their_partition_and_wait_no_longer() {
+    let mut broker = Broker::start();
+    broker.ok(r#"PUT /v1/topics/orders {"partition_count":2}"#);
+    broker.ok("PUT /v1/topics/lost {}");
+    let record = |body: &'static str, headers: &[(&'static str, &'static str)]| NewRecord {
+        timestamp_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64,
+        key: None,
+        value: Some(body.into()),
+        headers: headers.iter().map(|(name, value)| ((*name).into(), Some((*value).into()))).collect(),
+    };
+    let spring = [
+        ("trace", "t"),
+        ("kafka_dlt-original-topic", "orders"),
+        ("kafka_dlt-original-partition", "\0\0\0\x01"),
+        ("kafka_dlt-exception-fqcn", "a.Oops"),
+    ];
+    let records = [
+        record("connect", &[("__connect.errors.topic", "orders"), ("__connect.errors.partition", "1")]),
+        record("spring", &spring),
+        record("plain", &[]),
+        record("tired", &[("__dlq.errors.topic", "orders"), ("polylog-redrives", "3")]),
+        record("orphan", &[("__dlq.errors.topic", "deleted")]),
+    ];
+    let mut produce = produce_request("lost", &[b""]);
+    produce.topic_data[0].partition_data[0].records = Some(batch::build(&records, Numbering::NONE).bytes().clone());
+    assert_eq!(Client::connect(broker.node.kafka).call(9, &produce).responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(reasons(&broker), json!([["lost", { "a.Oops": 1, "given_up": 3 }]]));
+    broker.add_user("ann", "management", r#"{"configure":"^$","write":"^$","read":"^lost$"}"#);
+    let id = start(&broker, "ann", "dead-letters/redrive", &json!({ "topic": "lost" }));
+    assert_eq!(ended(&broker, &id)["outcomes"], json!({ "denied": 3, "too_many_redrives": 1 }));
+    assert_eq!(run(&broker, "redrive", &json!({ "topic": "lost", "reason": "a.Oops" })), json!({ "sent": 1 }));
+    broker.node.kill();
+    broker.node = Node::start(&broker.dir.data());
+    let outcomes = run(&broker, "redrive", &json!({ "topic": "lost" }));
+    assert_eq!(outcomes, json!({ "sent": 1, "too_many_redrives": 1, "no_destination": 1 }));
+    let copies = broker.ok("GET /v1/topics/orders/records?partition=1")["records"].take();
+    assert_eq!(each(&copies, "/value/data"), ["spring", "connect"]);
+    assert_eq!(each(&copies[0]["headers"], "/name"), ["trace", "polylog-redrives"]);
+    assert_eq!(run(&broker, "discard", &json!({ "topic": "lost" })), json!({ "discarded": 2 }));
+    assert_eq!(reasons(&broker), json!([]));
+}
+
+#[test]
+fn rocketmqs_letters_return_to_their_group_alone() {
+    let broker = Broker::start();
+    let mut client = RocketMqClient::connect(&broker.node);
+    client.ok(&request(PUT_TOPIC, "topic=t readQueueNums=1 writeQueueNums=1 perm=6"));
+    client.ok(&request(PUT_GROUP, "").with_body(r#"{"groupName":"g"}"#));
+    ["a", "b", "c"].into_iter().for_each(|body| client.send("topic=t", "TAGS=paid", body));
+    let give_up = |client: &mut RocketMqClient, fields: &str| {
+        for found in stored::read(&client.pull(fields).body).unwrap() {
+            client.ok(&request(SEND_BACK, "group=g delayLevel=-1").with("offset", found.place.physical_offset));
+        }
+    };
+    give_up(&mut client, "topic=t");
+    assert_eq!(reasons(&broker), json!([["%DLQ%g", { "given_up": 3 }]]));
+    assert_eq!(run(&broker, "redrive", &json!({ "topic": "%DLQ%g", "offsets": [1] })), json!({ "sent": 1 }));
+    give_up(&mut client, "topic=%RETRY%g");
+    let letters = broker.ok("GET /v1/dead-letters/letters?topic=%25DLQ%25g")["letters"].take();
+    assert_eq!(
+        (each(&letters, "/excerpt"), &letters[2]["redrives"]),
+        (["a", "c", "b"].map(Value::from).to_vec(), &json!(1))
+    );
+    assert_eq!(run(&broker, "redrive", &json!({ "topic": "%DLQ%g" })), json!({ "sent": 3 }));
+    let mut bodies = |fields: &str| -> Vec<_> {
+        stored::read(&client.pull(fields).body).unwrap().into_iter().map(|found| found.message.body).collect()
+    };
+    assert_eq!([bodies("topic=%RETRY%g"), bodies("topic=t")], [vec!["b", "a", "c", "b"], vec!["a", "b", "c"]]);
+    assert_eq!(broker.ok("GET /v1/groups/g")["unfinished"]["dead_letters"], 0);
+}
