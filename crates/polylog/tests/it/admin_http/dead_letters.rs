@@ -76,26 +76,26 @@ fn reasons(broker: &Broker) -> Value {
     sources.as_array().unwrap().iter().map(|it| json!([it["name"], it["reasons"]])).collect()
 }
 
-/// Fills the queue `dead` with numbered letters of the queue `work`, and returns their bodies.
+/// Fills the queue `dead` with numbered letters of the queue `tasks`, and returns their bodies.
 fn many_letters(broker: &Broker, count: usize) -> Vec<String> {
-    declare(broker, "work", json!({}));
+    declare(broker, "tasks", json!({}));
     let mut client = Client::connect(broker.node.kafka);
     client.make_topic("feed");
-    broker.ok(r##"POST /v1/exchanges/feed/bindings {"destination":"work","key":"#"}"##);
+    broker.ok(r##"POST /v1/exchanges/feed/bindings {"destination":"tasks","key":"#"}"##);
     let bodies: Vec<String> = (0..count).map(|number| number.to_string()).collect();
     client.produce("feed", &bodies.iter().map(String::as_bytes).collect::<Vec<_>>());
-    until(|| ready(broker, "work") == count as u64);
-    reject_all(broker, "work");
+    until(|| ready(broker, "tasks") == count as u64);
+    reject_all(broker, "tasks");
     bodies
 }
 
 #[test]
 fn a_queues_letter_returns_as_first_published_and_stays_after_three_redrives() {
     let broker = Broker::start();
-    declare(&broker, "work", json!({ "x-max-priority": 5 }));
+    declare(&broker, "tasks", json!({ "x-max-priority": 5 }));
     declare(&broker, "late", json!({ "x-message-ttl": 0 }));
-    publish(&broker, "work", &["a"]);
-    reject_all(&broker, "work");
+    publish(&broker, "tasks", &["a"]);
+    reject_all(&broker, "tasks");
     publish(&broker, "late", &["b", "c"]);
     publish(&broker, "dead", &["alive"]);
     until(|| ready(&broker, "dead") == 4);
@@ -105,9 +105,9 @@ fn a_queues_letter_returns_as_first_published_and_stays_after_three_redrives() {
     let rejected = json!({ "queue": "dead", "reason": "rejected" });
     for _ in 0..3 {
         assert_eq!(run(&broker, "redrive", &rejected), json!({ "sent": 1 }));
-        let message = broker.ok("POST /v1/queues/work/take {}")["messages"][0].take();
-        assert_eq!((&message["key"], &message["properties"]["headers"]["x-death"]), (&json!("work"), &Value::Null));
-        reject_all(&broker, "work");
+        let message = broker.ok("POST /v1/queues/tasks/take {}")["messages"][0].take();
+        assert_eq!((&message["key"], &message["properties"]["headers"]["x-death"]), (&json!("tasks"), &Value::Null));
+        reject_all(&broker, "tasks");
     }
     assert_eq!(run(&broker, "redrive", &rejected), json!({ "too_many_redrives": 1 }));
     let (code, text) = cli(&broker.node, "dead-letters redrive --queue dead --reason rejected --force --yes");
@@ -120,8 +120,8 @@ fn a_queues_letter_returns_as_first_published_and_stays_after_three_redrives() {
         run(&broker, "discard", &json!({ "queue": "dead", "offsets": [offsets[1]] })),
         json!({ "discarded": 1 })
     );
-    assert_eq!(cli(&broker.node, "queue move dead work --yes").0, 0);
-    assert_eq!(drain(&broker, "work"), ["a", "alive", "b"]);
+    assert_eq!(cli(&broker.node, "queue move dead tasks --yes").0, 0);
+    assert_eq!(drain(&broker, "tasks"), ["a", "alive", "b"]);
     assert_eq!(broker.node.figure(r#"polylog_job_messages_total{result="discarded"}"#), 1);
 }
 
@@ -156,12 +156,12 @@ fn a_job_resumes_after_each_kill_and_every_message_arrives_once() {
     broker.node = Node::start(&broker.dir.data());
     let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 1_000 }));
     for count in [1, 700, 1_400] {
-        until(|| ready(&broker, "work") >= count);
+        until(|| ready(&broker, "tasks") >= count);
         broker.node.kill();
         broker.node = Node::start(&broker.dir.data());
     }
     assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 3_000 }));
-    assert_eq!((drain(&broker, "work"), ready(&broker, "dead")), (bodies, 0));
+    assert_eq!((drain(&broker, "tasks"), ready(&broker, "dead")), (bodies, 0));
 }
 
 #[test]
@@ -178,12 +178,12 @@ fn another_node_finishes_the_job_of_a_killed_node() {
     let bodies = many_letters(&broker, 300);
     assert_eq!(column(&broker.node, "shards", "node"), json!([0]));
     let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 100 }));
-    until(|| ready(&broker, "work") > 0);
+    until(|| ready(&broker, "tasks") > 0);
     assert_eq!([&owner, &broker.node].map(|node| node.figure("polylog_jobs_running")), [1, 0]);
     owner.kill();
     until(|| broker.node.figure(r#"polylog_job_messages_total{result="sent"}"#) > 0);
     assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 300 }));
-    assert_eq!(drain(&broker, "work"), bodies);
+    assert_eq!(drain(&broker, "tasks"), bodies);
 }
 
 #[test]
@@ -197,13 +197,13 @@ fn a_job_has_its_owners_current_rights_and_no_other_user_sees_the_job() {
     for request in ["GET /v1/dead-letters/letters?queue=dead", r#"POST /v1/dead-letters/discard {"queue":"dead"}"#] {
         assert_eq!(broker.status("stranger", request), 403);
     }
-    for to in ["work", "absent"] {
+    for to in ["tasks", "absent"] {
         assert_eq!(broker.status("ann", &format!(r#"POST /v1/queues/dead/move {{"to":"{to}"}}"#)), 403);
     }
     let redrive = |rate: u32| start(&broker, "ann", "dead-letters/redrive", &json!({ "queue": "dead", "rate": rate }));
     assert_eq!(ended(&broker, &redrive(10_000))["outcomes"], json!({ "denied": 200 }));
 
-    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^work$", "^dead$")));
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^tasks$", "^dead$")));
     let id = redrive(1);
     assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/discard {"queue":"dead"}"#), 409);
     assert_eq!(broker.ok_as("stranger", "GET /v1/jobs")["jobs"], json!([]));
@@ -212,11 +212,11 @@ fn a_job_has_its_owners_current_rights_and_no_other_user_sees_the_job() {
     assert_eq!(broker.status("ann", &format!("POST /v1/jobs/{id}/cancel")), 409);
 
     let id = redrive(5);
-    until(|| ready(&broker, "work") > 2);
-    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^work$", "^$")));
+    until(|| ready(&broker, "tasks") > 2);
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^tasks$", "^$")));
     let job = ended(&broker, &id);
     assert!(job["state"] == "failed" && job["error"].as_str().unwrap().contains("permission"), "{job}");
-    assert_eq!(ready(&broker, "work") + ready(&broker, "dead"), 200);
+    assert_eq!(ready(&broker, "tasks") + ready(&broker, "dead"), 200);
 }
 
 #[test]
