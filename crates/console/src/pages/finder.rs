@@ -206,7 +206,7 @@ async fn tail(view: &View<'_>, kind: &'static str) -> Result<Markup> {
             "A quick consumer may settle a message before the tail sees it. Follow the exchange to see every message.",
             "消费者较快时，消息可能在显示前已被确认；跟踪交换机可看到每条消息。",
         ),
-        _ => ("The tail shows up to 100 messages a second, and counts the rest.", "每秒最多显示 100 条，其余只计数。"),
+        _ => ("A tail shows up to 100 messages a second.", "每秒最多显示 100 条。"),
     };
     let nothing = parts::nothing(view, lu::LuRadio, ("Waiting for messages", "等待新消息"), sentence, html! {});
     let line =

@@ -25,15 +25,17 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let properties = message.properties.iter().map(|(name, value)| (name.as_str(), text::plain(value)));
     let headers = message.headers.iter();
     let headers = headers.map(|it| (it.name.as_str(), it.value.as_ref().map_or("null", |it| &it.data).to_owned()));
+    let (headers, has_properties) =
+        (fields(view, ("Headers", "消息头"), headers.collect()), !message.properties.is_empty());
     let content = html! {
         (payload(view, message.value.as_ref()))
         @if partition.is_some() { (groups(view, &answer)) }
         (timeline)
         div.columns {
             (position(view, &answer))
-            (fields(view, ("Headers", "消息头"), headers.collect()))
-            @if !message.properties.is_empty() { (fields(view, ("Properties", "属性"), properties.collect())) }
+            @if has_properties { (fields(view, ("Properties", "属性"), properties.collect())) } @else { (headers) }
         }
+        @if has_properties { (headers) }
     };
     let buttons = html! {
         @if message.value.is_some() {

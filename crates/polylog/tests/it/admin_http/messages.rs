@@ -157,7 +157,7 @@ fn every_kind_of_term_finds_the_messages_of_every_protocol() {
     let by_time = broker.ok(&format!("GET /v1/topics/t/records?partition=1&time_ms={}", time_ms + 3_600_000));
     assert_eq!(by_time["records"], json!([]));
 
-    let mut device = MqttClient::connect(&broker.node, "id=d");
+    let mut device = MqttClient::connect(&broker.node, "id=d durable");
     assert_eq!(device.ask("subscribe 1 site/#:1"), "suback 1 01");
     device.say("publish site/v1.0/temp 21 qos=1 id=1");
     until(|| broker.ok("GET /v1/queues/mqtt%2Fd")["unacknowledged"] == 1);
@@ -272,7 +272,8 @@ fn a_tail_shows_new_messages_and_counts_the_rest() {
     assert_eq!((shown.len(), skipped, &shown[99]["offset"]), (100, 150, &json!(251)));
 
     ["taken", "stays"].into_iter().for_each(|payload| publish(&broker, "", "q", payload, &json!({})));
-    AmqpClient::connect(broker.node.amqp()).get("q");
+    broker.ok(r#"POST /v1/queues/q/take {"settlement":"ack"}"#);
+    until(|| broker.ok("GET /v1/queues/q")["unacknowledged"] == 0);
     let (shown, skipped) = poll(&broker, &mut queue, 2);
     assert_eq!((bodies(&shown), skipped), (vec!["stays"], 1));
 

@@ -49,6 +49,8 @@ fn operators_see_the_lag_after_a_kill_and_reset_and_delete_an_empty_group() {
         [&json!("share"), &json!("Stable"), &json!(2)]
     );
     assert_eq!([&shown["offsets"][0]["committed_offset"], &shown["unfinished"]["leased"]], [1, 2]);
+    let record = |offset| node.get(&format!("/v1/topics/t/records/{offset}")).1.parse::<Value>().unwrap();
+    assert_eq!([1, 2].map(|offset| record(offset)["groups"][0]["status"].take()), ["leased", "passed"]);
     assert_eq!(shown["members"][0]["assigned"], json!({ "t": [0] }));
     assert_eq!(node.figure("polylog_kafka_group_lag{group=\"g\",topic=\"t\"}"), 2);
     assert!(group(&node, "list").1.contains("Stable") && group(&node, "describe g").1.contains("leased       2"));
