@@ -5,10 +5,10 @@
 //! Invariant: browsing changes nothing. [`crate::queue::Peek`] shows single records in the order of delivery instead.
 
 use crate::queue::Delivery;
-use crate::queue_ledger::RecordState;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::HolderId;
 use std::sync::Arc;
+
+pub use crate::queue_ledger::Standing;
 
 /// One reply holds at most this many records.
 pub const RECORDS_MAX: u32 = 1_024;
@@ -43,14 +43,4 @@ pub struct BrowsedRecord {
     /// The lease is only a position. The consumer is the holder's consumer that has the record, if any.
     pub delivery: Delivery,
     pub standing: Standing,
-}
-
-/// The state of one unsettled record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Standing {
-    pub state: RecordState,
-    /// The client that has the lease.
-    pub holder: Option<HolderId>,
-    /// The wall-clock time at which a delayed record becomes ready.
-    pub due_ms: Option<u64>,
 }

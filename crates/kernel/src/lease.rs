@@ -396,13 +396,8 @@ pub enum LedgerAction {
     Delete,
     /// Lists up to `leases_max` leases in all, at most [`ITEMS_MAX`]. Needs `Describe` on group and topic.
     Describe { leases_max: u32 },
-    /// Like `Describe`, and fills [`LedgerFigures::record`]. `key` is the record's [`order_key`].
+    /// Like `Describe`, and fills [`LedgerFigures::record`]. `key` is the record's [`crate::group_ledger::key_of`].
     Inspect { offset: Offset, key: u64 },
-}
-
-/// The hash under which a ledger orders a record.
-pub fn order_key(record: &Record<'_>) -> u64 {
-    crate::group_ledger::key_of(record)
 }
 
 /// One group's progress with one record.

@@ -14,7 +14,7 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::looks::{Matches, StoredMessage, Tailed, split_terms};
 use ops::admin::{AdminError, Result};
-use ops::text::moment::read_time;
+use ops::text::moment::{read_time, write_rfc3339};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -23,6 +23,7 @@ const MATCHES_MAX: u64 = 50;
 const EARLIER_COUNT: u32 = 20;
 const POLL_MS: u32 = 1000;
 const PREVIEW_BYTES: u32 = 1024;
+const EXAMPLES: [&str; 5] = ["key:order-17", "id:7F00", "header.region:eu", "$.customer.id:42", "\"plain text\""];
 
 /// A kind of source: its field in `/v1` and on the command line, its title, and the operation that lists its names.
 type Kind = (&'static str, Words, Option<&'static str>);
@@ -82,7 +83,8 @@ fn form(view: &View, is_tail: bool, kinds: &[Kind], (kind, name): (&str, &str), 
     let field = |id: &str, class: &str, label: Words, example: &str| {
         html! { div class={ "field " (class) } {
             label for=(id) { (view.t(label)) }
-            input id=(id) name=(id) value=(view.query.get(id)) placeholder=(example) autocomplete="off" spellcheck="false";
+            input id=(id) name=(id) value=(view.query.get(id)) placeholder=(example) autocomplete="off"
+                spellcheck="false";
         } }
     };
     html! { form.card.finder action="/console/messages" {
@@ -96,7 +98,9 @@ fn form(view: &View, is_tail: bool, kinds: &[Kind], (kind, name): (&str, &str), 
         div.field.named {
             label for="name" { (view.t(("Name", "名称"))) }
             input #name name="name" value=(name) list="names" required autocomplete="off" spellcheck="false";
-            datalist #names { @for name in names.iter().filter(|name| !name.contains(text::is_hidden)) { option value=(name) {} } }
+            datalist #names {
+                @for name in names.iter().filter(|name| !name.contains(text::is_hidden)) { option value=(name) {} }
+            }
         }
         @if is_tail {
             (field("key", "named", ("Binding key, for an exchange", "绑定键（仅交换机）"), "#"))
@@ -108,9 +112,7 @@ fn form(view: &View, is_tail: bool, kinds: &[Kind], (kind, name): (&str, &str), 
             button.button.primary { (icon(lu::LuSearch)) (view.t(("Search", "搜索"))) }
             p.muted.small {
                 (view.t(("All terms must match: ", "须同时满足所有条件：")))
-                span.pairs { @for example in ["key:order-17", "id:7F00", "header.region:eu", "$.customer.id:42", "\"plain text\""] {
-                    code { (example) }
-                } }
+                span.pairs { @for example in EXAMPLES { code { (example) } } }
             }
         }
     } }
@@ -149,10 +151,16 @@ async fn search(view: &View<'_>, kind: &'static str) -> Result<Markup> {
     let found: Matches = view.ask("search").body(body).get().await?;
     let count = earlier.saturating_add(found.messages.len() as u64);
     let (searched, total, matches) = (text::grouped(found.searched), text::grouped(found.total), text::grouped(count));
+    let sentence = say!(
+        view,
+        "Matches: {matches}. Searched {searched} of {total}.",
+        "匹配 {matches} 条，已搜索 {searched} / {total}。"
+    );
+    let [since, until] = [since_ms, until_ms].map(|ms| ms.and_then(write_rfc3339).unwrap_or_default());
     let is_paused = found.messages.len() as u64 >= limit;
     let progress = html! {
         @if found.cursor.is_none() { (parts::state(Tone::Good, view.t(("Complete", "已完成")))) }
-        span { (say!(view, "Matches: {matches}. Searched {searched} of {total}.", "匹配 {matches} 条，已搜索 {searched} / {total}。")) }
+        span { (sentence) }
         @if found.indexed { (parts::badge(view.t(("Index", "索引")))) }
         @if found.unreadable > 0 {
             @let unreadable = found.unreadable;
@@ -160,8 +168,8 @@ async fn search(view: &View<'_>, kind: &'static str) -> Result<Markup> {
         }
         @if let Some(cursor) = &found.cursor {
             (parts::bar(found.searched, found.total))
-            @let [since, until] = [since_ms, until_ms].map(|ms| ms.and_then(ops::text::moment::write_rfc3339).unwrap_or_default());
-            @let next = view.here(&[("cursor", cursor), ("count", &count.to_string()), ("since", &since), ("until", &until)]);
+            @let count = count.to_string();
+            @let next = view.here(&[("cursor", cursor), ("count", &count), ("since", &since), ("until", &until)]);
             (controls(view, &next, (!is_paused).then_some(1)))
         }
     };
@@ -179,9 +187,10 @@ async fn search(view: &View<'_>, kind: &'static str) -> Result<Markup> {
         words.push("--".to_owned());
     }
     words.extend(terms.iter().map(|term| quoted(term)));
-    Ok(
-        html! { (feed(view, kind, progress, &found.messages, false, nothing)) (parts::command(view.look, &words.join(" "))) },
-    )
+    Ok(html! {
+        (feed(view, kind, progress, &found.messages, false, nothing))
+        (parts::command(view.look, &words.join(" ")))
+    })
 }
 
 async fn tail(view: &View<'_>, kind: &'static str) -> Result<Markup> {
@@ -273,7 +282,7 @@ fn key(found: &StoredMessage) -> Markup {
 
 /// Rows stay on the page for long, so a row shows the time in UTC instead of an age.
 fn clock(found: &StoredMessage) -> Markup {
-    text::maybe(ops::text::moment::write_rfc3339(found.timestamp_ms), |exact| {
+    text::maybe(write_rfc3339(found.timestamp_ms), |exact| {
         html! { time datetime=(exact) title=(exact) { (exact.get(5..19).unwrap_or_default().replace('T', " ")) } }
     })
 }

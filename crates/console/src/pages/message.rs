@@ -45,7 +45,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             }
         }
         @match &partition {
-            Some(partition) => (primary(view, "copy-record", &[("name", name), ("partition", partition), ("offset", &offset)])),
+            Some(index) => (primary(view, "copy-record", &[("name", name), ("partition", index), ("offset", &offset)])),
             None => (primary(view, "copy-message", &[("name", name), ("offset", &offset)])),
         }
     };
@@ -107,14 +107,18 @@ fn payload(view: &View, payload: Option<&Payload>) -> Markup {
     let wanted = forms.iter().find(|form| label(**form).0 == view.query.get("form"));
     let chosen = wanted.or(forms.first()).copied().unwrap_or(Form::Hex);
     let choices = html! { div.ranges { @for form in forms {
-        a href=(view.here(&[("form", label(form).0)])) aria-current=[(form == chosen).then_some("true")] { (label(form).1) }
+        a href=(view.here(&[("form", label(form).0)]))
+            aria-current=[(form == chosen).then_some("true")] { (label(form).1) }
     } } };
     let (size, part) = (ops::text::bytes(payload.bytes), ops::text::bytes(bytes.len() as u64));
     let shown = html! { div.inside {
-        pre.payload tabindex="0" { @for line in body::show(&bytes, chosen).split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" } }
+        pre.payload tabindex="0" {
+            @for line in body::show(&bytes, chosen).split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" }
+        }
         p.muted.small {
             @if (bytes.len() as u64) < payload.bytes {
-                (say!(view, "The first {part} of {size}. The download is complete.", "共 {size}，仅显示前 {part}，下载可得完整内容。"))
+                (say!(view, "The first {part} of {size}. The download is complete.",
+                    "共 {size}，仅显示前 {part}，下载可得完整内容。"))
             } @else { (size) }
         }
     } };
@@ -155,7 +159,10 @@ fn fields(view: &View, title: Words, fields: Vec<(&str, String)>) -> Markup {
     let list = html! {
         @if fields.is_empty() { p.nothing { (view.t(("None.", "无。"))) } } @else {
             dl.fields { @for (name, value) in &fields {
-                div { dt { (text::name(name)) } dd { @if value.is_empty() { (text::none()) } bdi { (text::long(value)) } } }
+                div {
+                    dt { (text::name(name)) }
+                    dd { @if value.is_empty() { (text::none()) } bdi { (text::long(value)) } }
+                }
             } }
         }
     };
@@ -179,7 +186,9 @@ fn groups(view: &View, answer: &MessageAnswer) -> Markup {
         .card(("Groups", "消费组"), ("No group that you may see reads this topic.", "没有你可见的消费组读取该主题。"));
     html! {
         @if !answer.groups_complete {
-            p.notice.warn { (icon(lu::LuTriangleAlert)) (view.t(("Some groups may be missing.", "部分消费组可能未列出。"))) }
+            p.notice.warn {
+                (icon(lu::LuTriangleAlert)) (view.t(("Some groups may be missing.", "部分消费组可能未列出。")))
+            }
         }
         (table)
     }

@@ -429,7 +429,7 @@ impl Slot {
     }
 }
 
-/// Two keys with the same hash merely wait for each other.
-pub(crate) fn key_of(record: &Record<'_>) -> u64 {
+/// The hash under which a ledger orders a record. Two keys with the same hash merely wait for each other.
+pub fn key_of(record: &Record<'_>) -> u64 {
     record.key.map_or(UNORDERED, |key| stable_hash(key).max(WHOLE_SOURCE + 1))
 }

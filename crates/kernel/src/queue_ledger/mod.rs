@@ -23,4 +23,4 @@ pub use ledger::{
     Step, Taken,
 };
 pub use outcome::{Outcome, SettleReason};
-pub use peek::RecordState;
+pub use peek::{RecordState, Standing};

@@ -3,7 +3,6 @@
 //!
 //! Owns: the order of the walk: highest priority first, then ascending keys. Must not know: the records themselves.
 
-use crate::browse::Standing;
 use crate::queue_ledger::lane::{Lane, LeaseOwner};
 use crate::queue_ledger::ledger::{Grant, Handle, Ledger};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -16,6 +15,16 @@ pub enum RecordState {
     Leased,
     /// The record waits for its time, or for the second step of an acknowledgement.
     Held,
+}
+
+/// The state of one unsettled record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Standing {
+    pub state: RecordState,
+    /// The client that has the lease.
+    pub holder: Option<HolderId>,
+    /// The wall-clock time at which a delayed record becomes ready.
+    pub due_ms: Option<u64>,
 }
 
 impl Ledger {

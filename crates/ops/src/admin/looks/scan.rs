@@ -157,10 +157,10 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Shrinks the spans until all spans are empty or a bound is reached. With `by_index`, spans shrink from their ends.
+    /// Shrinks the spans until all are empty or a bound is reached. With `by_index`, spans shrink from their ends.
     ///
     /// # Errors
-    /// A shard refused. A passing trouble after some progress only ends the call, so that the caller keeps the progress.
+    /// A shard refused. After some progress, a passing trouble only ends the call, and the progress stays.
     pub async fn run(&mut self, source: &Source, spans: &mut [Span], by_index: bool) -> Result<()> {
         let mut has_progress = false;
         for span in spans {

@@ -128,13 +128,13 @@ impl Admin {
 async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<GroupStatus>, bool)> {
     let (partition, offset) = (seen.partition.unwrap_or(0), seen.offset());
     let place = topics::placement(topic, partition)?;
-    let action = LedgerAction::Inspect { offset: Offset(offset), key: lease::order_key(&seen.record()?) };
+    let action = LedgerAction::Inspect { offset: Offset(offset), key: kernel::group_ledger::key_of(&seen.record()?) };
     let inspect = Manage { group: None, partitions: vec![place.partition], action };
     let Reply::Ledgers(ledgers) = scope.ask_shard(place.shard, Command::Ledgers(Box::new(inspect))).await? else {
         return Err(AdminError::wrong_reply());
     };
     let ledgers = ledgers.map_err(|error| not_now(&error))?;
-    // Only share groups keep their ledgers in a scope, which separates them from other protocols' groups of the same id.
+    // Only share groups keep their ledgers in a scope, which tells them from other protocols' groups of the same id.
     let progress_of = |group: &GroupSummary| {
         let is_own = |(id, scope): (&str, Option<&str>)| {
             id == group.group_id
