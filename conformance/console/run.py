@@ -28,6 +28,7 @@ LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "c
 LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
 DETAILS += ["settings history", "revision", "letters"]
+LISTS += ["advisor"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
     "",

@@ -167,6 +167,22 @@ async function journeys(browser) {
   await press('Set quota');
   await page.locator('td', { hasText: 'burst ×2' }).waitFor({ state: 'detached' });
 
+  // The advisor leads to its objects, and a group says why it lags.
+  await act('Advisor');
+  await see('.finding', 'polylog user delete guest');
+  await page.locator('.finding').getByRole('link', { name: 'guest', exact: true }).first().click();
+  await see('h1', 'guest');
+  await page.goto(`${ROOT}/group?name=archive`);
+  await see('.state', 'no consumer has joined');
+
+  // RocketMQ's producers get fewer queues.
+  await page.goto(`${ROOT}/topic?name=invoices`);
+  await act('Protocols');
+  await act('Set write queues');
+  await dialog.getByLabel('Write queues').fill('1');
+  await press('Set write queues');
+  await see('td', 'Write queues: 1 of 2');
+
   // A reset shows its moves first.
   await page.goto(`${ROOT}/group?name=archive`);
   await act('Reset offsets');

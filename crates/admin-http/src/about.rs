@@ -8,6 +8,7 @@ use kernel::auth::quotas::{Measure, Party};
 use kernel::shard::ShardFigures;
 use node::Node;
 use node::process::machine;
+use ops::advisor::exposure::Setup;
 use ops::api::shapes::{
     Identity, ListenerShape, LoadShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape,
 };
@@ -119,6 +120,15 @@ pub fn stored(node: &Arc<Node>) -> BTreeMap<String, (u64, u64)> {
         stored.entry(name.to_string()).or_insert((0, max)).0 += bytes;
     }
     stored
+}
+
+/// The settings that the advisor judges.
+pub fn setup(pages: &Pages) -> Setup {
+    let listeners = pages.listeners.get().into_iter().flatten().filter(|listener| !listener.tls);
+    let mut plaintext: Vec<_> =
+        listeners.filter_map(|listener| Some((listener.protocol.clone(), listener.address.parse().ok()?))).collect();
+    plaintext.extend(pages.plain_http.lock().iter().map(|address| ("http".to_owned(), *address)));
+    Setup { plaintext, storage: pages.about.storage.name(), has_bucket: pages.about.storage.uses_bucket() }
 }
 
 /// Bytes of batches in all shard mailboxes.

@@ -20,6 +20,7 @@ use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
 use ops::{Health, Metrics};
 use parking_lot::Mutex;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -58,8 +59,8 @@ pub struct Pages {
     pub host: OnceLock<Arc<dyn Host>>,
     /// Set once clients can connect.
     pub listeners: OnceLock<Vec<ListenerShape>>,
-    /// The ports that serve these pages.
-    pub http_ports: Mutex<Vec<u16>>,
+    /// The addresses that serve these pages without TLS.
+    pub plain_http: Mutex<Vec<SocketAddr>>,
     turns: Turns,
     scan_turns: Turns,
 }
@@ -83,7 +84,7 @@ impl Pages {
             node_id: OnceLock::new(),
             host: OnceLock::new(),
             listeners: OnceLock::new(),
-            http_ports: Mutex::default(),
+            plain_http: Mutex::default(),
             turns: Turns::new(),
             scan_turns: Turns::for_scans(),
         }

@@ -138,7 +138,7 @@ impl Server {
         let listener = listen(address).map_err(wrong)?;
         let bound = listener.local_addr().map_err(wrong)?;
         if tls.is_none() {
-            self.pages.http_ports.lock().push(bound.port());
+            self.pages.plain_http.lock().push(bound);
         }
         let is_loopback = bound.ip().to_canonical().is_loopback();
         if !is_loopback && tls.is_none() {

@@ -425,7 +425,7 @@ impl Session {
         }
         match &request {
             Request::Produce(produce) => self.habits.acks = Some(produce.acks),
-            Request::ApiVersions(Some(hello)) => {
+            Request::ApiVersions(Some(hello)) if version >= 3 => {
                 let (name, version) = (&hello.client_software_name, &hello.client_software_version);
                 self.software = view::software(name.as_str(), version.as_str());
             }

@@ -4,6 +4,7 @@
 //! | module | owns |
 //! |---|---|
 //! | [`admin`] | every administrative operation, with its rights check, its bounds and the shapes of its answers |
+//! | [`advisor`] | the thresholds and the words of findings |
 //! | [`api`] | the description of an endpoint, and the OpenAPI document that such descriptions yield |
 //! | [`metrics`], [`histogram`] | the counters that all protocols share, with their names |
 //! | [`history`] | the recent past of rates and levels, within a bound on memory |
@@ -16,6 +17,7 @@
 //! Must not know: sockets, HTTP libraries, wire formats, files, or any particular protocol.
 
 pub mod admin;
+pub mod advisor;
 pub mod api;
 pub mod health;
 pub mod histogram;

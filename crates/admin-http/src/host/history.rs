@@ -7,7 +7,7 @@
 
 use ops::Metrics;
 use ops::admin::host::Host;
-use ops::history::{STEP_MS, Sampler, sample_lags};
+use ops::history::{STEP_MS, Sampler, sample_lags, watch_births};
 use parking_lot::Mutex;
 use secrets::private_file;
 use std::io::ErrorKind;
@@ -50,6 +50,7 @@ impl Keeper {
         let path = Mutex::new(data_dir.map(|dir| dir.join(FILE)));
         let keeper = Arc::new(Keeper { host, cluster_id: cluster_id.to_owned(), path });
         keeper.load();
+        watch_births(&keeper.host);
         let lag_is_due = Arc::new(Notify::new());
         runtime.spawn(keeper.clone().sample(metrics, lag_is_due.clone()));
         runtime.spawn(keeper.clone().count_lags(lag_is_due));

@@ -28,10 +28,12 @@ use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
+use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
 use ops::admin::settings::NodeSettings;
 use ops::api::shapes::NodeAnswer;
 use ops::history::Recorder;
+use ops::metrics::departures::Departures;
 use secrets::{passwords, random};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -134,8 +136,12 @@ impl Host for NodeHost {
         block_in_place(|| self.node.logins.keyring.token(user, name, expires_at_ms))
     }
 
-    fn connections(&self) -> Pending<'_, Vec<ConnectionView>> {
-        Box::pin(views::collect(&self.node, TIMEOUT))
+    fn connections(&self) -> Vec<Arc<Label>> {
+        views::labels(&self.node)
+    }
+
+    fn views(&self, holders: Vec<HolderId>) -> Pending<'_, Vec<ConnectionView>> {
+        Box::pin(views::collect(&self.node, holders, TIMEOUT))
     }
 
     fn cluster(&self) -> Cluster {
@@ -195,6 +201,10 @@ impl Host for NodeHost {
 
     fn wake_jobs(&self) {
         self.jobs_are_due.notify_one();
+    }
+
+    fn departures(&self) -> &Departures {
+        &self.node.metrics.departures
     }
 
     fn purges(&self) -> Vec<Command> {

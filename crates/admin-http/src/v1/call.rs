@@ -79,6 +79,10 @@ pub const SUBJECT: Group = &[
     Parameter::of::<u32>("node", "The history of this node's clients. The default is the whole cluster."),
     Parameter::of::<u64>("range_ms", "The time up to now, at most 8 days. The default is 15 minutes."),
 ];
+pub const UNUSED: Group = &[Parameter::of::<u64>(
+    "unused_ms",
+    "An object counts as unused after this time. The default is the most: 7 days.",
+)];
 pub const PARTITIONS: Group = &[LIMIT, Parameter::of::<u32>("after", "The `next_after` of the previous page.")];
 pub const RECORDS: Group = &[
     LIMIT,

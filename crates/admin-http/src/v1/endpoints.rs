@@ -33,6 +33,7 @@ use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
+use ops::advisor::Advice;
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
 
@@ -54,6 +55,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     totals: GET "/v1/totals", Manage, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
     /// Returns the recent past of a topic, a queue or a group. A protocol, a node and the cluster need monitoring.
     history: GET "/v1/history", Manage, [NAMESPACE, SUBJECT] -> History = call.admin()?.history(&call.history()?).await;
+    /// Lists what deserves a change, with evidence and a command for each finding.
+    advice: GET "/v1/advice", Manage, [ANY_NAMESPACE, UNUSED] -> Advice =
+        call.admin()?.advice(call.any_namespace(), call.parsed("unused_ms")?, &about::setup(call.pages)).await;
     /// Lists the topics and queues with the most traffic.
     busiest: GET "/v1/busiest", Manage, [ANY_NAMESPACE, TOP] -> Busiest =
         call.admin()?.busiest(call.any_namespace(), call.limit()?);

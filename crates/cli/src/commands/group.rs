@@ -4,7 +4,7 @@
 use super::topic;
 use crate::now_ms;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, NodeFlags, parse, table};
+use crate::remote::api::{Api, NodeInVhost, parse, table};
 use crate::terminal::output::{Column, Output, Table, plain};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
@@ -38,7 +38,7 @@ pub struct List {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -49,7 +49,7 @@ pub struct Describe {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -68,7 +68,7 @@ pub struct Reset {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -105,7 +105,7 @@ pub struct Delete {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -119,7 +119,7 @@ pub struct Resend {
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -336,6 +336,7 @@ fn to_json(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> Value {
         "offsets": offsets,
         "type": group.group_type,
         "unfinished": group.unfinished,
+        "lag_cause": group.lag_cause,
     })
 }
 
@@ -351,6 +352,7 @@ fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
         text += &format!("protocol     {}\n", plain(&protocol.join(", ")));
     }
     text += &format!("coordinator  {node_id}\n");
+    text.extend(group.lag_cause.as_ref().map(|cause| format!("lag          {}\n", plain(&cause.sentence()))));
     text.extend(group.unfinished.as_ref().map(unfinished_text));
     if !group.members.is_empty() {
         let mut table = Table::new(&["MEMBER", "CLIENT", "HOST", "ASSIGNED"].map(Column::Text));

@@ -10,6 +10,7 @@ mod context;
 mod dead_letters;
 mod definitions;
 mod demo;
+mod doctor;
 mod exchange;
 mod flags;
 mod group;
@@ -80,6 +81,8 @@ pub enum Command {
     Mqtt(mqtt::MqttCommand),
     /// Say whether the broker is well; the exit code is 0 only for a well broker
     Status(status::Status),
+    /// Find skew, unused objects, misused clients and exposure; the exit code is 1 after a serious finding
+    Doctor(doctor::Doctor),
     /// Run a small shop against the broker until Ctrl-C, to try the console
     Demo(demo::Demo),
     /// Print an address that logs a browser in to the console, once
@@ -127,7 +130,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
-    Row::new(Task::Operation, &["status", "demo"], "Say whether the broker is well; run a sample shop"),
+    Row::new(Task::Operation, &["status", "doctor", "demo"], "Check the broker, get advice, run a sample shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
     Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
@@ -153,6 +156,7 @@ impl Command {
             Command::Definitions(command) => command.run(),
             Command::Mqtt(command) => command.run(),
             Command::Status(command) => command.run(),
+            Command::Doctor(command) => command.run(),
             Command::Demo(command) => command.run(),
             Command::Console(command) => command.run(),
             Command::Context(command) => command.run(),

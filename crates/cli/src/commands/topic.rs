@@ -5,7 +5,7 @@
 
 use crate::now_ms;
 use crate::outcome::CommandError;
-use crate::remote::api::{Api, NodeFlags, parse};
+use crate::remote::api::{Api, NodeInVhost, parse};
 use crate::terminal::output::{Column, Output, Table, counted, plain, reasons};
 use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
@@ -52,13 +52,13 @@ pub struct Create {
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -67,7 +67,7 @@ pub struct Describe {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -88,7 +88,7 @@ pub struct Alter {
     #[arg(long, value_name = "BOOL")]
     index: Option<bool>,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -105,7 +105,7 @@ pub struct Trim {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 #[derive(Args, Debug)]
@@ -117,7 +117,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    node: NodeFlags,
+    node: NodeInVhost,
 }
 
 fn read_setting(text: &str) -> Result<(String, String), String> {

@@ -66,6 +66,9 @@ pub struct Api {
     /// The nodes whose part the answers so far have lacked.
     #[arg(skip)]
     missing_nodes: RefCell<BTreeSet<u64>>,
+    /// The vhost of the requests for topics and groups, unless that is the default vhost.
+    #[arg(skip)]
+    log_vhost: Option<String>,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.
@@ -78,6 +81,24 @@ pub struct NodeFlags {
     server: Option<String>,
     #[command(flatten)]
     listener: Listener,
+}
+
+/// The vhost of a topic or a group, and the node to ask.
+#[derive(Args, Debug)]
+pub struct NodeInVhost {
+    /// The vhost [default: /]
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
+    #[command(flatten)]
+    node: NodeFlags,
+}
+
+impl NodeInVhost {
+    /// Like [`NodeFlags::connect`].
+    pub fn connect(&self) -> Result<(Api, i32), CommandError> {
+        let (api, node_id) = self.node.connect()?;
+        Ok((Api { log_vhost: self.vhost.clone(), ..api }, node_id))
+    }
 }
 
 /// A column's heading and the printed name of its field. `a/b` is the field `b` of the object `a`.
@@ -114,10 +135,21 @@ impl NodeFlags {
 }
 
 impl Api {
+    /// The way to a context's cluster. No address and no credential of the flags goes along.
+    pub fn of_context(&self, context: super::contexts::Context) -> Api {
+        let security = Security::of_token(context.token, context.ca_file.map(PathBuf::from));
+        Api { api: Some(context.api), security, data_dir: None, http: OnceCell::new(), ..self.clone() }
+    }
+
     /// Sends one request to `/v1/{path}`. `subject` names the object in an error message.
     pub fn call(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
         let json = body.map(Value::to_string);
-        let answer = self.ask(&Request { method, path: &format!("/v1/{path}"), json: json.as_deref() })?;
+        let mut path = format!("/v1/{path}");
+        if self.log_vhost.is_some() {
+            path.push(if path.contains('?') { '&' } else { '?' });
+            path += &in_vhost(self.log_vhost.as_ref());
+        }
+        let answer = self.ask(&Request { method, path: &path, json: json.as_deref() })?;
         match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
             (204, _) => Ok(Value::Null),
             (200, Ok(body)) => {

@@ -46,6 +46,10 @@ impl Credentials {
 }
 
 impl Security {
+    pub fn of_token(token: Option<String>, ca_file: Option<PathBuf>) -> Security {
+        Security { context: None, login: None, token, ca_file, cert_file: None, key_file: None }
+    }
+
     /// Returns `None` if the flags name no user.
     pub fn credentials(&self) -> Result<Option<Credentials>, CommandError> {
         if self.login.is_some() && self.token.is_some() {

@@ -2,7 +2,7 @@
 //! The actions on topics, queues, exchanges, groups, transactions, clients and nodes.
 
 use super::input::{Fault, Input, quoted, typed};
-use super::{ACTION, Action, Control, Field, NAME, Risk};
+use super::{ACTION, Action, Control, Field, NAME, Risk, WRITE_QUEUES};
 use ops::text::moment::{PositionArg, read_position, write_rfc3339};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ pub static ACTIONS: &[Action] = &[
         ],
         operation: "create_topic",
         body: topic_change,
-        command: |it| it.line("topic create {name} --partitions={partitions} --config={settings}"),
+        command: |it| it.line("topic create {name} --partitions={partitions} --config={settings} --vhost={ns}"),
         then: "topic?name",
         ..ACTION
     },
@@ -61,7 +61,7 @@ pub static ACTIONS: &[Action] = &[
                 Some(name) => format!(" --delete-config {}", quoted(name)),
                 None => format!(" --config {}", quoted(line)),
             };
-            Some(it.line("topic alter {name}")? + &it.lines("settings").map(option).collect::<String>())
+            Some(it.line("topic alter {name} --vhost={ns}")? + &it.lines("settings").map(option).collect::<String>())
         },
         then: "topic?name&tab=settings",
         ..ACTION
@@ -76,8 +76,25 @@ pub static ACTIONS: &[Action] = &[
         fields: &[Field::text("partitions", ("Partitions in total", "分区总数")).required()],
         operation: "alter_topic",
         body: topic_change,
-        command: |it| it.line("topic alter {name} --partitions={partitions}"),
+        command: |it| it.line("topic alter {name} --partitions={partitions} --vhost={ns}"),
         then: "topic?name&tab=partitions",
+        ..ACTION
+    },
+    Action {
+        id: "write-queues",
+        title: ("Set write queues", "设置写队列数"),
+        effect: (
+            "RocketMQ's producers use only the first queues. Consumers and other protocols keep every partition.",
+            "RocketMQ 生产者只写入前几个队列，消费者和其他协议仍使用全部分区。",
+        ),
+        fields: &[Field::text("queues", ("Write queues", "写队列数")).required()],
+        operation: "alter_topic",
+        body: |it| Ok(json!({ "settings": { WRITE_QUEUES: it.number("queues")?.map(|count| count.to_string()) } })),
+        command: |it| {
+            let setting = quoted(&format!("{WRITE_QUEUES}={}", it.get("queues").trim()));
+            Some(format!("{} --config {setting}", it.line("topic alter {name} --vhost={ns}")?))
+        },
+        then: "topic?name&tab=names",
         ..ACTION
     },
     Action {
@@ -89,7 +106,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "trim_topic",
         body: |it| Ok(json!({ "before": it.position("position")? })),
         has_preview: true,
-        command: |it| it.line("topic trim {name} --before={position}"),
+        command: |it| it.line("topic trim {name} --before={position} --vhost={ns}"),
         then: "topic?name&tab=partitions",
         ..ACTION
     },
@@ -102,7 +119,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::DestroysData,
         operation: "delete_topic",
-        command: |it| it.line("topic delete {name}"),
+        command: |it| it.line("topic delete {name} --vhost={ns}"),
         then: "topics",
         ..ACTION
     },
@@ -285,7 +302,9 @@ pub static ACTIONS: &[Action] = &[
                 Ok(PositionArg::Time(at_ms)) => format!("--to-time {}", write_rfc3339(at_ms)?),
                 Ok(PositionArg::BeforeEnd(_)) | Err(_) => return None,
             };
-            it.line(&format!("group reset {{name}} --protocol={{protocol}} --topic={{topic}} {to} --execute"))
+            it.line(&format!(
+                "group reset {{name}} --protocol={{protocol}} --topic={{topic}} --vhost={{ns}} {to} --execute"
+            ))
         },
         then: "group?name&protocol",
         ..ACTION
@@ -300,7 +319,7 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::DestroysData,
         operation: "delete_group",
         parameters: &["protocol"],
-        command: |it| it.line("group delete {name} --protocol={protocol}"),
+        command: |it| it.line("group delete {name} --protocol={protocol} --vhost={ns}"),
         then: "groups",
         ..ACTION
     },

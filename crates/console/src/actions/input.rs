@@ -2,11 +2,11 @@
 //! The values of an action's form: as JSON for the operation, and as the equal command of the CLI.
 
 use super::{Action, Control};
-use crate::parts::text;
 use crate::view::View;
 use crate::words::Words;
 use ops::admin::AdminError;
 use ops::text::moment::{PositionArg, read_position};
+pub use ops::text::shell::quoted;
 use serde_json::{Map, Value, json};
 
 /// The reason why an action did not happen.
@@ -115,30 +115,4 @@ impl Input<'_> {
 /// Reads a number or a truth value as such, and everything else as text.
 pub fn typed(value: &str) -> Value {
     serde_json::from_str(value).unwrap_or_else(|_| value.into())
-}
-
-/// Quotes one word for a shell. A hostile name then cannot add a command to a copied line.
-pub fn quoted(word: &str) -> String {
-    if !word.is_empty() && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-/=:,".contains(letter)) {
-        return word.to_owned();
-    }
-    if !word.chars().any(text::is_hidden) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
-    }
-    let escaped = word.bytes().map(|byte| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("\\x{byte:02x}"),
-    });
-    format!("$'{}'", escaped.collect::<String>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_hostile_name_stays_one_word_of_a_command() {
-        let words = ["a.b", "a; rm $x", "it's", "a\n'b", ""].map(quoted);
-        assert_eq!(words, ["a.b", "'a; rm $x'", r"'it'\''s'", r"$'a\x0a\x27b'", "''"]);
-    }
 }

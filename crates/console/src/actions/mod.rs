@@ -27,6 +27,8 @@ use ops::admin::offsets::Moves;
 use ops::admin::{AdminError, ErrorKind, Result};
 use serde_json::Value;
 
+/// The topic setting that keeps RocketMQ's producers on the first queues.
+pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
 const CONFIRM: &str = "confirm";
 
 pub struct Action {

@@ -11,7 +11,7 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::connections::{Address, Connection};
+use ops::admin::connections::{Address, Connection, Habits};
 use ops::admin::messages::Payload;
 use serde::Deserialize;
 
@@ -91,6 +91,7 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
     let it: Connection = view.ask("connection").name(view.name()).get().await?;
     let facts = vec![
         (USER, text::maybe(it.user.as_deref(), text::name)),
+        (("Software", "客户端软件"), text::name(&it.software)),
         (("Login mechanism", "认证方式"), text::name(&it.mechanism)),
         (("Namespace", "命名空间"), text::name(&it.namespace)),
         (("Node", "节点"), html! { (it.node) }),
@@ -119,6 +120,7 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
     let body = html! {
         (tiles)
         (parts::facts(view, ("Connection", "连接"), facts))
+        (habits(view, &it.habits))
         @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
     };
     let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
@@ -161,7 +163,9 @@ async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         html! { @if is_spread { " " (parts::badge(&say!(view, "node {node}", "节点 {node}"))) } }
     };
     Ok(Table::new(view, &list.rows)
-        .text(("Client", "客户端"), |it| html! { a href=(page(it)) { (text::name(&title(it))) } })
+        .text(("Client", "客户端"), |it| {
+            html! { a href=(page(it)) { (text::name(&title(it))) } " " small.muted { (text::short(&it.software)) } }
+        })
         .text(("Protocol", "协议"), |it| parts::protocol(&it.protocol))
         .text(("State", "状态"), |it| flow_state(view, it))
         .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
@@ -196,6 +200,32 @@ async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         .number(("Published", "发布时间"), |it| text::moment(view, it.published_at_ms))
         .actions(|it| button(view, "clear-retained", &[("filter", &it.topic)]))
         .listing(&list, nothing))
+}
+
+/// Shows only the habits that the connection's protocol and role give a meaning.
+fn habits(view: &View, habits: &Habits) -> Markup {
+    let mut facts = Vec::new();
+    if habits.batches > 0 {
+        facts.extend([
+            (("Acknowledgements", "发送确认"), text::maybe(habits.acks, |acks| text::code(&format!("acks={acks}")))),
+            (("Compression", "压缩"), text::maybe(habits.compression.as_deref(), text::code)),
+            (("Batches", "批次数"), text::count(habits.batches)),
+            (
+                ("Records in a batch", "每批消息数"),
+                html! { (text::rounded(habits.records as f64 / habits.batches as f64)) },
+            ),
+        ]);
+    }
+    if habits.polls > 0 {
+        facts.push((("Requests for one message", "单条拉取次数"), text::count(habits.polls)));
+    }
+    if habits.unlimited_consumers > 0 {
+        facts.push((
+            ("Consumers without a prefetch limit", "无预取上限的消费者"),
+            text::count(habits.unlimited_consumers),
+        ));
+    }
+    html! { @if !facts.is_empty() { (parts::facts(view, ("Habits", "使用方式"), facts)) } }
 }
 
 fn address(Address { host, port }: &Address) -> String {

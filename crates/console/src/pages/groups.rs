@@ -13,10 +13,12 @@ use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::groups::{CommittedShape, GroupAnswer, GroupSummary, MemberShape, Unfinished};
 use ops::admin::history::History;
+use ops::advisor::lag_cause::{LagCause, LagReason};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 const LAG: Words = ("Lag", "堆积");
+const LEASES: Words = ("Leases and retries", "租约与重试");
 const MEMBERS: Words = ("Members", "成员");
 /// A group's page shows this many partitions, those with the most lag.
 const PARTITIONS_MAX: usize = 200;
@@ -51,19 +53,19 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         tile(view, LAG, text::count(group.lag_total), series(&history, "lag")),
         tile(view, MEMBERS, text::count(group.members.len() as u64), &[]),
     ];
-    let mut tabs = vec![("offsets", ("Offsets", "位点")), ("members", MEMBERS)];
+    let tabs = [("offsets", ("Offsets", "位点")), ("members", MEMBERS), ("leases", LEASES)];
     if let Some(unfinished) = &group.unfinished {
         tiles.push(tile(view, ("Retrying", "重试中"), text::count(unfinished.retrying), &[]));
         tiles.push(tile(view, ("Dead letters", "死信"), text::count(unfinished.dead_letters), &[]));
-        tabs.push(("leases", ("Leases", "租约")));
     } else {
         tiles.push(tile(view, ("Partitions", "分区"), text::count(group.offsets.len() as u64), &[]));
         tiles.push(tile(view, ("Generation", "代数"), group.generation_id, &[]));
     }
     let (tabs, tab) = parts::tabs(view, &tabs);
     let content = match (tab, &group.unfinished) {
-        ("members", _) => members(view, &group.members),
+        ("members", _) => members(view, &group),
         ("leases", Some(unfinished)) => leases(view, unfinished),
+        ("leases", None) => no_leases(view),
         _ => html! { (chart::single(view, LAG, &history, "lag")) (offsets(view, &group)) },
     };
     let sentence = html! {
@@ -105,23 +107,25 @@ fn state(view: &View, state: &str, lag: u64) -> Markup {
     parts::state(tone, view.t(word))
 }
 
-/// Says where the lag is. The offsets are sorted by lag.
+/// Says in one sentence why the group lags.
 fn diagnosis(view: &View, group: &GroupAnswer) -> String {
-    let Some(worst) = group.offsets.first().filter(|_| group.lag_total > 0) else {
+    let Some(cause) = &group.lag_cause else {
         return view.t(("The group has no lag.", "该消费组没有堆积。")).to_owned();
     };
-    if group.members.is_empty() {
-        return view
-            .t(("Records wait, and no consumer has joined the group.", "有消息在等待，但没有消费者加入。"))
-            .to_owned();
+    let (topic, number) = (text::short(&cause.topic), cause.partition);
+    if !view.look.is_chinese {
+        return LagCause { topic, ..cause.clone() }.sentence();
     }
-    let (topic, number) = (text::short(&worst.topic), worst.partition);
-    let share = worst.lag.unwrap_or(0).saturating_mul(100) / group.lag_total;
-    say!(
-        view,
-        "Partition {number} of {topic} holds {share} % of the lag.",
-        "{topic} 的分区 {number} 占堆积的 {share}%。"
-    )
+    let (time, rate) = (text::duration(view, cause.stuck_ms), text::rounded(cause.growth_per_s.abs()));
+    match cause.reason {
+        LagReason::NoMembers => "有消息在等待，但没有消费者加入。".to_owned(),
+        LagReason::Rebalancing => "成员正在重新分配分区，消费暂时停顿。".to_owned(),
+        LagReason::StuckPartition => format!("{topic} 的分区 {number} 卡住了：已有 {time}没有提交位点。"),
+        LagReason::TooSlow => format!("消费慢于生产：堆积每秒增加 {rate} 条。"),
+        LagReason::CatchingUp => format!("消费组正在追赶：堆积每秒减少 {rate} 条。"),
+        LagReason::Steady => "消费与生产速度相当，堆积保持稳定。".to_owned(),
+        LagReason::Unknown => format!("{topic} 的分区 {number} 堆积最多，趋势尚不明确。"),
+    }
 }
 
 fn offsets(view: &View, group: &GroupAnswer) -> Markup {
@@ -154,26 +158,57 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
         .card(title, ("The group has committed no offset.", "该消费组还没有提交位点。"))
 }
 
-fn members(view: &View, members: &[MemberShape]) -> Markup {
+fn members(view: &View, group: &GroupAnswer) -> Markup {
     let numbers = |partitions: &[i32]| partitions.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    Table::new(view, members)
+    let (is_assigned, is_shared) = (group.members.iter().any(|it| !it.assigned.is_empty()), group.unfinished.is_some());
+    let partitions = |it: &MemberShape| match (it.assigned.values().all(Vec::is_empty), is_assigned) {
+        (false, _) => parts::pairs(it.assigned.iter().map(|(topic, all)| (topic, numbers(all)))),
+        (true, true) => parts::state(Tone::Idle, view.t(("Idle", "空闲"))),
+        (true, false) if is_shared => html! { span.muted { (view.t(("Chosen by the client", "由客户端自行分配"))) } },
+        (true, false) => text::none(),
+    };
+    let lag_of: HashMap<_, _> =
+        group.offsets.iter().map(|it| ((it.topic.as_str(), it.partition as i32), it.lag)).collect();
+    let lag = |it: &MemberShape| {
+        let own = it.assigned.iter().flat_map(|(topic, all)| all.iter().map(move |number| (topic.as_str(), *number)));
+        let lags: Vec<u64> = own.filter_map(|key| *lag_of.get(&key)?).collect();
+        if lags.is_empty() { text::none() } else { text::count(lags.iter().sum::<u64>()) }
+    };
+    Table::new(view, &group.members)
         .text(("Client", "客户端"), |it| text::name(&it.client_id))
         .text(("Address", "地址"), |it| text::code(&it.client_host))
         .text(("Member id", "成员 ID"), |it| text::code(it.group_instance_id.as_ref().unwrap_or(&it.member_id)))
-        .text(("Partitions", "分区"), |it| parts::pairs(it.assigned.iter().map(|(topic, all)| (topic, numbers(all)))))
+        .text(("Partitions", "分区"), partitions)
+        .number(("Lag of these partitions", "这些分区的堆积"), lag)
         .card(MEMBERS, ("No consumer has joined the group.", "没有消费者加入该消费组。"))
+}
+
+fn no_leases(view: &View) -> Markup {
+    let sentence = (
+        "Each member holds whole partitions, and retries by itself from its last commit. A share group leases records.",
+        "每个成员持有整个分区，并从上次提交的位点自行重试。共享消费组才会逐条租用消息。",
+    );
+    let title = ("This kind of group has no leases", "此类消费组没有租约");
+    html! { section.card { (parts::nothing(view, lu::LuUsers, title, sentence, html! {})) } }
 }
 
 fn leases(view: &View, unfinished: &Unfinished) -> Markup {
     let topic = &unfinished.dead_letter_topic;
     let dead = if topic.is_empty() { text::none() } else { parts::object(view, "topic", topic) };
-    let facts =
-        vec![(("Leased", "租约中"), text::count(unfinished.leased)), (("Dead letters go to", "死信主题"), dead)];
+    let facts = vec![
+        (("Leased", "租约中"), text::count(unfinished.leased)),
+        (("Failed, and waiting for a retry", "失败后等待重试"), text::count(unfinished.retrying)),
+        (("Dead letters go to", "死信主题"), dead),
+    ];
     let table = Table::new(view, &unfinished.leases)
         .text(("Topic", "主题"), |it| parts::object(view, "topic", &it.topic))
         .number(("Partition", "分区"), |it| it.partition)
         .number(("Offset", "位点"), |it| text::offset(it.offset))
-        .number(("Deliveries", "投递次数"), |it| it.deliveries)
+        .number(("Deliveries", "投递次数"), |it| {
+            html! {
+                @if it.deliveries > 1 { (parts::state(Tone::Warn, view.t(("Retry", "重试")))) " " } (it.deliveries)
+            }
+        })
         .number(("Ends", "到期"), |it| text::moment(view, it.until_ms))
         .card(("Leases", "租约"), ("No consumer holds a message.", "没有消费者持有消息。"));
     html! { (parts::facts(view, ("Unfinished messages", "未完成的消息"), facts)) (table) }

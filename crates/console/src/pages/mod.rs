@@ -3,6 +3,7 @@
 
 pub mod access;
 mod access_check;
+mod advisor;
 mod audit;
 mod clients;
 mod dead_letters;
@@ -51,6 +52,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "letters" => dead_letters::letters(view).await,
         "job" => dead_letters::job(view).await,
         "transactions" => transactions::list(view).await,
+        "advisor" => advisor::show(view).await,
         "clients" => clients::list(view).await,
         "connection" => clients::connection(view).await,
         "session" => clients::session(view).await,

@@ -2,7 +2,7 @@
 //! The list of topics, and one topic with its traffic, readers, partitions, records and settings.
 
 use super::{groups, messages, routing};
-use crate::actions::{button, primary};
+use crate::actions::{WRITE_QUEUES, button, primary};
 use crate::parts::chart::{self, IN, OUT, series, tile};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -59,12 +59,14 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
             ("traffic", ("Traffic", "流量")),
             ("partitions", ("Partitions", "分区")),
             ("records", ("Records", "消息")),
+            ("names", ("Protocols", "各协议名称")),
             ("settings", ("Settings", "配置")),
         ],
     );
     let content = match tab {
         "partitions" => partitions(view, &topic),
         "records" => parts::or_failure(view, messages::records(view, &topic).await),
+        "names" => names(view, &topic),
         "settings" => settings(view, &topic),
         _ => html! { (chart::traffic(view, &history)) (parts::or_failure(view, flow(view, &topic).await)) },
     };
@@ -145,6 +147,47 @@ fn partitions(view: &View, topic: &TopicAnswer) -> Markup {
         div.pager { a.button href=(view.here(&[("after", &after.to_string())])) { (view.t(("Next page", "下一页"))) } }
     } };
     parts::card(view.t(("Partitions", "分区")), buttons, body)
+}
+
+/// The topic's name in each protocol, and the way in which the protocol's clients write and read.
+fn names(view: &View, topic: &TopicAnswer) -> Markup {
+    let (name, count) = (topic.name.as_str(), topic.partition_count);
+    let is_spelled_with = |marks: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it));
+    let writable = topic.settings.set.get(WRITE_QUEUES).and_then(|text| text.parse().ok()).unwrap_or(count);
+    let kafka = match is_spelled_with("._-") {
+        true => say!(view, "A topic. Partitions: {count}.", "主题，共 {count} 个分区。"),
+        false => view.t(("Kafka's clients cannot spell this name.", "Kafka 客户端无法使用该名称。")).to_owned(),
+    };
+    let amqp = (
+        "Publish to the exchange of this name. Bind a queue to that exchange, or consume the name as a stream.",
+        "向同名交换机发送；将队列绑定到该交换机，或把该名称作为流来消费。",
+    );
+    let rocketmq = match is_spelled_with("%|_-") {
+        true => {
+            say!(view, "A topic. Write queues: {writable} of {count}.", "主题，{count} 个队列中有 {writable} 个可写。")
+        }
+        false => say!(
+            view,
+            "Remoting clients refuse this name. Write queues: {writable} of {count}.",
+            "Remoting 客户端不接受该名称。{count} 个队列中有 {writable} 个可写。"
+        ),
+    };
+    let mqtt = (
+        "Subscribe with this filter. Devices write to the topic only through a recording.",
+        "用此过滤器订阅。设备只能通过录制写入该主题。",
+    );
+    let rows = [
+        ("kafka", name.to_owned(), kafka),
+        ("amqp", name.to_owned(), view.t(amqp).to_owned()),
+        ("rocketmq", name.to_owned(), rocketmq),
+        ("mqtt", format!("{name}/#"), view.t(mqtt).to_owned()),
+    ];
+    let table = Table::new(view, &rows)
+        .text(("Protocol", "协议"), |it| parts::protocol(it.0))
+        .text(("Name", "名称"), |it| text::code(&it.1))
+        .text(("Use", "用法"), |it| html! { span.prose { (it.2) } });
+    let reduce = button(view, "write-queues", &[("name", name), ("queues", &writable.to_string())]);
+    parts::card(view.t(("The name in each protocol", "在各协议中的名称")), reduce, html! { (table) })
 }
 
 fn settings(view: &View, topic: &TopicAnswer) -> Markup {

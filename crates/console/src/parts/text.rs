@@ -5,19 +5,13 @@ use crate::view::View;
 use maud::{Markup, html};
 use ops::admin::messages::{Encoding, Payload};
 use ops::text::moment::write_rfc3339;
+pub use ops::text::shell::is_hidden;
 use serde_json::Value;
 
 const NAME_CHARS_MAX: usize = 48;
 const TOOLTIP_CHARS_MAX: usize = 512;
 /// A page shows at most this much of one payload.
 pub const BODY_CHARS_MAX: usize = 16 * 1024;
-
-/// True for a character that hides itself or reorders its neighbours.
-pub fn is_hidden(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
-        || letter == '\u{feff}'
-}
 
 /// Spells out hidden characters, and cuts the middle out of a text of more than `chars_max` characters.
 pub fn visible(text: &str, chars_max: usize) -> String {

@@ -22,6 +22,7 @@ use kernel::lease::LeaseError;
 use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
 use model::{Now, ShardId, Ticket};
+use ops::admin::labels::Label;
 use ops::metrics::ProtocolMetrics;
 use ops::metrics::departures::{Departure, Manner};
 use std::fmt::Display;
@@ -373,9 +374,19 @@ impl<S: Session> Driver<S> {
         }
         self.meter_step(began, request_count);
         self.counts.rates.note_step(began.mono_us);
-        if self.session.is_established() {
-            self.mailbox.set_established();
+        if self.session.is_established()
+            && !self.mailbox.is_labelled(self.session.ctx().namespace, self.gate.user().is_some())
+        {
+            self.renew_label();
         }
+    }
+
+    #[cold]
+    fn renew_label(&self) {
+        let view = self.view();
+        let (name, has_channels) = (view.name().into(), self.session.activity().is_some());
+        let ConnectionView { holder, protocol, namespace, user, .. } = view;
+        self.mailbox.set_label(Label { holder, name, protocol, namespace, user, has_channels });
     }
 
     fn select_quotas(&mut self, now: Now, catalog: &Catalog) {

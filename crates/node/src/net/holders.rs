@@ -52,7 +52,7 @@ impl Holders {
     }
 
     /// Calls `with` for each mailbox.
-    pub fn each(&self, with: impl Fn(&ConnectionMailbox)) {
+    pub fn each(&self, mut with: impl FnMut(&ConnectionMailbox)) {
         // Release the lock first: `with` wakes tasks, which may call `leave`.
         let mailboxes: Vec<Arc<ConnectionMailbox>> = self.mailboxes.read().values().cloned().collect();
         mailboxes.iter().for_each(|mailbox| with(mailbox));

@@ -15,7 +15,8 @@ use contract::view::ConnectionView;
 use kernel::Reply;
 use kernel::demand::deliveries_price;
 use kernel::queue::{self, Notice};
-use model::{ShardId, Ticket};
+use model::{NamespaceId, ShardId, Ticket};
+use ops::admin::labels::Label;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -71,14 +72,15 @@ struct Inner {
     waker: Option<Sleeper>,
     close_asked: bool,
     finish_asked: bool,
+    label: Option<Arc<Label>>,
 }
 
 /// One connection's event queue and admission flags.
 #[derive(Debug, Default)]
 pub struct ConnectionMailbox {
     inner: Mutex<Inner>,
-    /// The session is established, which shows the connection to operators.
-    established: AtomicBool,
+    /// The [`stamp`] of the label, or 0 until the session is established. A label shows the connection to operators.
+    label_stamp: AtomicU64,
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,
     memory: Option<Arc<FetchMemory>>,
@@ -100,6 +102,11 @@ pub struct Pending {
     pub close_asked: bool,
     /// Finish pending requests, then close.
     pub finish_asked: bool,
+}
+
+/// Sums up the changing parts of a label in a number other than 0.
+fn stamp(namespace: NamespaceId, has_user: bool) -> u64 {
+    (namespace.0 << 2) | (u64::from(has_user) << 1) | 1
 }
 
 impl ConnectionMailbox {
@@ -178,16 +185,26 @@ impl ConnectionMailbox {
         Poll::Pending
     }
 
-    /// Records that `Session::is_established` has turned true.
-    pub fn set_established(&self) {
-        if !self.established.load(Ordering::Relaxed) {
-            self.established.store(true, Ordering::Relaxed);
-        }
+    /// True if the label is current. A connection never changes its user for another user.
+    #[inline]
+    pub fn is_labelled(&self, namespace: NamespaceId, has_user: bool) -> bool {
+        self.label_stamp.load(Ordering::Relaxed) == stamp(namespace, has_user)
+    }
+
+    /// Call once `Session::is_established` has turned true, and whenever the label is no longer current.
+    pub fn set_label(&self, label: Label) {
+        let stamp = stamp(label.namespace, label.user.is_some());
+        self.inner.lock().label = Some(Arc::new(label));
+        self.label_stamp.store(stamp, Ordering::Relaxed);
+    }
+
+    pub fn label(&self) -> Option<Arc<Label>> {
+        self.inner.lock().label.clone()
     }
 
     /// Whether the session is established.
     pub fn is_established(&self) -> bool {
-        self.established.load(Ordering::Relaxed)
+        self.label_stamp.load(Ordering::Relaxed) != 0
     }
 
     /// Returns `true` only to the first caller, which must remove the connection from the admission counts.

@@ -1,19 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Lets operators list and close the connections of every protocol.
 //!
-//! Each connection describes itself when asked, so the hot path maintains no shared table.
+//! Each connection describes itself when asked, so the hot path maintains no shared table. A connection renews its
+//! label only when its user or its namespace changes.
 
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use contract::view::ConnectionView;
 use model::HolderId;
+use ops::admin::labels::Label;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// Returns the established connections in no particular order, except those that stay silent for `time_limit`.
-pub async fn collect(node: &Node, time_limit: Duration) -> Vec<ConnectionView> {
-    let mut receiver = ask_all(node);
+/// Returns the labels of the established connections, in no particular order.
+pub fn labels(node: &Node) -> Vec<Arc<Label>> {
+    let mut labels = Vec::new();
+    node.holders.each(|mailbox| labels.extend(mailbox.label()));
+    labels
+}
+
+/// Returns the views of established connections in no particular order, except those silent for `time_limit`.
+pub async fn collect(node: &Node, holders: Vec<HolderId>, time_limit: Duration) -> Vec<ConnectionView> {
+    let mut receiver = ask_all(node, holders);
     let deadline = Instant::now() + time_limit;
     let mut views = Vec::new();
     while let Ok(Some(view)) = timeout_at(deadline, receiver.recv()).await {
@@ -30,13 +40,13 @@ pub fn close(node: &Node, holder: HolderId, reason: &str) {
 }
 
 /// The channel closes after the last answer. Only clients are asked: an HTTP handler would wait for itself.
-fn ask_all(node: &Node) -> mpsc::UnboundedReceiver<ConnectionView> {
+fn ask_all(node: &Node, holders: Vec<HolderId>) -> mpsc::UnboundedReceiver<ConnectionView> {
     let (sender, receiver) = mpsc::unbounded_channel();
-    node.holders.each(|mailbox| {
+    for mailbox in holders.into_iter().filter_map(|holder| node.holders.mailbox(holder)) {
         if mailbox.is_established() {
             mailbox.tell(ConnectionMail::Describe(sender.clone()));
         }
-    });
+    }
     receiver
 }
 
@@ -51,6 +61,7 @@ mod tests {
     fn collecting_views_does_not_wait_for_the_requester() {
         let Rig { node, .. } = rig();
         let _page = ShardClient::join_as_system(&node, Duration::from_secs(60));
-        assert!(matches!(ask_all(&node).try_recv(), Err(TryRecvError::Disconnected)));
+        assert!(labels(&node).is_empty());
+        assert!(matches!(ask_all(&node, (0..9).map(HolderId).collect()).try_recv(), Err(TryRecvError::Disconnected)));
     }
 }

@@ -308,7 +308,7 @@ impl Admin {
 
     async fn view(&self, id: u64) -> Result<ConnectionView> {
         self.require(Right::Manage)?;
-        let found = self.host.connections().await.into_iter().find(|view| view.holder.0 == id && self.may_see(view));
+        let found = self.host.views(vec![HolderId(id)]).await.into_iter().find(|view| self.may_see(view));
         found.ok_or_else(|| AdminError::not_found("connection", &id.to_string()))
     }
 
@@ -327,15 +327,22 @@ impl Question for ListConnections {
         namespace.map(|name| admin.namespace(name)).transpose()?;
         let (names, node, query) = (admin.namespace_names(), admin.node_id(), self.query.query()?);
         let mut selector = Selector::new(&query)?;
-        for view in admin.host.connections().await {
-            let Some(home) = names.get(&view.namespace) else { continue };
+        let sees_all = admin.has(Right::Monitor);
+        for label in admin.host.connections() {
+            let Some(home) = names.get(&label.namespace) else { continue };
             let is_wanted =
-                namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == view.protocol);
-            if is_wanted && admin.may_see(&view) {
-                selector.offer(Key { detail: &view.holder.0.to_string(), ..Key::within(home, &view.name()) }, view);
+                namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == label.protocol);
+            if is_wanted && (sees_all || label.user.as_ref() == Some(&admin.user)) {
+                let detail = label.holder.0.to_string();
+                selector.offer(Key { detail: &detail, ..Key::within(home, &label.name) }, (home, label.holder));
             }
         }
-        Ok(selector.finish_with(|key, view| row(node, key.namespace, view)).into())
+        let page = selector.finish();
+        let views = admin.host.views(page.rows.iter().map(|(_, holder)| *holder).collect()).await;
+        let mut views: BTreeMap<_, _> = views.into_iter().map(|view| (view.holder, view)).collect();
+        // A connection that has ended meanwhile leaves its page one row short.
+        let rows = page.rows.iter().filter_map(|(home, holder)| Some(row(node, home, views.remove(holder)?))).collect();
+        Ok(page.with_rows(rows).into())
     }
 }
 
@@ -372,8 +379,8 @@ impl Question for CloseNamespace {
     async fn answer(&self, admin: &Admin) -> Result<()> {
         admin.require(Right::Administer)?;
         let namespace = Scope::system(&admin.host, &self.0)?.ctx.namespace;
-        for view in admin.host.connections().await.iter().filter(|view| view.namespace == namespace) {
-            admin.host.close_connection(view.holder, &format!("vhost '{}' is deleted", self.0));
+        for label in admin.host.connections().iter().filter(|label| label.namespace == namespace) {
+            admin.host.close_connection(label.holder, &format!("vhost '{}' is deleted", self.0));
         }
         Ok(())
     }
@@ -387,7 +394,9 @@ impl Question for ListConsuming {
         let scopes = admin.enter_each(self.0.as_deref())?;
         let scopes: BTreeMap<_, _> = scopes.iter().map(|scope| (scope.ctx.namespace, scope)).collect();
         let (node, mut found) = (admin.node_id(), Vec::new());
-        for view in admin.host.connections().await {
+        let mut labels = admin.host.connections();
+        labels.retain(|label| label.has_channels && scopes.contains_key(&label.namespace));
+        for view in admin.host.views(labels.iter().map(|label| label.holder).collect()).await {
             let Some(scope) = scopes.get(&view.namespace) else { continue };
             found.extend(view.client.consumers.iter().map(|consumer| Consuming {
                 holder: view.holder.0,
@@ -454,7 +463,7 @@ async fn consumed_queues(scope: &Scope) -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn row(node: u32, namespace: &str, view: ConnectionView) -> Connection {
+pub(super) fn row(node: u32, namespace: &str, view: ConnectionView) -> Connection {
     let channels = view.client.channels.iter().map(|channel| Channel {
         number: channel.number,
         confirming: channel.is_confirming,

@@ -10,6 +10,8 @@ use super::dialect::{Commits, Committed, GroupDialect};
 use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
+use crate::advisor::lag_cause::LagCause;
+use crate::history::{self, GroupSample, Kind, Progress};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::lease::LedgerFigures;
@@ -25,6 +27,8 @@ const OFFSETS_MAX: usize = 100_000;
 const LAG_OFFSETS_MAX: usize = 200_000;
 /// A count over all groups holds the coordinator's answers for this many groups at a time.
 const LAG_GROUPS_MAX: usize = 64;
+/// A longer list takes its order by lag from the last sample, because a count asks for the offsets of every group.
+const COUNTED_ORDER_GROUPS_MAX: usize = 1_000;
 /// One request sends at most this many dead letters back.
 pub const RESEND_COUNT_MAX: u32 = 1_000;
 
@@ -45,7 +49,7 @@ pub struct Resend {
 }
 
 /// A group in a list.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupSummary {
     /// The id.
     pub group_id: String,
@@ -62,6 +66,9 @@ pub struct GroupSummary {
     /// Grows with each rebalance; 0 if the members divide the work among themselves.
     #[serde(skip)]
     pub generation_id: i32,
+    /// Set together with `lag`.
+    #[serde(skip)]
+    pub progress: Progress,
     /// The unfinished records in the visible topics; null if the list could not count all of the group's offsets.
     #[serde(default)]
     pub lag: Option<u64>,
@@ -92,6 +99,9 @@ pub struct GroupAnswer {
     pub offsets_complete: bool,
     /// The sum of the lags in `offsets`.
     pub lag_total: u64,
+    /// The reason for the lag; null without lag.
+    #[serde(default)]
+    pub lag_cause: Option<LagCause>,
     /// Null if the protocol has no leases, retries or dead letters.
     pub unfinished: Option<Unfinished>,
 }
@@ -184,6 +194,14 @@ pub struct CommittedShape {
     pub lag: Option<u64>,
 }
 
+impl GroupSummary {
+    pub(crate) fn sample(&self) -> GroupSample<'_> {
+        let GroupSummary { member_count, generation_id, progress, lag, .. } = *self;
+        let (protocol, id) = (self.protocol.as_str(), self.group_id.as_str());
+        GroupSample { protocol, id, member_count, generation_id, progress: lag.map(|_| progress) }
+    }
+}
+
 impl Row for GroupSummary {
     const PLURAL: &'static str = "groups";
 }
@@ -220,8 +238,12 @@ impl Admin {
         let scope = self.enter(namespace)?;
         let (usual, mut selector) = (self.host.log_dialect().protocol(), Selector::new(query)?);
         let mut groups = visible_groups(&scope, protocol).await?;
-        if query.sort == Sort::Lag {
+        let is_counted =
+            query.sort == Sort::Lag && (groups.len() <= COUNTED_ORDER_GROUPS_MAX || !sees_all_topics(&scope));
+        if is_counted {
             count_lags(&scope, &mut groups).await?;
+        } else if query.sort == Sort::Lag {
+            recall_lags(&scope, &mut groups);
         }
         for group in &groups {
             let detail = if group.protocol == usual { "" } else { group.protocol.as_str() };
@@ -229,7 +251,7 @@ impl Admin {
         }
         let mut page = selector.finish().map(Clone::clone);
         // A lost shard must not hide the groups, so the rows then say that their lag is unknown.
-        if query.sort != Sort::Lag && count_lags(&scope, &mut page.rows).await.is_err() {
+        if !is_counted && count_lags(&scope, &mut page.rows).await.is_err() {
             page.rows.iter_mut().for_each(|group| group.lag = None);
         }
         Ok(page)
@@ -256,6 +278,11 @@ impl Admin {
         group.offsets = offsets.collect();
         group.offsets_complete = commits.len() <= OFFSETS_MAX;
         group.lag_total = group.offsets.iter().filter_map(|offset| offset.lag).sum();
+        if group.lag_total > 0 {
+            // Unchecked: the caller may describe the group, and the count decides only whether the trend stays hidden.
+            let all = visible_commits(&scope.acting_as(Principal::System), dialect, name.id).await?;
+            group.lag_cause = scope.explain_lag(&group, all.len() <= commits.len());
+        }
         Ok(group)
     }
 
@@ -296,6 +323,25 @@ pub(crate) async fn visible_groups(scope: &Scope, protocol: Option<&str>) -> Res
     Ok(groups)
 }
 
+/// A sampled lag covers all topics, so only such a caller may learn of the sample.
+fn sees_all_topics(scope: &Scope) -> bool {
+    // Unchecked: the caller learns nothing from the count of all topics.
+    let (catalog, system) = (scope.catalog(), scope.acting_as(Principal::System));
+    catalog.topics(&scope.ctx).count() == catalog.topics(&system.ctx).count()
+}
+
+/// Sets each `lag` to its last sample, without a question to a shard.
+fn recall_lags(scope: &Scope, groups: &mut [GroupSummary]) {
+    for alike in groups.chunk_by_mut(|one, other| one.protocol == other.protocol) {
+        let (kind, recorder) =
+            (Kind::Group { protocol: alike[0].protocol.as_str().into() }, scope.host.history().lock());
+        for group in alike {
+            let key = history::Key::new(kind.clone(), scope.ctx.namespace, group.group_id.as_str());
+            group.lag = Some(recorder.sampled_lag(&key));
+        }
+    }
+}
+
 /// Sets the `lag` of visible groups, and returns the records by group and topic. Asks each partition only once.
 pub(crate) async fn count_lags(
     scope: &Scope,
@@ -325,6 +371,7 @@ pub(crate) async fn count_lags(
         for (key, commit, at) in readers {
             *records.entry(key.clone()).or_default() += commit.lag(&figures);
             groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(&figures));
+            groups[*at].progress.add(commit.lag(&figures), commit.placement.partition, commit.offset);
         }
     }
     Ok(records)

@@ -6,10 +6,12 @@
 use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
+use super::labels::Label;
 use super::limits::Reading;
 use super::settings::NodeSettings;
 use crate::api::shapes::NodeAnswer;
 use crate::history::Recorder;
+use crate::metrics::departures::Departures;
 use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
@@ -78,7 +80,13 @@ pub trait Host: Send + Sync {
     fn make_token(&self, user: &str, name: &str, expires_at_ms: u64) -> Result<(String, Arc<str>)>;
 
     /// Returns this node's open client connections of all protocols.
-    fn connections(&self) -> Pending<'_, Vec<ConnectionView>>;
+    fn connections(&self) -> Vec<Arc<Label>>;
+
+    /// Asks these connections of this node to describe themselves. The answer has no order, and lacks closed ones.
+    fn views(&self, holders: Vec<HolderId>) -> Pending<'_, Vec<ConnectionView>>;
+
+    /// This node's recent ends of connections that may be a bad habit.
+    fn departures(&self) -> &Departures;
 
     fn close_connection(&self, holder: HolderId, reason: &str);
 

@@ -15,6 +15,7 @@
 //! - A change returns after the change is durable. Settling taken messages is the one exception.
 
 pub mod access_checks;
+mod advice;
 pub mod audit;
 pub mod bindings;
 pub mod cluster;
@@ -25,9 +26,12 @@ pub mod dialect;
 mod error;
 pub mod exchanges;
 pub mod groups;
+mod habits;
 pub mod history;
 pub mod host;
 pub mod keys;
+pub mod labels;
+mod lag_cause;
 pub mod limits;
 pub mod listing;
 pub mod logouts;

@@ -197,6 +197,7 @@ async fn plan(
     Ok(Move { topic: topic.name.to_string(), partition, from_offset, to_offset, clamped })
 }
 
+/// Returns the first offset at or after a time, or `None` if all records are older.
 pub(super) async fn offset_at(scope: &Scope, placement: Placement, time_ms: i64) -> Result<Option<u64>> {
     let by = LocateBy::Timestamp(time_ms.max(0));
     let locate = Locate { partition: placement.partition, by, isolation: Isolation::High, leader_epoch: None };

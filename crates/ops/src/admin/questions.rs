@@ -10,6 +10,7 @@
 
 use super::cluster::{Describe, NodeWord};
 use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
+use super::habits::JudgeClients;
 use super::history::ReadClients;
 use super::host::Host;
 use super::quota_use::ReadUses;
@@ -62,7 +63,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
             }
         )+ };
     }
-    one_of!(Describe, ReadClients, ReadUses);
+    one_of!(JudgeClients, Describe, ReadClients, ReadUses);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

@@ -9,7 +9,7 @@ use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
 use super::policies::AppliedPolicies;
 use super::scope::surveyed;
-use super::topics::{by_reason, summaries};
+use super::topics::{TopicSummary, by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
 use crate::history::Kind;
 use kernel::Command;
@@ -154,9 +154,11 @@ impl Admin {
                 selector.offer(Key { measure, ..Key::within(&scope.name, name) }, (at, None));
             };
             scope.index_queues(sort_by, offer).await?;
-            for stream in streams(scope) {
-                let measure = match sort_by {
-                    Some(measure) => measure.of(&stream_depth(scope, &stream).await?, 0),
+            let streams = streams(scope);
+            let sizes = if sort_by.is_some() { summaries(scope, &streams).await? } else { Vec::new() };
+            for (index, stream) in streams.iter().enumerate() {
+                let measure = match sort_by.zip(sizes.get(index)) {
+                    Some((measure, size)) => measure.of(&depth_of(size), 0),
                     None => scope::rate_measure(&busy_streams, &stream.name),
                 };
                 let key = Key { namespace: &scope.name, name: &stream.name, detail: "stream", measure };
@@ -309,13 +311,12 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
     }
 }
 
-async fn stream_depth(scope: &Scope, stream: &Arc<Topic>) -> Result<Depth> {
-    let summary = summaries(scope, std::slice::from_ref(stream)).await?.remove(0);
-    Ok(Depth { ready: summary.records, bytes: summary.stored_bytes, ..Depth::default() })
+fn depth_of(stream: &TopicSummary) -> Depth {
+    Depth { ready: stream.records, bytes: stream.stored_bytes, ..Depth::default() }
 }
 
 async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderCounts>) -> Result<Queue> {
-    let depth = stream_depth(scope, stream).await?;
+    let depth = depth_of(&summaries(scope, std::slice::from_ref(stream)).await?[0]);
     let declaration = scope.dialect().describe_stream(stream);
     let rates = scope::rates(scope, Kind::Topic, &stream.name);
     Ok(Queue {

@@ -277,7 +277,7 @@ pub(super) fn alter_command(topic: &Topic, settings: TopicSettings, partition_co
 }
 
 /// Returns the figures of each partition, or `None` for a partition that is being created or deleted.
-pub(super) async fn describe(scope: &Scope, placements: &[Placement]) -> Result<Vec<Option<Described>>> {
+pub(crate) async fn describe(scope: &Scope, placements: &[Placement]) -> Result<Vec<Option<Described>>> {
     let command = |partition| Command::Describe(Describe { partition, producers_max: 0 });
     let commands = placements.iter().map(|placement| (placement.shard, command(placement.partition))).collect();
     let figures = |reply| match reply {

@@ -13,7 +13,11 @@
 mod recorder;
 mod rings;
 mod sampler;
+mod watch;
+mod watching;
 
 pub use recorder::{Key, Kind, Rates, Recorder, Series};
 pub use rings::{RANGE_MS_MAX, STEP_MS};
 pub use sampler::{Sampler, sample_lags};
+pub use watch::{GroupSample, GroupWatch, Progress, Watch};
+pub use watching::watch_births;

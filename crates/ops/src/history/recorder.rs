@@ -6,8 +6,10 @@
 //! An idle object stores nothing. Three series of the recorder itself tell in which steps silence meant "no traffic".
 //!
 //! The saved form is `MAGIC`, the CRC-32 of the rest (little-endian), and then the cluster's id and [`Past`] in Borsh.
+//! The [`Watch`] follows, unless an earlier version wrote the file.
 
 use super::rings::{Fold, RANGE_MS_MAX, Rings, STEP_MS, Tier};
+use super::watch::Watch;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::NamespaceId;
 use std::collections::BTreeMap;
@@ -76,6 +78,8 @@ pub struct Recorder {
     bytes_max: usize,
     bytes: usize,
     past: Past,
+    /// Has bounds of its own.
+    pub(crate) watch: Watch,
 }
 
 #[derive(Default, PartialEq, BorshSerialize, BorshDeserialize)]
@@ -185,7 +189,7 @@ impl Track {
 impl Recorder {
     /// At `bytes_max`, the quietest objects lose their series. The node and the protocols never do.
     pub fn new(bytes_max: usize) -> Recorder {
-        Recorder { bytes_max, bytes: 0, past: Past::default() }
+        Recorder { bytes_max, bytes: 0, past: Past::default(), watch: Watch::default() }
     }
 
     /// The memory of all series.
@@ -357,6 +361,45 @@ impl Recorder {
         rates.filter(|(_, rates)| *rates != Rates::default()).collect()
     }
 
+    /// The topics that took over `bytes_per_s_min` in the last minute, with that rate, the busiest first.
+    pub(crate) fn heavy_topics(&self, bytes_per_s_min: u64) -> Vec<(Key, u64)> {
+        let steps = (self.past.step + 1).saturating_sub(60_000 / STEP_MS)..=self.past.step;
+        let sum = |rings: &Rings| steps.clone().filter_map(|step| rings.get(Tier::covering(0), step)).sum::<f32>();
+        let sample_count = sum(&self.past.samples[Coverage::Shards as usize]).max(1.0);
+        let tracks = self.past.tracks.range(Key::new(Kind::Topic, NamespaceId(0), "")..);
+        let rates = tracks.take_while(|(key, _)| key.kind == Kind::Topic).filter_map(|(key, track)| {
+            let rate = per_second(sum(track.rings(Series::BytesIn)?), sample_count) as u64;
+            (rate > bytes_per_s_min).then(|| (key.clone(), rate))
+        });
+        let mut heavy: Vec<_> = rates.collect();
+        heavy.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
+        heavy
+    }
+
+    /// True if the samples reach back by `range_ms`, cover nine tenths of that time, and have lost no object.
+    pub(crate) fn has_watched(&self, now_ms: u64, range_ms: u64) -> bool {
+        let (samples, tier) = (&self.past.samples[Coverage::Complete as usize], Tier::covering(range_ms));
+        let (last, step_count) = (self.newest_step(now_ms), range_ms.div_ceil(STEP_MS));
+        let first = (last + 1).saturating_sub(step_count);
+        let seen: f32 = (first / tier.steps..=last / tier.steps).filter_map(|slot| samples.get(tier, slot)).sum();
+        // A coarse slot may have got its first sample after `first`, so the slot before must have one.
+        self.past.known_from <= first
+            && samples.before(tier, (first + 1) / tier.steps).is_some()
+            && seen >= 0.9 * step_count as f32
+    }
+
+    /// The end of the last step in which a topic or a queue had traffic, or 0 if no series remembers one.
+    pub(crate) fn last_traffic_ms(&self, key: &Key) -> u64 {
+        let track = self.past.tracks.get(key);
+        let steps = [Series::In, Series::Out].into_iter().filter_map(|series| track?.rings(series)?.newest_step());
+        steps.max().map_or(0, |step| (step + 1) * STEP_MS)
+    }
+
+    /// The last sampled lag of a group. A group without a series counts as 0.
+    pub(crate) fn sampled_lag(&self, key: &Key) -> u64 {
+        self.past.tracks.get(key).and_then(|track| track.rings(Series::Lag)?.newest()).unwrap_or(0.0) as u64
+    }
+
     fn rates_of(&self, track: &Track) -> Rates {
         let steps = (self.past.step + 1).saturating_sub(RATE_STEPS)..=self.past.step;
         let sum =
@@ -366,10 +409,12 @@ impl Recorder {
         Rates { incoming: rate(Series::In), outgoing: rate(Series::Out) }
     }
 
-    /// Returns the saved form, which is smaller than [`Recorder::bytes`] plus 25 KB.
+    /// Returns the saved form, which is smaller than [`Recorder::bytes`] plus 25 KB and the watch.
     pub fn save(&self, cluster_id: &str) -> Vec<u8> {
         let mut saved = [&MAGIC[..], &[0; 4]].concat();
-        (cluster_id, &self.past).serialize(&mut saved).expect("no value is NaN, and a vector takes every write");
+        (cluster_id, &self.past, &self.watch)
+            .serialize(&mut saved)
+            .expect("no value is NaN, and a vector takes every write");
         let checksum = crc32fast::hash(&saved[MAGIC.len() + 4..]);
         saved[MAGIC.len()..][..4].copy_from_slice(&checksum.to_le_bytes());
         saved
@@ -382,15 +427,16 @@ impl Recorder {
     pub fn load(&mut self, cluster_id: &str, saved: &[u8]) -> Result<(), &'static str> {
         const DAMAGED: &str = "the file is damaged";
         let rest = saved.strip_prefix(MAGIC).ok_or("the file is damaged, or has another version")?;
-        let (checksum, body) = rest.split_first_chunk().ok_or(DAMAGED)?;
+        let (checksum, mut body) = rest.split_first_chunk().ok_or(DAMAGED)?;
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
             return Err(DAMAGED);
         }
-        let (owner, past): (String, Past) = borsh::from_slice(body).map_err(|_| DAMAGED)?;
+        let (owner, past) = <(String, Past)>::deserialize(&mut body).map_err(|_| DAMAGED)?;
+        let watch = if body.is_empty() { Watch::default() } else { borsh::from_slice(body).map_err(|_| DAMAGED)? };
         if owner != cluster_id {
             return Err("the file belongs to another cluster");
         }
-        self.past = past;
+        (self.past, self.watch) = (past, watch);
         self.count_bytes();
         if self.bytes > self.bytes_max {
             self.evict();

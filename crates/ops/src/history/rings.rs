@@ -87,6 +87,11 @@ impl Rings {
         self.0[0].values.back().copied()
     }
 
+    /// The step of [`Rings::newest`].
+    pub fn newest_step(&self) -> Option<u64> {
+        Some(self.0[0].first + (self.0[0].values.len() as u64).checked_sub(1)?)
+    }
+
     pub fn heap_bytes(&self) -> usize {
         self.0.iter().map(|ring| ring.values.capacity() * size_of::<f32>()).sum()
     }

@@ -6,6 +6,7 @@
 
 use super::recorder::{Coverage, Key, Kind, Series};
 use super::rings::STEP_MS;
+use super::watching::{watch_births, watch_ends};
 use crate::Metrics;
 use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
@@ -66,6 +67,9 @@ impl Sampler {
         let step_count = previous.map_or(1, |previous| step.saturating_sub(previous).max(1));
         grown.iter().for_each(|(key, reading)| recorder.record(key, &reading.figures(step_count)));
         let Some(windows) = windows else { return false };
+        let bytes = |window: &Window| window.topics.iter().map(|row| row.bytes_in + row.bytes_out).sum::<u64>();
+        let rates: Vec<f64> = windows.iter().map(|window| bytes(window) as f64 * 1e3 / STEP_MS as f64).collect();
+        recorder.watch.note_shards(&rates);
         let backlog: u64 = windows.iter().map(|window| window.backlog).sum();
         recorder.record(&Key::node(), &[(Series::Backlog, backlog as f32)]);
         for row in windows.iter().flat_map(|window| &window.topics) {
@@ -88,6 +92,7 @@ impl Sampler {
 /// # Errors
 /// The first error of a namespace. The other namespaces have their lags, and the sum stays as it was.
 pub async fn sample_lags(host: &Arc<dyn Host>) -> Result<()> {
+    watch_births(host);
     let (mut sum, mut first_error) = (0, None);
     for (name, _) in host.catalog().access.namespaces() {
         match sample_lags_in(host, name).await {
@@ -97,7 +102,7 @@ pub async fn sample_lags(host: &Arc<dyn Host>) -> Result<()> {
     }
     first_error.map_or(Ok(()), Err)?;
     host.history().lock().record(&Key::node(), &[(Series::Lag, sum as f32)]);
-    Ok(())
+    watch_ends(host).await
 }
 
 /// Returns the sum of the namespace's lags.
@@ -106,6 +111,8 @@ async fn sample_lags_in(host: &Arc<dyn Host>, namespace: &str) -> Result<u64> {
     let mut groups = visible_groups(&scope, None).await?;
     count_lags(&scope, &mut groups).await?;
     let mut recorder = host.history().lock();
+    let samples: Vec<_> = groups.iter().map(|group| group.sample()).collect();
+    recorder.watch.note_groups(host.now().wall_ms, scope.ctx.namespace, &samples);
     for (lag, group) in groups.iter().filter_map(|group| group.lag.zip(Some(group))) {
         let kind = Kind::Group { protocol: group.protocol.as_str().into() };
         recorder.record_lag(&Key::new(kind, scope.ctx.namespace, group.group_id.as_str()), lag);

@@ -8,6 +8,7 @@
 
 use model::NamespaceId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub struct Departure {
     pub manner: Manner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Manner {
     /// The connection served only to publish a message or two.
     Brief { address: IpAddr },

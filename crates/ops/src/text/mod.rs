@@ -7,6 +7,14 @@ pub mod body;
 pub mod moment;
 pub mod nearest;
 pub mod query;
+pub mod shell;
+
+/// `90 s`, `5 min` or `7 days`.
+pub fn span(ms: u64) -> String {
+    let units = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min")];
+    let (unit_ms, word) = units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms).unwrap_or((1_000, "s"));
+    format!("{} {word}", ms / unit_ms)
+}
 
 /// `1.5 GiB`.
 pub fn bytes(number: u64) -> String {

@@ -15,6 +15,7 @@ mod head_mqtt;
 mod head_rocketmq;
 mod kafka_client;
 mod node;
+mod ops;
 mod polylog;
 mod s3;
 mod support;

@@ -69,7 +69,7 @@ impl GroupDialect for KafkaDialect {
                 group_type: group.group_type.to_string(),
                 member_count: group.member_count.unsigned_abs(),
                 generation_id: group.generation_id,
-                lag: None,
+                ..GroupSummary::default()
             });
             Ok(groups.collect())
         })
@@ -103,6 +103,7 @@ impl GroupDialect for KafkaDialect {
                 offsets: Vec::new(),
                 offsets_complete: false,
                 lag_total: 0,
+                lag_cause: None,
                 unfinished: None,
             })
         })

@@ -113,8 +113,7 @@ pub mod tests {
             state,
             group_type,
             member_count: 2,
-            generation_id: 1,
-            lag: None,
+            ..GroupSummary::default()
         };
         let lags = Lags { groups: vec![group], records, incomplete: 0 };
         text(Some(Counted { figures: Groups::of(lags, 1).into(), age: Duration::ZERO }))

@@ -76,6 +76,7 @@ pub async fn group(scope: &Scope, id: &str, protocol: &str) -> Result<GroupAnswe
         offsets: Vec::new(),
         offsets_complete: false,
         lag_total: 0,
+        lag_cause: None,
         unfinished: Some(unfinished(scope, id).await?),
     })
 }

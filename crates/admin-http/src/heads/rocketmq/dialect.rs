@@ -127,8 +127,7 @@ fn summary(id: &str, member_count: u32) -> GroupSummary {
         state: if member_count > 0 { "Stable" } else { "Empty" }.to_owned(),
         group_type: PROTOCOL.to_owned(),
         member_count,
-        generation_id: 0,
-        lag: None,
+        ..GroupSummary::default()
     }
 }
 
@@ -150,6 +149,7 @@ async fn describe(broker: Broker, id: String) -> Outcome<GroupAnswer> {
         offsets: Vec::new(),
         offsets_complete: false,
         lag_total: 0,
+        lag_cause: None,
         unfinished,
     })
 }

@@ -17,6 +17,7 @@ const LISTS: &[&str] = &[
     "groups",
     "transactions",
     "clients",
+    "advisor",
     "nodes",
     "settings",
     "access",
@@ -324,6 +325,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         abort?name=till | confirm=till | transactions | !till
         create-topic | name=t&partitions=2 | topic?name=t | Partitions: 2
         grow-topic?name=t | partitions=3 | topic?name=t | Partitions: 3
+        write-queues?name=t | queues=2 | topic?name=t&tab=names | Write queues: 2 of 3
         configure-topic?name=t | settings=retention.ms%3D7200000 | topic?name=t | stay for 2 h
         publish-topic?name=t | payload=early | topic?name=t&tab=records | early
         trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early

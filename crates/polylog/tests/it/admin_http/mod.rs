@@ -2,6 +2,7 @@
 //! Tests of `/v1` and of RabbitMQ's management API.
 
 mod admin;
+mod advice;
 mod central_settings;
 mod console;
 mod dead_letters;

@@ -50,7 +50,8 @@ fn a_group_goes_on_where_it_stopped() {
     let described = "group        g\n\
                      state        Empty\n\
                      protocol     consumer\n\
-                     coordinator  0\n\n\
+                     coordinator  0\n\
+                     lag          Records wait, and no consumer has joined the group.\n\n\
                      TOPIC  PARTITION  COMMITTED  END  LAG  MEMBER\n\
                      t              0          4    4    0  -\n\
                      t              1          4    5    1  -\n\

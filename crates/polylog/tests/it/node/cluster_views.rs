@@ -56,6 +56,8 @@ fn connections_are_listed_and_closed_from_any_node_within_the_callers_rights([a,
     }
     assert_eq!(json!(walked), each(&all["connections"], "id"));
     assert_eq!(get(a, "consumers")["consumers"][0]["client"]["node"], 2);
+    let hoarder = get(a, "advice")["findings"].as_array().unwrap().iter().any(|it| it["code"] == "unlimited_prefetch");
+    assert!(hoarder, "the advisor judges the clients of other nodes");
     assert_eq!(must(a, "GET channels").as_array().map(Vec::len), Some(3));
     assert!(must(a, "GET nodes")[2]["mem_used"].is_u64());
     let connections = |path| get(a, path)["series"]["connections"].as_array().unwrap().last().cloned();

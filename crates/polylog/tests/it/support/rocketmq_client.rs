@@ -12,7 +12,7 @@ const PULL: i32 = 11;
 const POP: i32 = 200_050;
 
 pub struct RocketMqClient {
-    stream: TcpStream,
+    pub stream: TcpStream,
     input: BytesMut,
 }
 

@@ -70,7 +70,7 @@ fn of_listeners(request: &Request<'_>, field: &str) -> Vec<Value> {
 
 fn port_listener(request: &Request<'_>, port: u16) -> Outcome {
     let mut ports = of_listeners(request, "port");
-    ports.extend(request.pages.http_ports.lock().iter().map(|port| json!(port)));
+    ports.extend(request.pages.plain_http.lock().iter().map(|address| json!(address.port())));
     match ports.contains(&port.into()) {
         true => Outcome::Passed(json!({ "port": port })),
         false => Outcome::Failed(json!({ "reason": NO_LISTENER, "missing": port, "ports": ports })),
