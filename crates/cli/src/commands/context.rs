@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog context` manages the file of contexts. No verb talks to a broker or prints a token.
 //!
-//! JSON: `list` prints `{"contexts": [{name, current, api, server, amqp, tls, ca_file, has_token}]}`; the other commands
-//! print `{"done": [name]}`.
+//! JSON: `list` prints `{"contexts": [{name, current, api, server, amqp, tls, ca_file, has_token}]}`; the other
+//! commands print `{"done": [name]}`.
 
 use crate::outcome::CommandError;
 use crate::remote::api::table;

@@ -9,7 +9,6 @@
 
 use super::access::check_name;
 use super::facts::{Fact, FactKey};
-use super::registry::Change;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ type Key = (Arc<str>, Arc<str>);
 pub struct Documents(RedBlackTreeMapSync<Key, Arc<str>>);
 
 /// Returns the change that stores a document. Without a `text`, the change removes the document.
-pub fn change(kind: &str, name: &str, text: Option<&str>) -> Change {
+pub fn change(kind: &str, name: &str, text: Option<&str>) -> (FactKey, Option<Fact>) {
     (FactKey::Document(kind.into(), name.into()), text.map(|text| Fact::Document(text.into())))
 }
 
@@ -42,7 +41,7 @@ impl Documents {
     }
 
     /// Returns the precondition that a document is still as in this snapshot, or still absent.
-    pub fn seen(&self, kind: &str, name: &str) -> Change {
+    pub fn seen(&self, kind: &str, name: &str) -> (FactKey, Option<Fact>) {
         (FactKey::Document(kind.into(), name.into()), self.get(kind, name).cloned().map(Fact::Document))
     }
 

@@ -43,9 +43,10 @@ pub fn table(loaded: &Loaded) -> String {
         }
     }
     text.push_str(
-        "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), central, defaults.\nThis list lacks \
-         the central values of the settings marked [live] or [restart]; see `polylog settings show`.\nThe environment \
-         variable for kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS.\nDeclare further listeners in the \
+        "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), central, defaults.\nThis list \
+         lacks the central values of the settings marked [live] or [restart]; see `polylog settings show`.\nThe \
+         environment variable for kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS.\n\
+         Declare further listeners in the \
          file as [[PROTOCOL.listener]], with name, bind and, where supported, advertise.\ntls_certificate and tls_key \
          (PEM files) turn on TLS. tls_client_ca requires client certificates.\nnamespace sets the vhost of \
          clients that name none, and require_login = true refuses clients without credentials.\n\

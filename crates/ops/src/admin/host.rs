@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use super::labels::Label;
 use super::limits::Reading;
-use super::settings::NodeSettings;
+use super::settings::report::NodeSettings;
 use crate::api::shapes::NodeAnswer;
 use crate::history::Recorder;
 use crate::metrics::departures::Departures;

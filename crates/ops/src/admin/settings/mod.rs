@@ -6,55 +6,23 @@
 //!
 //! Invariants: a change that names an old revision is refused. A local setting never gets a central value.
 
+pub(super) mod report;
 mod revisions;
 
+pub use report::{NodeSettings, Setting};
 pub use revisions::{Central, Revision, Texts, ValueChange};
 
 use super::{Admin, AdminError, ErrorKind, Result, Right, consoles, registry};
 use crate::text::nearest::nearest;
 use contract::settings::{Declaration, Scope, Value};
 use kernel::auth::documents::Documents;
-use kernel::refusal::cut;
+use kernel::refusal::{Values, cut};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A longer comment is refused.
 const COMMENT_BYTES_MAX: usize = 500;
-
-/// The settings of the answering node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NodeSettings {
-    /// The newest revision of the central settings. 0 before the first change.
-    pub revision: u64,
-    /// The node was started with `--ignore-central-settings`.
-    pub ignores_central: bool,
-    /// Every setting, in the order of `polylog settings`.
-    pub settings: Vec<Setting>,
-}
-
-/// One setting on the answering node. Values are written as in the settings file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Setting {
-    /// The name, such as `log.level`.
-    pub name: String,
-    /// A central value acts at once (`live`), from a node's next start (`restart`), or is refused (`local`).
-    pub scope: String,
-    /// The value that the node uses now.
-    pub value: String,
-    /// The origin of `value`: `default`, `central`, `file, line N`, `environment` or `flag`.
-    pub source: String,
-    /// The central value. The node's file, environment and flags override that value.
-    pub central: Option<String>,
-    /// The value that the node will use after a restart, if that value differs from `value`.
-    pub pending: Option<String>,
-    /// The value without any source.
-    pub default: String,
-    /// The allowed values, in words.
-    pub allowed: String,
-    /// The effect of the setting.
-    pub meaning: String,
-}
 
 /// Sets or removes central values, all or none.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -223,7 +191,8 @@ impl Admin {
         let shown = |text: &Option<String>| text.as_ref().map_or_else(|| "unset".to_owned(), |it| format!("{it:?}"));
         for ValueChange { name, from, to } in &revision.changes {
             let change = format!("changed from {} to {} in revision {number}", shown(from), shown(to));
-            caller.requester().changed(format_args!("setting {name}"), change);
+            let values = Values { old: from.clone(), new: to.clone() };
+            caller.requester().changed_values(format_args!("setting {name}"), change, &values);
         }
         Ok(SettingsDiff { from: seen_revision, to: number, changes: revision.changes })
     }
