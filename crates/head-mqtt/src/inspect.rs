@@ -32,6 +32,8 @@ pub enum Inquiry {
     Shares { from: Position },
     /// Answers with a piece of the [`Retained`] messages that the caller may read. The filter must be valid.
     Retained { filter: Option<String>, from: Position },
+    /// Like `Sessions`, but builds rows only for the client ids that contain `part`.
+    SessionsNamed { part: String, from: Position },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -61,6 +61,12 @@ impl Sessions {
                     }),
                 )
             }
+            Inquiry::SessionsNamed { part, from } => {
+                encode(&self.piece(Key::new(SESSION, namespace, from), Notes::All, |key, _, cost| {
+                    let is_wanted = self.session_note(key)?.client_id(key).contains(part.as_str());
+                    if is_wanted { self.session_row(ctx, key, cost) } else { None }
+                }))
+            }
             Inquiry::Subscriptions { client_id, from } => {
                 let notes = client_id.as_deref().map_or(Notes::All, Notes::OfClient);
                 encode(&self.piece(Key::new(SUBSCRIPTION, namespace, from), notes, |key, value, cost| {

@@ -131,11 +131,13 @@ pub async fn list(call: &Call<'_>) -> Result<Rows<MqttSession>> {
     let scope = admin.enter(call.namespace())?;
     let wanted = |session: &Session| {
         connected.is_none_or(|connected| connected == session.connection.is_some())
-            && call.text("contains").is_none_or(|part| session.client_id.contains(part))
             && call.text("user").is_none_or(|user| user == session.user && may_see_client(admin, session))
     };
-    let Rows { rows, next_after } =
-        page(call, &scope, |from| Inquiry::Sessions { client_id: None, from }, wanted).await?;
+    let inquiry = |from| match call.text("contains") {
+        Some(part) => Inquiry::SessionsNamed { part: part.to_owned(), from },
+        None => Inquiry::Sessions { client_id: None, from },
+    };
+    let Rows { rows, next_after } = page(call, &scope, inquiry, wanted).await?;
     let rows = with_queues(&scope, rows, |session| &session.queue).await?;
     Ok(Rows { rows, next_after }.map(|(session, queue)| session_row(admin, session, &queue)))
 }
