@@ -227,6 +227,33 @@ async function journeys(browser) {
   await see('tr', /demo\.payments.*Sent/s);
   await audit(page, 'job', { theme: 'light', language: 'en', width: 1360 });
 
+  // The guard refuses a private channel and says why. An own rule fires, rings the bell, and is silenced.
+  await page.goto(`${ROOT}/alerts?tab=channels`);
+  await act('Add channel');
+  await dialog.getByLabel('Name').fill('team');
+  await dialog.getByLabel('Kind').selectOption('slack');
+  await dialog.getByLabel('Address').fill('http://10.0.0.1/token');
+  await press('Add channel');
+  await act('Test');
+  await press('Test');
+  await see('dialog .notice', 'egress.allow');
+  await page.goto(`${ROOT}/alerts?tab=rules`);
+  await act('Add rule');
+  await dialog.getByLabel('Name', { exact: true }).fill('any-disk');
+  await dialog.getByLabel('Series').selectOption('disk_percent');
+  await dialog.getByLabel('Threshold').fill('0');
+  await dialog.getByLabel('Duration').fill('0s');
+  await see('#equal', 'polylog alert rule set any-disk --series disk_percent --above 0 --for 0s');
+  await press('Add rule');
+  await see('td', 'any-disk');
+  await page.goto(`${ROOT}/alerts?q=0`);
+  await page.waitForSelector('#bell .warn');
+  await page.locator('tr', { hasText: 'any-disk' }).getByRole('link', { name: 'Silence' }).click();
+  await press('Silence');
+  await see('.toast', 'Silence');
+  await act('Firing');
+  await see('tr', /Silenced.*any-disk/s);
+
   // A user for one topic.
   await page.goto(`${ROOT}/access`);
   await act('Create user');

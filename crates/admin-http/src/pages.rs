@@ -10,6 +10,7 @@ use crate::turns::{Turn, Turns};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use contract::memory::{Budget, ClientMemory, Owner};
+use kernel::auth::Network;
 use node::Node;
 use node::settings::StorageMode;
 use node::shards::disk_usage::DiskUsage;
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The requests that walk through records.
 const SCAN_PATHS: [&str; 3] = ["/v1/search", "/v1/tail", "/console/messages"];
@@ -33,6 +34,9 @@ pub struct About {
     pub cluster_id: String,
     /// The origin of a reverse proxy, without a path. Empty for none.
     pub public_url: String,
+    /// The private networks that requests to users' addresses may reach.
+    pub egress_allow: Vec<Network>,
+    pub alerts_interval: Duration,
     pub started_at_ms: u64,
     pub started: Instant,
     pub storage: StorageMode,

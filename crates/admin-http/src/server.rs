@@ -5,6 +5,7 @@
 
 use crate::answer::Refused;
 use crate::host::NodeHost;
+use crate::host::alerts;
 use crate::host::dialects::Dialects;
 use crate::host::history::Keeper;
 use crate::https::HttpsListener;
@@ -121,6 +122,11 @@ impl Server {
             }
         });
         Ok(())
+    }
+
+    /// Starts the watches of alerts, after `attach`. `offers` are the certificates of all listeners.
+    pub fn start_alerts(&self, offers: Vec<Offer>) {
+        alerts::start(self.pages.clone(), offers);
     }
 
     /// Saves the history of the charts. Call this when the node stops.

@@ -8,6 +8,7 @@ use ops::admin::host::Pending;
 use ops::admin::namespaces::Namespace;
 use ops::admin::users::User;
 use ops::admin::{AdminError, ErrorKind, Result};
+use ops::alerts::{Alert, AlertState};
 use ops::api::shapes::ListenerShape;
 use ops::text::query::encoded;
 use serde::de::DeserializeOwned;
@@ -78,6 +79,8 @@ pub struct View<'a> {
     pub clusters: Vec<ClusterLink>,
     /// The nodes whose part the answers for this page have lacked.
     missing_nodes: Mutex<BTreeSet<u64>>,
+    /// The first alerts that fire without a silence, the urgent ones first.
+    pub alerts: Vec<Alert>,
 }
 
 impl<'a> Deref for View<'a> {
@@ -109,10 +112,13 @@ impl<'a> View<'a> {
             visit,
             namespace: DEFAULT_NAMESPACE.to_owned(),
             namespaces: Vec::new(),
+            alerts: Vec::new(),
             clusters: Vec::new(),
             missing_nodes: Mutex::default(),
         };
         view.clusters = view.ask("cluster_links").rows().await.unwrap_or_default();
+        let alerts = view.ask("alerts").rows::<Alert>().await;
+        view.alerts = alerts.into_iter().flatten().filter(|alert| alert.state == AlertState::Firing).collect();
         let listed = view.ask("namespaces").rows::<Namespace>().await;
         view.namespaces = listed.into_iter().flatten().map(|namespace| namespace.name).collect();
         let Some(wanted) = view.query.find("ns").map(str::to_owned) else {

@@ -10,6 +10,7 @@
 pub mod access;
 pub mod bucket;
 pub mod budget;
+pub mod egress;
 pub mod heads;
 pub mod net;
 mod node;

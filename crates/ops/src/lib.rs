@@ -8,6 +8,7 @@
 //! | [`api`] | the description of an endpoint, and the OpenAPI document that such descriptions yield |
 //! | [`metrics`], [`histogram`] | the counters that all protocols share, with their names |
 //! | [`history`] | the recent past of rates and levels, within a bound on memory |
+//! | [`alerts`] | rules, the states of alerts, and notifications |
 //! | [`health`] | the node's phase |
 //! | [`text`] | the texts that operators type and read: times, sizes, query strings |
 //!
@@ -18,6 +19,7 @@
 
 pub mod admin;
 pub mod advisor;
+pub mod alerts;
 pub mod api;
 pub mod health;
 pub mod histogram;

@@ -30,6 +30,8 @@ use std::sync::Arc;
 /// The default name of the master key's file in the data directory.
 pub const MASTER_KEY_FILE: &str = "master.key";
 const TOKEN_PREFIX: &str = "plt.";
+/// Keeps the purposes of sealed texts apart from the names of users.
+const SEALED: &str = "\0sealed\0";
 const NAME_BYTES_MAX: usize = 64;
 const SECRET_BYTES_MAX: usize = 512;
 
@@ -82,11 +84,7 @@ impl Keyring {
             return Err(invalid());
         }
         self.prepare(name)?;
-        let (nonce, mut sealed) = (random::bytes(), secret.to_vec());
-        self.encryption
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(user), &mut sealed)
-            .map_err(|_| invalid())?;
-        let sealed = base64::write(&[&nonce[..], &sealed].concat());
+        let sealed = self.encrypt(user, secret).ok_or_else(invalid)?;
         Ok(format!("{ACCESS_KEY}${name}${}${sealed}", self.hash(user, secret)).into())
     }
 
@@ -118,11 +116,7 @@ impl Keyring {
     }
 
     fn signing_key(&self, user: &str, sealed: &str) -> Option<hmac::Key> {
-        let mut bytes = base64::read(sealed)?;
-        let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
-        let secret =
-            self.encryption.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(user), sealed).ok()?;
-        Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret))
+        Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &self.decrypt(user, sealed)?))
     }
 
     /// Returns the last field of the credential that matches `secret`.
@@ -146,6 +140,34 @@ impl Keyring {
             return Err(AdminError::invalid(format!("a key's name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ -")));
         }
         self.save()
+    }
+
+    /// Encrypts a text that the node must read again. The first call blocks on the disk.
+    ///
+    /// # Errors
+    /// The master key cannot be saved.
+    pub fn seal(&self, purpose: &str, text: &str) -> Result<String, AdminError> {
+        self.save()?;
+        self.encrypt(&format!("{SEALED}{purpose}"), text.as_bytes()).ok_or_else(|| AdminError::invalid("too long"))
+    }
+
+    /// Returns `None` unless this master key has sealed the text for the same `purpose`.
+    pub fn unseal(&self, purpose: &str, sealed: &str) -> Option<String> {
+        String::from_utf8(self.decrypt(&format!("{SEALED}{purpose}"), sealed)?).ok()
+    }
+
+    fn encrypt(&self, owner: &str, secret: &[u8]) -> Option<String> {
+        let (nonce, mut sealed) = (random::bytes(), secret.to_vec());
+        let unique = Nonce::assume_unique_for_key(nonce);
+        self.encryption.seal_in_place_append_tag(unique, Aad::from(owner), &mut sealed).ok()?;
+        Some(base64::write(&[&nonce[..], &sealed].concat()))
+    }
+
+    fn decrypt(&self, owner: &str, sealed: &str) -> Option<Vec<u8>> {
+        let mut bytes = base64::read(sealed)?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        Some(self.encryption.open_in_place(nonce, Aad::from(owner), sealed).ok()?.to_vec())
     }
 
     /// Signs a list of texts for the console's cookies and forms. Every node of a cluster gives the same signature.

@@ -23,6 +23,7 @@ fn full() -> String {
     metrics.bucket.set(Arc::new(BucketMetrics::new(String::new(), Prices::default(), Instant::now()))).unwrap();
     metrics.protocol("kafka").count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
     let levels = Levels {
+        alerts: ops::alerts::AlertLevels::example(),
         forward: Some(Default::default()),
         shards: [(0, ShardFigures::default())].into(),
         refusals: vec![("login".to_owned(), 1)],
@@ -193,6 +194,26 @@ fn the_dashboard_queries_exactly_the_exported_metrics() {
     for name in families(&page).into_keys().filter(|name| name.starts_with("polylog_")) {
         let is_used = used.iter().any(|used| used.starts_with(name.as_str()));
         assert!(is_used || name == "polylog_scrapes_total" || name == "polylog_tail_batches", "{name} is on no panel");
+    }
+}
+
+#[test]
+fn the_rules_for_prometheus_are_the_built_in_rules_and_query_exported_metrics() {
+    let (page, file) = (full(), std::fs::read_to_string(repository("deploy/prometheus/alerts.yaml")).unwrap());
+    let mut known: BTreeSet<String> = ["and", "deriv", "offset"].iter().chain(&WORDS).map(|it| (*it).into()).collect();
+    known.extend(page.lines().filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned));
+    known.extend(families(&page).into_values().flat_map(|family| family.labels).chain(SCRAPED.map(str::to_owned)));
+    let (shipped, built_in): (Vec<_>, _) = (file.split("- alert: ").skip(1).collect(), ops::alerts::built_in_rules());
+    assert_eq!(shipped.len(), built_in.len());
+    for (text, rule) in shipped.into_iter().zip(built_in) {
+        let field = |name: &str| text.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
+        let expression = field("expr: ");
+        assert_eq!(field("labels: "), format!("{{ rule: {}, severity: {} }}", rule.name, rule.severity.word()));
+        assert_eq!(field("for: "), format!("{}s", rule.duration_ms / 1000), "{}", rule.name);
+        let limit = format!(" {} {}", if rule.below { '<' } else { '>' }, rule.threshold);
+        assert!(expression.split(" and ").next().unwrap().ends_with(&limit), "{expression} lacks{limit}");
+        assert_eq!(expression.contains(" and "), rule.growing, "{expression}");
+        assert!(expression.contains("polylog_") && names_in(expression).iter().all(|it| known.contains(it)), "{text}");
     }
 }
 

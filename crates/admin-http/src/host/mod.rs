@@ -4,6 +4,7 @@
 //! Owns: the node's [`Host`], with its locks and its time limit.
 //! Must not know: who calls, what the caller may do, or which head brought a dialect.
 
+pub mod alerts;
 pub mod dialects;
 pub mod history;
 pub mod jobs;
@@ -11,6 +12,7 @@ mod nodes;
 
 use crate::about;
 use crate::pages::Pages;
+use alerts::NodeOutlet;
 use bytes::Bytes;
 use contract::settings::Declaration;
 use contract::view::ConnectionView;
@@ -31,6 +33,7 @@ use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
 use ops::admin::settings::NodeSettings;
+use ops::alerts::Outlet;
 use ops::api::shapes::NodeAnswer;
 use ops::history::Recorder;
 use ops::metrics::departures::Departures;
@@ -48,6 +51,7 @@ pub struct NodeHost {
     node: Arc<Node>,
     pages: Weak<Pages>,
     dialects: Dialects,
+    outlet: NodeOutlet,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
     pub(crate) jobs_are_due: Arc<tokio::sync::Notify>,
@@ -56,11 +60,13 @@ pub struct NodeHost {
 
 impl NodeHost {
     pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize, pages: &Arc<Pages>) -> NodeHost {
+        let outlet = NodeOutlet::new(&node, pages);
         let (history, pages) = (Recorder::new(history_bytes_max).into(), Arc::downgrade(pages));
         NodeHost {
             node,
             pages,
             dialects,
+            outlet,
             policies_lock: Mutex::new(()),
             registry_lock: Mutex::new(()),
             jobs_are_due: Arc::default(),
@@ -185,6 +191,10 @@ impl Host for NodeHost {
 
     fn is_tracing(&self) -> bool {
         self.node.own_records.is_tracing()
+    }
+
+    fn outlet(&self) -> &dyn Outlet {
+        &self.outlet
     }
 
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>> {

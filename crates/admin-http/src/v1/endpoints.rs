@@ -7,6 +7,8 @@ use super::table::{Endpoint, Text, endpoints};
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
 use ops::admin::access_checks::{AccessAnswer, AccessQuestion};
+use ops::admin::alerts::{AlertChannel, AlertChannelTest, AlertRuleChange};
+use ops::admin::alerts::{NewAlertChannel, NewAlertSilence, SavedAlertChannel};
 use ops::admin::audit::AuditLog;
 use ops::admin::bindings::{Binding, Destinations, Ends, NewBinding, RoutingTest};
 use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, ShardMove};
@@ -34,6 +36,7 @@ use ops::admin::transactions::Transaction;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::advisor::Advice;
+use ops::alerts::{Alert, AlertRule, AlertSilence};
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
 
@@ -75,6 +78,41 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Hands a shard to another node, and answers when that node serves the shard.
     move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
+
+    /// Lists the firing alerts of all visible objects, the urgent ones first.
+    alerts: GET "/v1/alerts", Manage, [LIST] -> Page<Alert> = call.admin()?.alerts(&call.query()?);
+    /// Lists the built-in and own rules of alerts.
+    alert_rules: GET "/v1/alert-rules", Administer, [LIST] -> Page<AlertRule> =
+        call.admin()?.alert_rules(&call.query()?);
+    /// Describes a rule of alerts.
+    alert_rule: GET "/v1/alert-rules/{name}", Administer, [] -> AlertRule = call.admin()?.alert_rule(call.name());
+    /// Creates or changes a rule of alerts.
+    save_alert_rule: PUT "/v1/alert-rules/{name}", Administer, [] (change: AlertRuleChange) -> Saved =
+        call.admin()?.save_alert_rule(call.name(), change).await;
+    /// Deletes an own rule, or restores the defaults of a built-in rule.
+    delete_alert_rule: DELETE "/v1/alert-rules/{name}", Administer, [] =
+        call.admin()?.delete_alert_rule(call.name()).await;
+    /// Lists the channels of notifications, with their last errors.
+    alert_channels: GET "/v1/alert-channels", Administer, [LIST] -> Page<AlertChannel> =
+        call.admin()?.alert_channels(&call.query()?);
+    /// Creates or replaces a channel.
+    save_alert_channel: PUT "/v1/alert-channels/{name}", Administer, [] (new: NewAlertChannel) -> SavedAlertChannel =
+        call.admin()?.save_alert_channel(call.name(), new).await;
+    /// Deletes a channel.
+    delete_alert_channel: DELETE "/v1/alert-channels/{name}", Administer, [] =
+        call.admin()?.delete_alert_channel(call.name()).await;
+    /// Sends a test notification, and reports the outcome.
+    test_alert_channel: POST "/v1/alert-channels/{name}/test", Administer, [] -> AlertChannelTest =
+        call.admin()?.test_alert_channel(call.name()).await;
+    /// Lists the silences that have not ended.
+    alert_silences: GET "/v1/alert-silences", Administer, [LIST] -> Page<AlertSilence> =
+        call.admin()?.alert_silences(&call.query()?);
+    /// Keeps matching alerts out of the channels for a while.
+    add_alert_silence: POST "/v1/alert-silences", Administer, [] (new: NewAlertSilence) -> AlertSilence =
+        call.admin()?.add_alert_silence(new).await;
+    /// Ends a silence.
+    end_alert_silence: DELETE "/v1/alert-silences/{id}", Administer, [] =
+        call.admin()?.end_alert_silence(call.name()).await;
 
     /// Lists topics.
     topics: GET "/v1/topics", Manage, [NAMESPACE, LIST, TOPIC_SORT] -> Page<TopicSummary> =

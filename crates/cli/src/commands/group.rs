@@ -334,6 +334,7 @@ fn to_json(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> Value {
         "coordinator": node_id,
         "members": members.collect::<Value>(),
         "offsets": offsets,
+        "lag_seconds": group.lag_seconds,
         "type": group.group_type,
         "unfinished": group.unfinished,
         "lag_cause": group.lag_cause,
@@ -353,6 +354,10 @@ fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
     }
     text += &format!("coordinator  {node_id}\n");
     text.extend(group.lag_cause.as_ref().map(|cause| format!("lag          {}\n", plain(&cause.sentence()))));
+    // A smaller age is within the error of the estimate.
+    if group.lag_seconds >= 60 {
+        text += &format!("behind       {}\n", crate::terminal::output::age(group.lag_seconds * 1000));
+    }
     text.extend(group.unfinished.as_ref().map(unfinished_text));
     if !group.members.is_empty() {
         let mut table = Table::new(&["MEMBER", "CLIENT", "HOST", "ASSIGNED"].map(Column::Text));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The tree of client commands, and the place of each command in `polylog --help`.
 
+mod alert;
 mod audit;
 mod binding;
 mod connection;
@@ -90,6 +91,9 @@ pub enum Command {
     /// Store the addresses and tokens of several clusters under names
     #[command(subcommand)]
     Context(context::ContextCommand),
+    /// List alerts, and manage their rules, channels and silences
+    #[command(subcommand)]
+    Alert(alert::AlertCommand),
     /// List and close the connections of clients
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
@@ -130,7 +134,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
     Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
-    Row::new(Task::Operation, &["status", "doctor", "demo"], "Check the broker, get advice, run a sample shop"),
+    Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
     Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
@@ -160,6 +164,7 @@ impl Command {
             Command::Demo(command) => command.run(),
             Command::Console(command) => command.run(),
             Command::Context(command) => command.run(),
+            Command::Alert(command) => command.run(),
             Command::Connection(command) => command.run(),
             Command::Trace(command) => command.run(),
             Command::Audit(command) => command.run(),

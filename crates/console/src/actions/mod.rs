@@ -5,6 +5,7 @@
 //! Invariants: only a POST changes anything. A refused form keeps its input, except passwords.
 
 mod access;
+mod alerts;
 mod data;
 mod input;
 mod jobs;
@@ -133,6 +134,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .iter()
         .chain(access::ACTIONS)
         .chain(jobs::ACTIONS)
+        .chain(alerts::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
         .find(|action| action.id == id)
@@ -217,6 +219,9 @@ async fn submit(input: &Input<'_>, is_preview: bool) -> std::result::Result<Valu
     let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
     let ask = given.fold(ask(action.operation), |ask, (name, value)| ask.with(name, value));
     let answer: Value = ask.body(body).get().await.map_err(|error| Fault { field: blame(input, &error), error })?;
+    if answer["delivered"] == false {
+        return Err(Fault { field: None, error: AdminError::conflict(text::plain(&answer["error"])) });
+    }
     if answer["routed"] == false {
         let why = view.t(("No queue or topic took the message.", "没有队列或主题接收这条消息。"));
         return Err(Fault { field: None, error: AdminError::conflict(why) });

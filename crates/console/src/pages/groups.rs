@@ -19,6 +19,7 @@ use std::collections::HashMap;
 
 const LAG: Words = ("Lag", "堆积");
 const LEASES: Words = ("Leases and retries", "租约与重试");
+const BEHIND: Words = ("Behind by", "消费延迟");
 const MEMBERS: Words = ("Members", "成员");
 /// A group's page shows this many partitions, those with the most lag.
 const PARTITIONS_MAX: usize = 200;
@@ -38,6 +39,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(MEMBERS, |it| text::count(it.member_count))
         .number(LAG, |it| text::maybe(it.lag, text::count))
         .sorts("lag")
+        .number(BEHIND, |it| text::maybe(it.lag_seconds, |seconds| age(view, seconds, it.lag_seconds_is_minimum)))
         .text(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
         .listing(&list, parts::nothing(view, lu::LuUsers, ("No groups yet", "还没有消费组"), sentence, offer));
     let state = view.t(("Lag counts the records that a group has not finished.", "堆积是消费组尚未处理完的消息数。"));
@@ -51,15 +53,14 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     group.offsets.sort_by_key(|it| Reverse(it.lag));
     let mut tiles = vec![
         tile(view, LAG, text::count(group.lag_total), series(&history, "lag")),
+        tile(view, BEHIND, age(view, group.lag_seconds, false), series(&history, "lag_seconds")),
         tile(view, MEMBERS, text::count(group.members.len() as u64), &[]),
     ];
     let tabs = [("offsets", ("Offsets", "位点")), ("members", MEMBERS), ("leases", LEASES)];
     if let Some(unfinished) = &group.unfinished {
-        tiles.push(tile(view, ("Retrying", "重试中"), text::count(unfinished.retrying), &[]));
         tiles.push(tile(view, ("Dead letters", "死信"), text::count(unfinished.dead_letters), &[]));
     } else {
         tiles.push(tile(view, ("Partitions", "分区"), text::count(group.offsets.len() as u64), &[]));
-        tiles.push(tile(view, ("Generation", "代数"), group.generation_id, &[]));
     }
     let (tabs, tab) = parts::tabs(view, &tabs);
     let content = match (tab, &group.unfinished) {
@@ -91,6 +92,11 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 pub fn link(view: &View, group: &GroupSummary) -> Markup {
     let address = view.link("group", &[("name", &group.group_id), ("protocol", &group.protocol)]);
     html! { a href=(address) { (text::name(&group.group_id)) } }
+}
+
+/// The age of the oldest unread record.
+fn age(view: &View, seconds: u64, is_minimum: bool) -> Markup {
+    html! { span.muted[seconds == 0] { @if is_minimum { "≥ " } (text::duration(view, seconds * 1000)) } }
 }
 
 fn kind(protocol: &str, group_type: &str) -> Markup {
@@ -152,8 +158,8 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
         .number(("Partition", "分区"), |it| it.partition)
         .text(("Reader", "消费者"), |it| reader(it).unwrap_or_else(text::none))
         .number(("Next offset", "消费位点"), next)
-        .number(("End offset", "末尾位点"), |it| text::maybe(it.end_offset, text::offset))
         .number(LAG, |it| text::maybe(it.lag, text::count))
+        .number(BEHIND, |it| text::maybe(it.lag_seconds, |seconds| age(view, seconds, false)))
         .text(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
         .card(title, ("The group has committed no offset.", "该消费组还没有提交位点。"))
 }

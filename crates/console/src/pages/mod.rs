@@ -4,6 +4,7 @@
 pub mod access;
 mod access_check;
 mod advisor;
+pub mod alerts;
 mod audit;
 mod clients;
 mod dead_letters;
@@ -58,6 +59,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "session" => clients::session(view).await,
         "trace" => trace::show(view).await,
         "audit" => audit::list(view).await,
+        "alerts" => alerts::show(view).await,
         "nodes" => nodes::show(view).await,
         "access" => access::list(view).await,
         "settings" => settings::show(view).await,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The first page: whether the broker is well, how much flows, and which objects need a look.
 
-use super::{groups, nodes, start};
+use super::{alerts, groups, nodes, start};
 use crate::parts::chart::{self, IN, Line, OUT, recent, series, tile_to};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -53,7 +53,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     } else {
         parts::or_failure(view, tops(view).await)
     };
-    let body = html! { (notices) (lessons) (figures) (tops) };
+    let body = html! { (notices) (alerts::summary(view)) (lessons) (figures) (tops) };
     Ok(Screen::new("", view.t(("Overview", "概览")), body).state(state))
 }
 

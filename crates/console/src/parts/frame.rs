@@ -25,6 +25,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
     (
         ("Operate", "运维"),
         &[
+            ("alerts", ("Alerts", "告警"), lu::LuBell, "alerts"),
             ("groups", ("Groups", "消费组"), lu::LuUsers, "groups"),
             ("dead-letters", ("Dead letters", "死信"), lu::LuMailWarning, "letter_sources"),
             ("transactions", ("Transactions", "事务"), lu::LuArrowLeftRight, "transactions"),
@@ -138,6 +139,7 @@ pub fn page(view: &View, screen: Screen) -> String {
                 }
                 div #found {}
             }
+            div #bell data-live[live] { (bell(view)) }
             (look_buttons(view.look, &view.here(&[])))
             form.account method="post" action="/console/logout" {
                 (hidden(&[("token", view.token)]))
@@ -178,6 +180,15 @@ fn missing_nodes(view: &View) -> Markup {
         ),
     };
     html! { p.notice.warn { (icon(lu::LuTriangleAlert)) (sentence) } }
+}
+
+fn bell(view: &View) -> Markup {
+    let count = if view.alerts.len() > 99 { "99+".to_owned() } else { view.alerts.len().to_string() };
+    let label = say!(view, "Firing alerts: {count}", "{count} 条告警正在触发");
+    let tone = view.alerts.first().map(|alert| super::severity_tone(alert.severity).parts().0);
+    html! { a class={ "tool " (tone.unwrap_or_default()) } href=(view.link("alerts", &[])) aria-label=(label)
+        title=(label) { @if tone.is_some() { (icon(lu::LuBellRing)) (count) } @else { (icon(lu::LuBell)) } }
+    }
 }
 
 fn sidebar(view: &View, current: &str) -> Markup {

@@ -16,6 +16,7 @@ use crate::words::{Look, Words};
 use icondata_lu as lu;
 use maud::{Markup, PreEscaped, Render, html};
 use ops::admin::{AdminError, ErrorKind, Result};
+use ops::alerts::AlertSeverity;
 
 pub type Icon = &'static icondata_core::IconData;
 
@@ -41,6 +42,13 @@ impl Tone {
             Tone::Good => ("good", lu::LuCircleCheck),
             Tone::Idle => ("idle", lu::LuCircleDashed),
         }
+    }
+}
+
+pub fn severity_tone(severity: AlertSeverity) -> Tone {
+    match severity {
+        AlertSeverity::Warning => Tone::Warn,
+        AlertSeverity::Critical => Tone::Bad,
     }
 }
 

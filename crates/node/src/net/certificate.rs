@@ -23,11 +23,13 @@ use std::sync::{Arc, OnceLock};
 
 const SEQUENCE: u8 = 0x30;
 const OBJECT_ID: u8 = 0x06;
+const UTC_TIME: u8 = 0x17;
 const VERSION: u8 = 0xa0;
 const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// Serial number, algorithm, issuer, validity, subject and public key: all fields of version 1.
 const FIELD_COUNT: usize = 6;
+const VALIDITY: usize = 3;
 const SUBJECT: usize = 4;
 const PUBLIC_KEY: usize = 5;
 
@@ -44,6 +46,20 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
         }
     }
     None
+}
+
+/// The end of the validity, in Unix milliseconds (RFC 5280, 4.1.2.5).
+pub fn expiry_ms(certificate: &[u8]) -> Option<u64> {
+    let (tag, time, _) = element(skip(element(field(certificate, VALIDITY)?)?.1, 1)?)?;
+    let century = match (tag, time.first()?) {
+        (UTC_TIME, ..b'5') => "20",
+        (UTC_TIME, _) => "19",
+        _ => "",
+    };
+    let digits = format!("{century}{}", str::from_utf8(time).ok()?);
+    let [year, month, day, hour, minute, rest] = [0..4, 4..6, 6..8, 8..10, 10..12, 12..15].map(|at| digits.get(at));
+    let time = format!("{}-{}-{}T{}:{}:{}", year?, month?, day?, hour?, minute?, rest?);
+    Some(u64::try_from(ops::text::moment::read_time(&time, 0).ok()?).unwrap_or(0))
 }
 
 /// The whole `SubjectPublicKeyInfo`.

@@ -8,7 +8,8 @@ use crate::net::tls;
 use crate::settings::{Listener, ListenerLogin};
 use contract::{Head, Protocol};
 use model::nodes::Advertised;
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +23,8 @@ const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// A host may own a whole IPv6 prefix. Beyond this many local addresses, each connection configures its own head.
 const LOCAL_ADDRESSES_MAX: usize = 64;
+
+static OWN_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// A socket that listens, but does not accept yet.
 pub struct Bound {
@@ -129,6 +132,11 @@ pub fn local_address(bound: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, bound.port())
 }
 
+/// The ports that this process has bound or tried to bind. Another node on this machine may hold a port that failed.
+pub fn own_ports() -> BTreeSet<u16> {
+    OWN_PORTS.lock().clone()
+}
+
 /// Binds and listens with `BACKLOG`. Fails if the address is in use. An IPv4-mapped address (`[::ffff:127.0.0.1]`)
 /// binds as IPv4.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -143,7 +151,9 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_tcp_keepalive(
         &socket2::TcpKeepalive::new().with_time(KEEP_ALIVE_IDLE).with_interval(KEEP_ALIVE_INTERVAL),
     )?;
+    OWN_PORTS.lock().insert(address.port());
     socket.bind(&address.into())?;
+    OWN_PORTS.lock().extend(socket.local_addr()?.as_socket().map(|bound| bound.port()));
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
     TcpListener::from_std(socket.into())

@@ -16,6 +16,7 @@ use crate::net::proxy_header;
 use crate::settings::TlsFiles;
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -31,6 +32,7 @@ pub struct Offer {
     config: Arc<ArcSwap<ServerConfig>>,
     /// The files, and their versions at the start. A self-signed certificate has no files.
     source: Option<Arc<(TlsFiles, Versions)>>,
+    expiry_ms: Arc<Mutex<Option<u64>>>,
     allows_plaintext: bool,
 }
 
@@ -53,7 +55,13 @@ impl Offer {
         };
         config.alpn_protocols.extend(serves_grpc.then(|| b"h2".to_vec()));
         let allows_plaintext = files.is_none_or(|files| files.allows_plaintext);
-        Ok(Some(Offer { config: Arc::new(ArcSwap::from_pointee(config)), source, allows_plaintext }))
+        let expiry_ms = Arc::new(Mutex::new(files.and_then(first_expiry_ms)));
+        Ok(Some(Offer { config: Arc::new(ArcSwap::from_pointee(config)), source, expiry_ms, allows_plaintext }))
+    }
+
+    /// The first expiry in the offered chain, in Unix milliseconds. `None` for a self-signed certificate.
+    pub fn expiry_ms(&self) -> Option<u64> {
+        *self.expiry_ms.lock()
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {
@@ -74,6 +82,7 @@ impl Offer {
         let mut config = load(files)?;
         config.alpn_protocols.clone_from(&self.config.load().alpn_protocols);
         self.config.store(Arc::new(config));
+        *self.expiry_ms.lock() = first_expiry_ms(files);
         Ok(())
     }
 }
@@ -135,6 +144,10 @@ fn identity(files: &TlsFiles) -> Result<CertifiedKey, String> {
         return Err(format!("{}: the certificate does not fit the key in tls_key", files.certificate.display()));
     }
     Ok(CertifiedKey::new(chain, key))
+}
+
+fn first_expiry_ms(files: &TlsFiles) -> Option<u64> {
+    certificates(&files.certificate).ok()?.iter().filter_map(|one| certificate::expiry_ms(one)).min()
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -149,6 +149,12 @@ contract::declare_settings! {
     history_bytes_max: u64 = "history.bytes_max", Kind::Size { min: MIB, max: GIB }, "32MiB", None,
         "Memory for the history behind charts and rates. At the limit, the quietest objects lose their history.";
 
+    #[scope(Restart)]
+    alerts_interval_ms: u64 = "alerts.interval_ms", Kind::Time { min_ms: 100, max_ms: 300 * SECOND }, "10s", None,
+        "Interval between evaluations of the alert rules. A notification waits one interval for further alerts.";
+    egress_allow: String = "egress.allow", Kind::Text, "", None,
+        "Private addresses and ranges, with commas between them, that the channels of alerts may reach.";
+
     #[scope(Live)]
     fairness: bool = "fairness", Kind::Switch, "true", None,
         "Slow a user whose surge of publishes takes throughput from lighter users.";

@@ -163,6 +163,7 @@ pub struct Loaded {
     pub listeners: Vec<Listener>,
     /// The proxies in front of every HTTP address.
     pub http_proxies: Proxies,
+    pub egress_allow: Vec<Network>,
     /// The address and the files of HTTPS.
     pub https: Option<(SocketAddr, TlsFiles)>,
     /// The values of the node's and the heads' settings.
@@ -241,11 +242,15 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
     let settings = Settings::from_values(&values);
     let http_proxies = Proxies::read(&settings.http_proxy_protocol_from)
         .map_err(|why| SettingsError { place: "http.proxy_protocol_from".to_owned(), why })?;
+    let egress_allow = Proxies::read(&settings.egress_allow)
+        .map_err(|why| SettingsError { place: "egress.allow".to_owned(), why })?
+        .networks;
     let https = https(&settings)?;
     check_public_url(&settings.http_public_url)?;
     read_clusters(&settings.console_clusters)
         .map_err(|why| SettingsError { place: CLUSTERS_SETTING.to_owned(), why })?;
-    let mut loaded = Loaded { heads, settings, listeners: Vec::new(), http_proxies, https, values, sources };
+    let mut loaded =
+        Loaded { heads, settings, listeners: Vec::new(), http_proxies, egress_allow, https, values, sources };
     for protocol in heads.protocols() {
         loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);
     }

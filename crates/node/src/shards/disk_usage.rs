@@ -7,6 +7,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
@@ -32,11 +33,25 @@ pub struct DiskUsage {
     /// `None` for in-memory storage.
     dir: Option<PathBuf>,
     last: Mutex<Option<(Instant, Option<Usage>)>>,
+    measuring: Arc<Mutex<()>>,
 }
 
 impl DiskUsage {
     pub fn new(dir: Option<PathBuf>) -> DiskUsage {
-        DiskUsage { dir, last: Mutex::default() }
+        DiskUsage { dir, last: Mutex::default(), measuring: Arc::default() }
+    }
+
+    /// Returns the free bytes and the size of the file system, without a walk over the files.
+    ///
+    /// A call that is given up keeps the lock until the system answers, so a hung disk holds only one thread.
+    pub async fn space(&self) -> Option<(u64, u64)> {
+        let (dir, turn) = (self.dir.clone()?, self.measuring.clone().lock_owned().await);
+        let measure = move || {
+            let _turn = turn;
+            rustix::fs::statvfs(&dir).ok()
+        };
+        let system = tokio::task::spawn_blocking(measure).await.ok()??;
+        Some((system.f_bavail.saturating_mul(system.f_frsize), system.f_blocks.saturating_mul(system.f_frsize)))
     }
 
     /// Returns the usage, at most `CACHE_AGE_MAX` old. Returns `None` without a directory or if `statvfs` fails.

@@ -73,7 +73,7 @@ impl fmt::Display for AdminError {
 impl std::error::Error for AdminError {}
 
 /// Turns "not found" into `None` and keeps every other error.
-pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(AdminError { kind: ErrorKind::NotFound, .. }) => Ok(None),
         result => result.map(Some),

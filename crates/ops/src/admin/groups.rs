@@ -11,7 +11,7 @@ use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
 use crate::advisor::lag_cause::LagCause;
-use crate::history::{self, GroupSample, Kind, Progress};
+use crate::history::{self, Age, GroupSample, Kind, Progress};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::lease::LedgerFigures;
@@ -72,6 +72,12 @@ pub struct GroupSummary {
     /// The unfinished records in the visible topics; null if the list could not count all of the group's offsets.
     #[serde(default)]
     pub lag: Option<u64>,
+    /// The estimated age of the oldest of these records; null like `lag`.
+    #[serde(default)]
+    pub lag_seconds: Option<u64>,
+    /// A record came before the node's first sample, so the true age may be higher.
+    #[serde(default)]
+    pub lag_seconds_is_minimum: bool,
 }
 
 /// A group.
@@ -102,6 +108,9 @@ pub struct GroupAnswer {
     /// The reason for the lag; null without lag.
     #[serde(default)]
     pub lag_cause: Option<LagCause>,
+    /// The largest `lag_seconds` in `offsets`.
+    #[serde(default)]
+    pub lag_seconds: u64,
     /// Null if the protocol has no leases, retries or dead letters.
     pub unfinished: Option<Unfinished>,
 }
@@ -192,6 +201,9 @@ pub struct CommittedShape {
     pub end_offset: Option<u64>,
     /// The readable records from the commit on that the group has not finished.
     pub lag: Option<u64>,
+    /// The estimated age of the oldest of these records. A record counts at most from the node's first sample.
+    #[serde(default)]
+    pub lag_seconds: Option<u64>,
 }
 
 impl GroupSummary {
@@ -231,6 +243,13 @@ impl Commit {
     fn lag(&self, figures: &Described) -> u64 {
         figures.high.0.saturating_sub(self.offset.saturating_add(self.finished_count).max(figures.start.0))
     }
+
+    /// Estimates the age of the oldest unfinished record. Each estimate is also a sample for later estimates.
+    fn age(&self, scope: &Scope, figures: &Described) -> Age {
+        let (oldest, now_ms) = (self.offset.max(figures.start.0), scope.host.now().wall_ms);
+        let oldest = (self.lag(figures) > 0).then_some(oldest);
+        scope.host.history().lock().sample_age(self.placement.partition, figures.high.0, oldest, now_ms)
+    }
 }
 
 impl Admin {
@@ -252,7 +271,7 @@ impl Admin {
         let mut page = selector.finish().map(Clone::clone);
         // A lost shard must not hide the groups, so the rows then say that their lag is unknown.
         if !is_counted && count_lags(&scope, &mut page.rows).await.is_err() {
-            page.rows.iter_mut().for_each(|group| group.lag = None);
+            page.rows.iter_mut().for_each(|group| (group.lag, group.lag_seconds) = (None, None));
         }
         Ok(page)
     }
@@ -274,10 +293,12 @@ impl Admin {
             start_offset: figures.as_ref().map(|figures| figures.start.0),
             end_offset: figures.as_ref().map(|figures| figures.high.0),
             lag: figures.as_ref().map(|figures| commit.lag(figures)),
+            lag_seconds: figures.as_ref().map(|figures| commit.age(&scope, figures).seconds),
         });
         group.offsets = offsets.collect();
         group.offsets_complete = commits.len() <= OFFSETS_MAX;
         group.lag_total = group.offsets.iter().filter_map(|offset| offset.lag).sum();
+        group.lag_seconds = group.offsets.iter().filter_map(|offset| offset.lag_seconds).max().unwrap_or(0);
         if group.lag_total > 0 {
             // Unchecked: the caller may describe the group, and the count decides only whether the trend stays hidden.
             let all = visible_commits(&scope.acting_as(Principal::System), dialect, name.id).await?;
@@ -342,7 +363,7 @@ fn recall_lags(scope: &Scope, groups: &mut [GroupSummary]) {
     }
 }
 
-/// Sets the `lag` of visible groups, and returns the records by group and topic. Asks each partition only once.
+/// Sets the lags of visible groups, and returns the records by group and topic. Asks each partition only once.
 pub(crate) async fn count_lags(
     scope: &Scope,
     groups: &mut [GroupSummary],
@@ -365,14 +386,18 @@ pub(crate) async fn count_lags(
     found.sort_by_key(|(_, commit, _)| commit.placement.partition);
     let by_partition: Vec<_> = found.chunk_by(|one, other| one.1.placement == other.1.placement).collect();
     let placements: Vec<_> = by_partition.iter().map(|readers| readers[0].1.placement).collect();
-    let mut records = BTreeMap::new();
+    let (mut records, mut ages) = (BTreeMap::new(), vec![Age::default(); groups.len()]);
     for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
         let Some(figures) = figures else { continue };
         for (key, commit, at) in readers {
             *records.entry(key.clone()).or_default() += commit.lag(&figures);
             groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(&figures));
             groups[*at].progress.add(commit.lag(&figures), commit.placement.partition, commit.offset);
+            ages[*at] = ages[*at].or_older(commit.age(scope, &figures));
         }
+    }
+    for (group, age) in groups.iter_mut().zip(ages) {
+        (group.lag_seconds, group.lag_seconds_is_minimum) = (group.lag.map(|_| age.seconds), age.is_minimum);
     }
     Ok(records)
 }

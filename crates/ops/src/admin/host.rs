@@ -9,6 +9,7 @@ use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, Queue
 use super::labels::Label;
 use super::limits::Reading;
 use super::settings::report::NodeSettings;
+use crate::alerts::Outlet;
 use crate::api::shapes::NodeAnswer;
 use crate::history::Recorder;
 use crate::metrics::departures::Departures;
@@ -118,6 +119,9 @@ pub trait Host: Send + Sync {
 
     /// The value of the setting `trace.enabled`.
     fn is_tracing(&self) -> bool;
+
+    /// This node's alerts, and their way out.
+    fn outlet(&self) -> &dyn Outlet;
 
     /// Waits until other nodes serve all shards of `node`.
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>>;

@@ -16,6 +16,7 @@
 
 pub mod access_checks;
 mod advice;
+pub mod alerts;
 pub mod audit;
 pub mod bindings;
 pub mod cluster;
@@ -55,6 +56,7 @@ pub mod trace;
 pub mod transactions;
 pub mod users;
 
+pub(crate) use error::optional;
 pub use error::{AdminError, ErrorKind, Result};
 pub use listing::{Page, Query};
 pub use rights::{Observed, Right};

@@ -94,7 +94,7 @@ impl Scope {
         Ok(replies)
     }
 
-    pub(super) async fn survey(&self, survey: Survey) -> Result<Surveyed> {
+    pub(crate) async fn survey(&self, survey: Survey) -> Result<Surveyed> {
         surveyed(self.ask(Command::Survey(survey)).await?)
     }
 
@@ -120,7 +120,7 @@ impl Scope {
         Ok(())
     }
 
-    pub(super) fn queues(&self) -> QueuePieces<'_> {
+    pub(crate) fn queues(&self) -> QueuePieces<'_> {
         QueuePieces { scope: self, from: Some(PartitionId(0)) }
     }
 
@@ -135,7 +135,7 @@ pub(super) fn surveyed(reply: Reply) -> Result<Surveyed> {
 }
 
 /// Walks the visible queues of a namespace with all their figures.
-pub(super) struct QueuePieces<'a> {
+pub(crate) struct QueuePieces<'a> {
     scope: &'a Scope,
     from: Option<PartitionId>,
 }

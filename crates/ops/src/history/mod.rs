@@ -10,13 +10,15 @@
 //!
 //! Must not know: timers and files, which the host supplies, or who may see an object.
 
+mod ends;
 mod recorder;
 mod rings;
 mod sampler;
 mod watch;
 mod watching;
 
-pub use recorder::{Key, Kind, Rates, Recorder, Series};
+pub use ends::Age;
+pub use recorder::{Arrivals, Key, Kind, Rates, Recorder, Series};
 pub use rings::{RANGE_MS_MAX, STEP_MS};
 pub use sampler::{Sampler, sample_lags};
 pub use watch::{GroupSample, GroupWatch, Progress, Watch};

@@ -8,16 +8,17 @@
 //! The saved form is `MAGIC`, the CRC-32 of the rest (little-endian), and then the cluster's id and [`Past`] in Borsh.
 //! The [`Watch`] follows, unless an earlier version wrote the file.
 
+use super::ends::{Age, Ends};
 use super::rings::{Fold, RANGE_MS_MAX, Rings, STEP_MS, Tier};
 use super::watch::Watch;
 use borsh::{BorshDeserialize, BorshSerialize};
-use model::NamespaceId;
+use model::{NamespaceId, PartitionId};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The last byte is the version. A node starts a new history in place of another version.
-const MAGIC: &[u8; 8] = b"PLHIST\0\x01";
+const MAGIC: &[u8; 8] = b"PLHIST\0\x02";
 /// An entry of a half-full B-tree, and the allocator's share of the entry's names.
 const TRACK_BYTES: usize = 2 * size_of::<(Key, Track)>() + 64;
 /// A series with the allocator's share of its three rings.
@@ -27,6 +28,10 @@ const HOUR_STEPS: u64 = 3_600_000 / STEP_MS;
 const PINNED_STEPS: u64 = HOUR_STEPS;
 /// A present rate is the mean of this many steps, which steadies a client that sends every few seconds.
 const RATE_STEPS: u64 = 3;
+/// [`Arrivals`] cover this many minutes, of which the last one is still filling.
+const ARRIVAL_MINUTES: u64 = 5;
+/// The end offsets may take this part of the bound, in addition to the series.
+const ENDS_DIVISOR: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub enum Kind {
@@ -55,6 +60,7 @@ pub enum Series {
     Lag,
     Connections,
     PublishP99,
+    LagSeconds,
 }
 
 /// Messages per second.
@@ -63,6 +69,18 @@ pub struct Rates {
     pub incoming: f64,
     pub outgoing: f64,
 }
+
+/// The messages that a topic or a queue got in the last five minutes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Arrivals {
+    pub count: f64,
+    pub per_s: f64,
+    /// The mean of the half hour around the same time of the previous day.
+    pub yesterday_per_s: Option<f64>,
+}
+
+/// The arrivals of the objects with traffic. `None` if no recent sample has reached the shards.
+pub(crate) struct AllArrivals(Option<BTreeMap<Arc<str>, Arrivals>>);
 
 /// How much of the cluster a sample has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +109,7 @@ struct Past {
     /// Before this step, an object without a track may have had traffic.
     known_from: u64,
     tracks: BTreeMap<Key, Track>,
+    ends: Ends,
 }
 
 /// The series of one object.
@@ -113,7 +132,7 @@ impl Kind {
             Kind::Protocol => &[In, Out, BytesIn, BytesOut, Connections, PublishP99],
             Kind::Topic => &[In, Out, BytesIn, BytesOut],
             Kind::Queue => &[In, Out, Backlog],
-            Kind::Group { .. } => &[Lag],
+            Kind::Group { .. } => &[Lag, LagSeconds],
         }
     }
 
@@ -145,6 +164,7 @@ impl Series {
             Series::BytesOut => "bytes_out",
             Series::Backlog => "backlog",
             Series::Lag => "lag",
+            Series::LagSeconds => "lag_seconds",
             Series::Connections => "connections",
             Series::PublishP99 => "publish_p99_ms",
         }
@@ -153,9 +173,15 @@ impl Series {
     fn fold(self) -> Fold {
         match self {
             Series::In | Series::Out | Series::BytesIn | Series::BytesOut => Fold::Sum,
-            Series::Backlog | Series::Lag | Series::Connections => Fold::Last,
+            Series::Backlog | Series::Lag | Series::LagSeconds | Series::Connections => Fold::Last,
             Series::PublishP99 => Fold::Largest,
         }
+    }
+}
+
+impl AllArrivals {
+    pub fn of(&self, name: &str) -> Option<Arrivals> {
+        self.0.as_ref().map(|all| all.get(name).copied().unwrap_or_default())
     }
 }
 
@@ -211,6 +237,7 @@ impl Recorder {
                 track.written_step + RANGE_MS_MAX / STEP_MS > step || track.series.iter().any(has_level)
             };
             self.past.tracks.retain(|key, track| key.kind.is_local() || is_current(track));
+            self.past.ends.forget_unsampled(step * STEP_MS);
             self.count_bytes();
         }
     }
@@ -233,10 +260,16 @@ impl Recorder {
     }
 
     /// Records a group's lag. Groups without lag get a series only while half of the memory is free.
-    pub(super) fn record_lag(&mut self, key: &Key, lag: u64) {
+    pub(super) fn record_lag(&mut self, key: &Key, lag: u64, lag_seconds: u64) {
         if lag > 0 || self.bytes < self.bytes_max / 2 || self.past.tracks.contains_key(key) {
-            self.record(key, &[(Series::Lag, lag as f32)]);
+            self.record(key, &[(Series::Lag, lag as f32), (Series::LagSeconds, lag_seconds as f32)]);
         }
+    }
+
+    /// Notes a partition's end offset, and returns the age of the record at `offset`, which lies below the end.
+    pub(crate) fn sample_age(&mut self, partition: PartitionId, end: u64, offset: Option<u64>, now_ms: u64) -> Age {
+        self.past.ends.sample(partition, end, now_ms, self.bytes_max / ENDS_DIVISOR);
+        offset.map_or(Age::default(), |offset| self.past.ends.age(partition, offset, now_ms))
     }
 
     /// Shields an object that somebody views from eviction. An object without a known level starts with `level`.
@@ -317,7 +350,7 @@ impl Recorder {
         // The samples that could have seen the object, and the samples that cannot have missed the object.
         let (could, must) = match (&key.kind, series) {
             (Kind::Topic | Kind::Queue, _) => (Coverage::Shards, Coverage::Complete),
-            (_, Series::Backlog | Series::Lag) => (Coverage::Shards, Coverage::Shards),
+            (_, Series::Backlog | Series::Lag | Series::LagSeconds) => (Coverage::Shards, Coverage::Shards),
             _ => (Coverage::Local, Coverage::Local),
         };
         let samples = |coverage: Coverage, slot| self.past.samples[coverage as usize].get(tier, slot);
@@ -400,6 +433,28 @@ impl Recorder {
         self.past.tracks.get(key).and_then(|track| track.rings(Series::Lag)?.newest()).unwrap_or(0.0) as u64
     }
 
+    /// The arrivals of one kind and namespace.
+    pub(crate) fn arrivals(&self, kind: Kind, namespace: NamespaceId) -> AllArrivals {
+        let (tier, samples) = (Tier::covering(86_400_000), &self.past.samples[Coverage::Shards as usize]);
+        let minute = self.past.step / tier.steps;
+        let sum = |rings: &Rings, slots: RangeInclusive<u64>| slots.filter_map(|at| rings.get(tier, at)).sum::<f32>();
+        let now = || (minute + 1).saturating_sub(ARRIVAL_MINUTES)..=minute;
+        let yesterday = || minute.saturating_sub(1_455)..=minute.saturating_sub(1_426);
+        let (now_count, yesterday_count) = (sum(samples, now()), sum(samples, yesterday()));
+        let from = Key::new(kind, namespace, "");
+        let tracks =
+            self.past.tracks.range(&from..).take_while(|(key, _)| key.kind == from.kind && key.namespace == namespace);
+        let recent = tracks.filter(|(_, track)| track.written_step / tier.steps + ARRIVAL_MINUTES > minute);
+        let arrivals = recent.filter_map(|(key, track)| {
+            let rings = track.rings(Series::In)?;
+            let count = sum(rings, now()).abs();
+            let yesterday_per_s = (yesterday_count > 0.0).then(|| per_second(sum(rings, yesterday()), yesterday_count));
+            let per_s = per_second(count, now_count);
+            Some((key.name.clone(), Arrivals { count: count.into(), per_s, yesterday_per_s }))
+        });
+        AllArrivals((now_count > 0.0).then(|| arrivals.collect()))
+    }
+
     fn rates_of(&self, track: &Track) -> Rates {
         let steps = (self.past.step + 1).saturating_sub(RATE_STEPS)..=self.past.step;
         let sum =
@@ -409,7 +464,7 @@ impl Recorder {
         Rates { incoming: rate(Series::In), outgoing: rate(Series::Out) }
     }
 
-    /// Returns the saved form, which is smaller than [`Recorder::bytes`] plus 25 KB and the watch.
+    /// Returns the saved form, which is smaller than [`Recorder::bytes`] plus 25 KB, the end offsets and the watch.
     pub fn save(&self, cluster_id: &str) -> Vec<u8> {
         let mut saved = [&MAGIC[..], &[0; 4]].concat();
         (cluster_id, &self.past, &self.watch)
@@ -491,6 +546,19 @@ mod tests {
         // Six samples of this minute have seen the shards.
         assert_eq!(shown(&recorder, &queue(0), Series::In, 3_600_000)[58..], [None, Some(1.0)]);
         assert_eq!(recorder.busy(Kind::Queue, NamespaceId::DEFAULT)["q0"].incoming, 20.0 / 15.0);
+    }
+
+    #[test]
+    fn arrivals_compare_the_last_five_minutes_with_yesterday() {
+        let mut recorder = Recorder::new(usize::MAX);
+        let arrivals = |recorder: &Recorder, name| recorder.arrivals(Kind::Queue, NamespaceId::DEFAULT).of(name);
+        assert_eq!(arrivals(&recorder, "q0"), None);
+        for step in 0..25 * HOUR_STEPS {
+            recorder.begin(START + step, Coverage::Complete);
+            recorder.record(&queue(0), &[(Series::In, if step < 24 * HOUR_STEPS { 50.0 } else { 200.0 })]);
+        }
+        let expected = Arrivals { count: 12_000.0, per_s: 40.0, yesterday_per_s: Some(10.0) };
+        assert_eq!([arrivals(&recorder, "q0"), arrivals(&recorder, "q1")], [Some(expected), Some(Arrivals::default())]);
     }
 
     #[test]

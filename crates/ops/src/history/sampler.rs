@@ -115,7 +115,8 @@ async fn sample_lags_in(host: &Arc<dyn Host>, namespace: &str) -> Result<u64> {
     recorder.watch.note_groups(host.now().wall_ms, scope.ctx.namespace, &samples);
     for (lag, group) in groups.iter().filter_map(|group| group.lag.zip(Some(group))) {
         let kind = Kind::Group { protocol: group.protocol.as_str().into() };
-        recorder.record_lag(&Key::new(kind, scope.ctx.namespace, group.group_id.as_str()), lag);
+        let key = Key::new(kind, scope.ctx.namespace, group.group_id.as_str());
+        recorder.record_lag(&key, lag, group.lag_seconds.unwrap_or(0));
     }
     Ok(groups.iter().filter_map(|group| group.lag).sum())
 }

@@ -17,6 +17,7 @@ pub mod tier;
 pub use protocol::ProtocolMetrics;
 
 use crate::admin::cluster::Cluster;
+use crate::alerts::AlertLevels;
 use crate::histogram::Histogram;
 use kernel::shard::ShardFigures;
 use std::collections::BTreeMap;
@@ -246,6 +247,7 @@ pub struct Levels {
     pub version: &'static str,
     pub cluster_id: String,
     pub cluster: Cluster,
+    pub alerts: AlertLevels,
     /// Unix time in seconds.
     pub started_at_s: u64,
     /// The shards on this node, by number.

@@ -69,6 +69,8 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let mut info = node_info(settings, &storage, &runtime);
     let about = About {
         cluster_id: storage.cluster_id.clone(),
+        egress_allow: loaded.egress_allow.clone(),
+        alerts_interval: Duration::from_millis(settings.alerts_interval_ms),
         started_at_ms: parts.clock.now().wall_ms,
         started,
         memory: memory.clone(),
@@ -122,7 +124,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     listeners::accept(loaded, sockets, &shared)?;
     let offers =
         protocols.iter().flat_map(|listening| &listening.endpoints).filter_map(|endpoint| Offered::of(endpoint));
-    runtime.spawn(renewal::run(hangups, offers.chain(https_offer).collect()));
+    let offers: Vec<_> = offers.chain(https_offer).collect();
+    server.start_alerts(offers.iter().map(|offered| offered.offer.clone()).collect());
+    runtime.spawn(renewal::run(hangups, offers));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {

@@ -6,6 +6,7 @@
 //! - The container is built with any available builder and asked for its version. Its toolchain version is always
 //!   checked.
 //! - The dashboard is checked by the tests of `ops`, which know all metric names.
+//! - The rules for Prometheus are checked and tested by `promtool`.
 //! - `cluster.rs` checks the Helm chart and the Compose file.
 
 mod cluster;
@@ -21,6 +22,8 @@ const UNIT: &str = "deploy/systemd/polylog.service";
 const INSTALLED: &str = "/usr/bin/polylog";
 const CONTAINERFILE: &str = "deploy/Containerfile";
 const TOOLCHAIN: &str = "rust-toolchain.toml";
+/// The package of conda-forge lacks this program.
+const PROMTOOL: SystemProgram = SystemProgram::new("promtool", "prometheus");
 /// Name of the image that the step makes.
 const IMAGE: &str = "polylog-xtask-deploy";
 /// Container builders in order of preference, each with a command that tests whether it works.
@@ -36,7 +39,18 @@ pub fn step(workspace: &Workspace, report: &mut Report) {
         report.check("systemd unit", verify(workspace, &broker));
     }
     report.check("container toolchain", toolchain(workspace));
+    if let Some(promtool) = report.needs("Prometheus rules", PROMTOOL.find(workspace)) {
+        report.check("Prometheus rules", rules(workspace, &promtool));
+    }
     cluster::check(workspace, report);
+}
+
+fn rules(workspace: &Workspace, promtool: &Path) -> Result<(), String> {
+    [("check", "alerts.yaml"), ("test", "alerts.test.yaml")].into_iter().try_for_each(|(verb, file)| {
+        let mut command = Command::new(promtool);
+        command.args([verb, "rules", file]).current_dir(workspace.root.join("deploy/prometheus"));
+        process::keep(&mut command, &workspace.log("deploy rules")).into_check()
+    })
 }
 
 fn verify(workspace: &Workspace, broker: &Path) -> Result<(), String> {

@@ -104,6 +104,7 @@ impl GroupDialect for KafkaDialect {
                 offsets_complete: false,
                 lag_total: 0,
                 lag_cause: None,
+                lag_seconds: 0,
                 unfinished: None,
             })
         })

@@ -77,6 +77,7 @@ pub async fn group(scope: &Scope, id: &str, protocol: &str) -> Result<GroupAnswe
         offsets_complete: false,
         lag_total: 0,
         lag_cause: None,
+        lag_seconds: 0,
         unfinished: Some(unfinished(scope, id).await?),
     })
 }

@@ -150,6 +150,7 @@ async fn describe(broker: Broker, id: String) -> Outcome<GroupAnswer> {
         offsets_complete: false,
         lag_total: 0,
         lag_cause: None,
+        lag_seconds: 0,
         unfinished,
     })
 }

@@ -11,6 +11,10 @@ use std::net::TcpStream;
 
 const LISTS: &[&str] = &[
     "",
+    "alerts",
+    "alerts?tab=rules",
+    "alerts?tab=channels",
+    "alerts?tab=silences",
     "topics",
     "queues",
     "routing",

@@ -73,7 +73,7 @@ fn traffic_shows_in_series_rates_and_orders_for_those_who_may_see_it_and_survive
         assert_eq!(broker.status("tenant", &format!("GET /v1/history?{hidden}")), status, "{hidden}");
     }
     let foreign_lag = broker.ok_as("tenant", "GET /v1/history?group=slow&range_ms=10000");
-    assert_eq!(foreign_lag["series"], json!({ "lag": [null, null] }));
+    assert_eq!(foreign_lag["series"], json!({ "lag": [null, null], "lag_seconds": [null, null] }));
 
     let check = |node: &Node| {
         for (subject, series, expected) in [

@@ -307,8 +307,9 @@ fn groups_show_members_offsets_and_lag() {
     );
     assert_eq!(group["members"][0]["assigned"], json!({ "t": [0] }));
     let offset = |topic: &str, committed: u64, lag: u64| {
+        let lag_seconds = if lag > 0 { group["lag_seconds"].as_u64().unwrap() } else { 0 };
         json!({ "topic": topic, "partition": 0, "committed_offset": committed,
-            "start_offset": 0, "end_offset": 3, "lag": lag })
+            "start_offset": 0, "end_offset": 3, "lag": lag, "lag_seconds": lag_seconds })
     };
     assert_eq!(group["offsets"], json!([offset("t", 1, 2), offset("u", 3, 0)]));
     assert_eq!((&group["lag_total"], &group["offsets_complete"]), (&json!(2), &json!(true)));

@@ -3,6 +3,7 @@
 
 mod admin;
 mod advice;
+mod alerts;
 mod central_settings;
 mod console;
 mod dead_letters;

@@ -9,6 +9,7 @@ mod charges;
 mod cluster_forwarding;
 pub mod cluster_members;
 mod cluster_views;
+mod egress;
 mod fetch_memory;
 mod logins;
 mod message_sizes;

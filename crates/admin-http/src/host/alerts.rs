@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Gives `ops::alerts` its clock, the node's own facts, the master key and the way out.
+//!
+//! Owns: the schedules and time limits, and the choice of the node that watches the cluster.
+//! Must not know: rules, or the formats of channels.
+
+use crate::about;
+use crate::pages::Pages;
+use kernel::auth::registry::Change;
+use model::ShardId;
+use node::Node;
+use node::access::changes;
+use node::egress::{self, EgressError, Guard};
+use node::net::listener::local_address;
+use node::net::tls::Offer;
+use node::net::views;
+use node::settings::StorageMode;
+use ops::admin::Result;
+use ops::admin::cluster::ShardWord;
+use ops::admin::host::{Host, Pending};
+use ops::alerts::{Board, Duty, NodeFacts, Outlet, Post, Watch};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::block_in_place;
+use tokio::time::{Interval, MissedTickBehavior, timeout};
+
+/// A silent receiver and a stalled write together last one round of the default length.
+const POST_TIMEOUT: Duration = Duration::from_secs(8);
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Every node looks this often whether shard 0 has come to the node.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// After a look at all connections, the next look waits this many times as long, and at most a minute.
+const VIEWS_PAUSE_FACTOR: u32 = 50;
+const VIEWS_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub struct NodeOutlet {
+    node: Arc<Node>,
+    guard: Guard,
+    board: Mutex<Board>,
+    cluster_id: String,
+    origin: String,
+}
+
+/// The users that the latest look at the connections found throttled.
+struct Throttled {
+    users: Vec<Arc<str>>,
+    throttle_count: u64,
+    next_look: Instant,
+}
+
+impl NodeOutlet {
+    pub fn new(node: &Arc<Node>, pages: &Pages) -> NodeOutlet {
+        let announced =
+            super::nodes::describe(node).nodes.into_iter().find(|node| node.is_local).and_then(|it| it.http);
+        let local = || pages.plain_http.lock().first().map(|bound| local_address(*bound).to_string());
+        let origin = match pages.about.public_url.trim_end_matches('/') {
+            "" => format!("http://{}", announced.or_else(local).unwrap_or_default()),
+            public => public.to_owned(),
+        };
+        let member = node.clone();
+        let guard = Guard::new(pages.about.egress_allow.clone(), Arc::new(move || listeners(&member)));
+        let cluster_id = pages.about.cluster_id.clone();
+        NodeOutlet { node: node.clone(), guard, board: Mutex::default(), cluster_id, origin }
+    }
+}
+
+impl Outlet for NodeOutlet {
+    fn board(&self) -> &Mutex<Board> {
+        &self.board
+    }
+
+    fn identity(&self) -> (&str, &str) {
+        (&self.cluster_id, &self.origin)
+    }
+
+    fn seal(&self, purpose: &str, text: &str) -> Result<String> {
+        block_in_place(|| self.node.logins.keyring.seal(purpose, text))
+    }
+
+    fn open(&self, purpose: &str, sealed: &str) -> Option<String> {
+        self.node.logins.keyring.unseal(purpose, sealed)
+    }
+
+    fn host_of(&self, url: &str) -> std::result::Result<String, String> {
+        egress::host_of(url).map_err(|error| error.to_string())
+    }
+
+    fn post(&self, post: Post) -> Pending<'static, std::result::Result<egress::Answer, String>> {
+        let guard = self.guard.clone();
+        let send = move || guard.post(&post.url, &post.headers, &post.body, POST_TIMEOUT);
+        let sending = self.node.runtime.spawn_blocking(send);
+        Box::pin(async {
+            let answer = sending.await.map_err(|_| "the node is stopping".to_owned())?;
+            if let Err(refusal @ EgressError::Private(_)) = &answer {
+                kernel::refusal::Requester::default().refused("a notification", "egress.allow", refusal);
+            }
+            answer.map_err(|error| error.to_string())
+        })
+    }
+
+    fn store(&self, changes: Vec<Change>) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let stored = timeout(STORE_TIMEOUT, changes::change_access(&self.node, &[], &changes)).await;
+            if !matches!(stored, Ok(Ok(_))) {
+                let outcome = "not stored yet: a restart may repeat a notification";
+                kernel::refusal::Requester::default().refused("the state of alerts", "storage", outcome);
+            }
+        })
+    }
+}
+
+/// Starts both watches, which end with the runtime. `offers` are the certificates of all listeners.
+pub fn start(pages: Arc<Pages>, offers: Vec<Offer>) {
+    let (Some(node), Some(host), Some(id)) = (pages.node.get(), pages.host.get(), pages.node_id.get()) else { return };
+    let watch = |duty| Watch::new(host.clone(), duty);
+    node.runtime.spawn(watch_cluster(watch(Duty::Cluster), host.clone(), node.clone(), pages.about.alerts_interval));
+    node.runtime.spawn(watch_node(watch(Duty::Node(id.unsigned_abs())), pages.clone(), node.clone(), offers));
+}
+
+fn samples_max(node: &Node) -> usize {
+    node.settings.current().loaded.settings.metrics_group_lag_series_max as usize
+}
+
+fn ticks(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period.min(LOOK_INTERVAL), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, interval: Duration) {
+    let (mut looks, mut rounds, mut tenure) = (ticks(LOOK_INTERVAL), ticks(interval), None);
+    loop {
+        let is_round = tokio::select! {
+            _ = rounds.tick() => true,
+            _ = looks.tick() => false,
+        };
+        watch.look();
+        let cluster = host.cluster();
+        let local = cluster.nodes.iter().find(|node| node.is_local).map(|node| node.id);
+        let meta = cluster.shards.get(ShardId::META.0 as usize);
+        let epoch = meta.filter(|it| it.node == local && it.state == ShardWord::Serving).map(|shard| shard.epoch);
+        if std::mem::replace(&mut tenure, epoch) != epoch {
+            // The first round waits a moment, so that the catalog has the last documents of the previous owner.
+            watch.rest();
+            rounds = ticks(interval);
+        } else if is_round && epoch.is_some() {
+            crate::turns::aside(watch.round(&NodeFacts::default(), samples_max(&node))).await;
+        }
+    }
+}
+
+async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers: Vec<Offer>) {
+    let mut rounds = ticks(pages.about.alerts_interval);
+    let mut throttled = Throttled { users: Vec::new(), throttle_count: 0, next_look: Instant::now() };
+    loop {
+        rounds.tick().await;
+        throttled.look(&node).await;
+        let facts = NodeFacts {
+            // A hung file system must not stop the other alerts.
+            disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
+            is_disk_full: about::is_disk_full(&pages),
+            is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.trouble(Instant::now()).is_some()),
+            backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
+            certificate_expiry_ms: offers.iter().filter_map(Offer::expiry_ms).min(),
+            is_unfit: node.unfitness().is_some(),
+            throttled_users: throttled.users.clone(),
+        };
+        watch.round(&facts, samples_max(&node)).await;
+    }
+}
+
+impl Throttled {
+    /// Asks the connections only while the node throttles somebody.
+    async fn look(&mut self, node: &Arc<Node>) {
+        let (began, count) = (Instant::now(), node.metrics.throttles.get());
+        if began < self.next_look || (count == self.throttle_count && self.users.is_empty()) {
+            return;
+        }
+        let holders = views::labels(node).iter().map(|label| label.holder).collect();
+        let views = views::collect(node, holders, STORE_TIMEOUT).await;
+        let users = views.into_iter().filter(|view| view.throttled_by.is_some()).filter_map(|view| view.user);
+        self.users = users.collect::<BTreeSet<_>>().into_iter().collect();
+        self.throttle_count = count;
+        self.next_look = began + VIEWS_PAUSE_MAX.min(began.elapsed() * VIEWS_PAUSE_FACTOR);
+    }
+}
+
+/// The hosts and ports that the nodes of the cluster announce.
+fn listeners(node: &Node) -> Vec<(String, u16)> {
+    let mut found = Vec::new();
+    for view in node.peers.get().into_iter().flat_map(|peers| peers.view().nodes.into_values()) {
+        for (host, port) in [&view.profile.address, &view.profile.http].iter().filter_map(|at| at.rsplit_once(':')) {
+            found.extend(port.parse().ok().map(|port| (host.trim_matches(['[', ']']).to_owned(), port)));
+        }
+        found.extend(view.profile.listeners.iter().map(|listener| (listener.host.clone(), listener.port)));
+    }
+    found
+}

@@ -1,0 +1,410 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Firing alerts, and the rules, channels and silences that operators change.
+//!
+//! Owns: the shapes, the bounds, and the rights check of each alert. Must not know: how an alert fires or leaves.
+//! Invariant: no answer, error or log line holds a channel's address or a secret that the caller gave.
+
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
+use crate::alerts::store::{self, Channel, Deliveries, Stored};
+use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, ChannelKind, Duty, ObjectKind};
+use crate::alerts::{Destination, WEBHOOK_SECRET_PREFIX, deliver, test_notice};
+use kernel::auth::documents::Documents;
+use kernel::auth::registry::Change;
+use kernel::auth::{Action, Resource};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const RULES_MAX: usize = 200;
+const CHANNELS_MAX: usize = 16;
+const SILENCES_MAX: usize = 200;
+const NAME_BYTES_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 512;
+const URL_BYTES_MAX: usize = 2_048;
+const DURATION_MS_MAX: u64 = 30 * 86_400_000;
+
+/// Creates or changes a rule. An absent field keeps its value.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AlertRuleChange {
+    /// The watched figure. A new rule needs this field, and a built-in rule keeps its series.
+    pub series: Option<AlertSeries>,
+    /// The names of the watched objects. `*`, the default, stands for any text.
+    pub pattern: Option<String>,
+    /// Only this namespace. The empty text, the default, selects all namespaces.
+    pub namespace: Option<String>,
+    /// The limit, in the unit of the series. The default is 0.
+    pub threshold: Option<f64>,
+    /// Fires below the threshold instead of above.
+    pub below: Option<bool>,
+    /// Fires only if the value has also grown during the duration.
+    pub growing: Option<bool>,
+    /// The time for which the value must stay beyond the threshold, at most 30 days. The default is 0.
+    pub duration_ms: Option<u64>,
+    /// The default is `warning`.
+    pub severity: Option<AlertSeverity>,
+    /// The default is true.
+    pub enabled: Option<bool>,
+}
+
+/// A receiver of notifications.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertChannel {
+    /// The name.
+    pub name: String,
+    /// The format.
+    pub kind: ChannelKind,
+    /// The host of the address. No answer shows the rest.
+    pub host: String,
+    /// The channel gets alerts of at least this severity.
+    pub severity_min: AlertSeverity,
+    /// The requests carry a signature.
+    pub signed: bool,
+    /// The latest attempt has failed.
+    pub failing: bool,
+    /// The latest delivery that the answering node knows, in Unix milliseconds.
+    pub last_success_ms: Option<u64>,
+    /// The reason of the latest failure.
+    pub last_error: Option<String>,
+    /// The time of that failure, in Unix milliseconds.
+    pub last_error_ms: Option<u64>,
+}
+
+/// Creates or replaces a channel.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewAlertChannel {
+    /// The format.
+    pub kind: ChannelKind,
+    /// The `http` or `https` address.
+    pub url: String,
+    /// The signing secret of a bot, or `whsec_` and base64 for a webhook. A webhook without one gets a new secret.
+    pub secret: Option<String>,
+    /// The default is `warning`.
+    pub severity_min: Option<AlertSeverity>,
+}
+
+/// The result of saving a channel.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SavedAlertChannel {
+    /// False if the channel existed before.
+    pub created: bool,
+    /// The secret that the broker made for a webhook. No later answer shows the secret.
+    pub secret: Option<String>,
+}
+
+/// The outcome of a test notification.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertChannelTest {
+    /// The receiver took the notification.
+    pub delivered: bool,
+    /// The reason of a failure.
+    pub error: Option<String>,
+}
+
+/// Adds a silence.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewAlertSilence {
+    /// The names of the rules. `*`, the default, stands for any text.
+    pub rule: Option<String>,
+    /// The names of the objects. `*`, the default, stands for any text.
+    pub pattern: Option<String>,
+    /// Only this namespace, instead of all.
+    pub namespace: Option<String>,
+    /// The time from now on, at most 30 days.
+    pub duration_ms: u64,
+    /// The reason.
+    pub comment: Option<String>,
+}
+
+impl Row for Alert {
+    const PLURAL: &'static str = "alerts";
+}
+
+impl Row for AlertRule {
+    const PLURAL: &'static str = "alert_rules";
+}
+
+impl Row for AlertChannel {
+    const PLURAL: &'static str = "alert_channels";
+}
+
+impl Row for AlertSilence {
+    const PLURAL: &'static str = "alert_silences";
+}
+
+impl Admin {
+    /// Lists the alerts of the objects that the caller may see, the urgent ones first. This method asks no shard.
+    ///
+    /// Alerts of users, nodes and shards need [`Right::Monitor`].
+    pub fn alerts(&self, query: &Query) -> Result<Page<Alert>> {
+        self.require(Right::Manage)?;
+        let (documents, now_ms) = (self.documents_of_alerts(), self.host.now().wall_ms);
+        let (states, mut selector) = (self.host.outlet().board().lock().firing(&documents), Selector::new(query)?);
+        if states.is_empty() {
+            return Ok(selector.finish());
+        }
+        let (scopes, cluster) = (self.enter_each(None)?, self.host.cluster());
+        let scopes: BTreeMap<&str, _> = scopes.iter().map(|scope| (&*scope.name, &scope.ctx)).collect();
+        let silences: Vec<_> = AlertSilence::all(&documents).into_values().collect();
+        let (is_monitor, is_administrator) = (self.has(Right::Monitor), self.has(Right::Administer));
+        for mut state in states {
+            let (name, ctx) = (state.object.name.as_str(), scopes.get(state.object.namespace.as_str()));
+            let is_visible = match (state.object.kind, ctx) {
+                // An administrator can grant any permission, and must not miss an alert for lack of one.
+                _ if is_administrator => true,
+                (ObjectKind::User | ObjectKind::Node | ObjectKind::Shard, _) => is_monitor,
+                (_, None) => false,
+                _ if state.object.is_cut => false,
+                (kind, Some(ctx)) => {
+                    let resource = match kind {
+                        ObjectKind::Group => Resource::Group { namespace: ctx.namespace, name },
+                        ObjectKind::Queue => Resource::Queue { namespace: ctx.namespace, name },
+                        _ => Resource::Topic { namespace: ctx.namespace, name },
+                    };
+                    ctx.allows(resource, Action::Describe)
+                }
+            };
+            if !is_visible {
+                continue;
+            }
+            if let Duty::Node(id) = state.duty {
+                state.is_suppressed = !cluster.nodes.iter().any(|node| node.id == id && node.is_running());
+            }
+            let alert = Alert::of(&state, state.is_silenced(&silences, now_ms));
+            let measure = 2 * alert.state as u64 + u64::from(alert.severity == AlertSeverity::Warning);
+            let (object, id) = (&state.object, alert.id.clone());
+            selector.offer(Key { namespace: &object.namespace, name: &object.name, detail: &id, measure }, alert);
+        }
+        Ok(selector.finish())
+    }
+
+    pub fn alert_rules(&self, query: &Query) -> Result<Page<AlertRule>> {
+        self.require(Right::Administer)?;
+        page(store::rules(&self.documents_of_alerts()), query)
+    }
+
+    pub fn alert_rule(&self, name: &str) -> Result<AlertRule> {
+        self.require(Right::Administer)?;
+        store::rules(&self.documents_of_alerts()).remove(name).ok_or_else(|| AdminError::not_found("alert rule", name))
+    }
+
+    /// # Errors
+    /// `Invalid` for a bad field. `Conflict` at 200 rules. An error also if another request changes the rule meanwhile.
+    pub async fn save_alert_rule(&self, name: &str, change: AlertRuleChange) -> Result<Saved> {
+        self.require(Right::Administer)?;
+        check_name(name)?;
+        let documents = self.documents_of_alerts();
+        let mut rules = store::rules(&documents);
+        let (old, created) = (rules.remove(name), documents.get(AlertRule::KIND, name).is_none());
+        check_room("rules", rules.len(), RULES_MAX)?;
+        let new = || change.series.map(|series| AlertRule::new(name, series));
+        let old = old.or_else(new).ok_or_else(|| AdminError::invalid("a new rule needs a series"))?;
+        let rule = AlertRule {
+            series: change.series.unwrap_or(old.series),
+            pattern: checked("pattern", change.pattern)?.unwrap_or(old.pattern),
+            namespace: checked("namespace", change.namespace)?.or(old.namespace).filter(|name| !name.is_empty()),
+            threshold: change.threshold.unwrap_or(old.threshold),
+            below: change.below.unwrap_or(old.below),
+            growing: change.growing.unwrap_or(old.growing),
+            duration_ms: check_duration(change.duration_ms.unwrap_or(old.duration_ms), 0)?,
+            severity: change.severity.unwrap_or(old.severity),
+            enabled: change.enabled.unwrap_or(old.enabled),
+            ..old
+        };
+        if rule.built_in && rule.series != old.series {
+            return Err(AdminError::invalid("a built-in rule keeps its series: add a rule with another name"));
+        }
+        if rule.pattern.is_empty() {
+            return Err(AdminError::invalid("the pattern is empty; * matches every name"));
+        }
+        let words = format!("set: {}", store::text_of(&rule));
+        self.change_alerting::<AlertRule>(&documents, name, vec![rule.put(name)], &words).await?;
+        Ok(Saved { created: created && !rule.built_in })
+    }
+
+    /// Deletes an own rule, or restores the defaults of a built-in rule.
+    pub async fn delete_alert_rule(&self, name: &str) -> Result<()> {
+        let words = if self.alert_rule(name)?.built_in { "reset" } else { "deleted" };
+        self.change_alerting::<AlertRule>(&self.documents_of_alerts(), name, vec![AlertRule::remove(name)], words).await
+    }
+
+    pub fn alert_channels(&self, query: &Query) -> Result<Page<AlertChannel>> {
+        self.require(Right::Administer)?;
+        let (documents, board) = (self.documents_of_alerts(), self.host.outlet().board().lock());
+        let rows = Channel::all(&documents).into_iter().map(|(name, channel)| {
+            let deliveries = board.deliveries(&documents, &name, &channel);
+            let row = AlertChannel {
+                name: name.clone(),
+                kind: channel.kind,
+                host: channel.host,
+                severity_min: channel.severity_min,
+                signed: channel.is_signed,
+                failing: deliveries.is_failing(),
+                last_success_ms: deliveries.success_ms,
+                last_error: deliveries.error,
+                last_error_ms: deliveries.error_ms,
+            };
+            (name, row)
+        });
+        page(rows, query)
+    }
+
+    /// Stores a channel. The egress guard judges the address at each request, because names and settings change.
+    ///
+    /// # Errors
+    /// `Invalid` for a bad field. `Conflict` at 16 channels. `Unavailable` if the master key cannot be saved.
+    pub async fn save_alert_channel(&self, name: &str, new: NewAlertChannel) -> Result<SavedAlertChannel> {
+        self.require(Right::Administer)?;
+        check_name(name)?;
+        let NewAlertChannel { kind, url, secret, severity_min } = new;
+        if url.len() > URL_BYTES_MAX {
+            return Err(AdminError::invalid(format!("the url has more than {URL_BYTES_MAX} bytes")));
+        }
+        let (outlet, documents) = (self.host.outlet(), self.documents_of_alerts());
+        let host = outlet.host_of(&url).map_err(AdminError::invalid)?;
+        let given = checked("secret", secret)?.filter(|secret| !secret.is_empty());
+        let made = (kind == ChannelKind::Webhook && given.is_none()).then(|| {
+            let key = [self.host.random_bytes(), self.host.random_bytes()].concat();
+            format!("{WEBHOOK_SECRET_PREFIX}{}", model::base64::write(&key))
+        });
+        let destination = Destination { kind, url, secret: given.or(made.clone()).unwrap_or_default() };
+        let is_signed = !destination.secret.is_empty();
+        match kind {
+            ChannelKind::Webhook if destination.webhook_key().is_none() => {
+                return Err(AdminError::invalid("a webhook's secret is whsec_ and the base64 of 24 to 64 bytes"));
+            }
+            ChannelKind::Slack | ChannelKind::Heartbeat if is_signed => {
+                return Err(AdminError::invalid(format!("{} takes no secret", kind.word())));
+            }
+            _ => {}
+        }
+        let mut others = Channel::all(&documents);
+        let created = others.remove(name).is_none();
+        check_room("channels", others.len(), CHANNELS_MAX)?;
+        let sealed = outlet.seal(name, &store::text_of(&(&destination.url, &destination.secret)))?;
+        let words = format!("set: {} at {host}", kind.word());
+        let severity_min = severity_min.unwrap_or(AlertSeverity::Warning);
+        let channel = Channel { kind, host, severity_min, is_signed, sealed };
+        self.change_alerting::<Channel>(&documents, name, vec![channel.put(name)], &words).await?;
+        Ok(SavedAlertChannel { created, secret: made })
+    }
+
+    pub async fn delete_alert_channel(&self, name: &str) -> Result<()> {
+        let (documents, _) = self.find_alerting::<Channel>(name)?;
+        let changes = vec![Channel::remove(name), Deliveries::remove(name)];
+        self.change_alerting::<Channel>(&documents, name, changes, "deleted").await
+    }
+
+    /// Sends a test notification from this node, and waits for the receiver.
+    pub async fn test_alert_channel(&self, name: &str) -> Result<AlertChannelTest> {
+        let (_, channel) = self.find_alerting::<Channel>(name)?;
+        self.trusted("").requester().changed(format_args!("{} {name}", Channel::KIND), "tested");
+        let error = deliver(&*self.host, name, &channel, &test_notice(&*self.host)).await.err();
+        Ok(AlertChannelTest { delivered: error.is_none(), error })
+    }
+
+    /// Lists the silences that have not ended.
+    pub fn alert_silences(&self, query: &Query) -> Result<Page<AlertSilence>> {
+        self.require(Right::Administer)?;
+        let (all, now_ms) = (AlertSilence::all(&self.documents_of_alerts()), self.host.now().wall_ms);
+        page(all.into_iter().filter(|(_, silence)| silence.until_ms > now_ms), query)
+    }
+
+    /// Adds a silence, and removes the silences that have ended.
+    ///
+    /// # Errors
+    /// `Invalid` for a bad field. `Conflict` at 200 silences.
+    pub async fn add_alert_silence(&self, new: NewAlertSilence) -> Result<AlertSilence> {
+        let author = self.require(Right::Administer)?.to_string();
+        let (documents, now_ms) = (self.documents_of_alerts(), self.host.now().wall_ms);
+        let given = |field, text| checked(field, text).map(|text| text.filter(|text| !text.is_empty()));
+        let silence = AlertSilence {
+            id: format!("{:012x}", u128::from_le_bytes(self.host.random_bytes()) >> 80),
+            rule: given("rule", new.rule)?.unwrap_or_else(|| "*".to_owned()),
+            pattern: given("pattern", new.pattern)?.unwrap_or_else(|| "*".to_owned()),
+            namespace: given("namespace", new.namespace)?,
+            until_ms: now_ms + check_duration(new.duration_ms, 1)?,
+            author,
+            comment: given("comment", new.comment)?.unwrap_or_default(),
+        };
+        if !silence.rule.contains('*') && !store::rules(&documents).contains_key(&silence.rule) {
+            return Err(AdminError::not_found("alert rule", &silence.rule));
+        }
+        let all = AlertSilence::all(&documents);
+        let ended = all.values().filter(|other| other.until_ms <= now_ms);
+        let mut changes: Vec<_> = ended.map(|other| AlertSilence::remove(&other.id)).collect();
+        check_room("silences", all.len() - changes.len(), SILENCES_MAX)?;
+        changes.push(silence.put(&silence.id));
+        let words = format!("added: {}", store::text_of(&silence));
+        self.change_alerting::<AlertSilence>(&documents, &silence.id, changes, &words).await?;
+        Ok(silence)
+    }
+
+    pub async fn end_alert_silence(&self, id: &str) -> Result<()> {
+        let (documents, _) = self.find_alerting::<AlertSilence>(id)?;
+        self.change_alerting::<AlertSilence>(&documents, id, vec![AlertSilence::remove(id)], "ended").await
+    }
+
+    fn documents_of_alerts(&self) -> Documents {
+        self.host.catalog().access.documents.clone()
+    }
+
+    fn find_alerting<T: Stored>(&self, name: &str) -> Result<(Documents, T)> {
+        self.require(Right::Administer)?;
+        let documents = self.documents_of_alerts();
+        let found = T::find(&documents, name).ok_or_else(|| AdminError::not_found(T::KIND, name))?;
+        Ok((documents, found))
+    }
+
+    /// Applies `changes` if the named document is still as in `documents`, and writes the audit line.
+    async fn change_alerting<T: Stored>(
+        &self,
+        documents: &Documents,
+        name: &str,
+        changes: Vec<Change>,
+        words: &str,
+    ) -> Result<()> {
+        registry::change_as(self, vec![documents.seen(T::KIND, name)], changes).await?;
+        self.trusted("").requester().changed(format_args!("{} {name}", T::KIND), words);
+        Ok(())
+    }
+}
+
+fn page<T>(rows: impl IntoIterator<Item = (String, T)>, query: &Query) -> Result<Page<T>> {
+    let mut selector = Selector::new(query)?;
+    rows.into_iter().for_each(|(name, row)| selector.offer(Key::named(&name), row));
+    Ok(selector.finish())
+}
+
+fn check_name(name: &str) -> Result<()> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if !is_plain || name.len() > NAME_BYTES_MAX || !name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
+        let form = format!("1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ -, and begins with a letter or a digit");
+        return Err(AdminError::invalid(format!("the name has {form}")));
+    }
+    Ok(())
+}
+
+fn checked(field: &str, text: Option<String>) -> Result<Option<String>> {
+    if text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(AdminError::invalid(format!("the {field} has more than {TEXT_BYTES_MAX} bytes")));
+    }
+    Ok(text)
+}
+
+fn check_duration(duration_ms: u64, min_ms: u64) -> Result<u64> {
+    if !(min_ms..=DURATION_MS_MAX).contains(&duration_ms) {
+        return Err(AdminError::invalid(format!("the duration must be between {min_ms} ms and 30 days")));
+    }
+    Ok(duration_ms)
+}
+
+fn check_room(plural: &str, other_count: usize, count_max: usize) -> Result<()> {
+    if other_count >= count_max {
+        return Err(AdminError::conflict(format!("the limit of {count_max} {plural} is reached")));
+    }
+    Ok(())
+}

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+//! An alert as people and programs read it, in lists and in notifications.
+//!
+//! Owns: the shape and the sentence. Must not know: who reads the alert.
+
+use super::machine::{Duty, ObjectKind, State};
+use super::rules::{AlertSeries, AlertSeverity};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A rule that one object breaks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Alert {
+    /// The same rule and object always have the same id.
+    pub id: String,
+    /// The rule's name.
+    pub rule: String,
+    /// The rule's severity.
+    pub severity: AlertSeverity,
+    /// The state.
+    pub state: AlertState,
+    /// One English sentence about the object and the value.
+    pub summary: String,
+    /// The kind of the object.
+    pub kind: ObjectKind,
+    /// The object's namespace; null for a user, a node or a shard.
+    pub namespace: Option<String>,
+    /// The object's name or number. A name of more than 255 bytes ends in a hash.
+    pub name: String,
+    /// The protocol of a group; else null.
+    pub protocol: Option<String>,
+    /// The node that watches the series by itself; null if the owner of shard 0 watches the series.
+    pub node: Option<u32>,
+    /// The watched figure.
+    pub series: AlertSeries,
+    /// The value at which the alert fired.
+    pub value: f64,
+    /// The rule's threshold at that time.
+    pub threshold: f64,
+    /// The time at which the alert fired, in Unix milliseconds.
+    pub fired_ms: u64,
+}
+
+/// The state of an alert.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AlertState {
+    /// The object breaks the rule.
+    Firing,
+    /// The alert fires, but a silence keeps the alert out of the channels.
+    Silenced,
+    /// The object's node or shard is lost, so nobody can judge the object.
+    Suppressed,
+    /// The object keeps the rule again. Only notifications have this state.
+    Resolved,
+}
+
+impl Alert {
+    pub(crate) fn of(state: &State, is_silenced: bool) -> Alert {
+        let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        Alert {
+            id: state.id(),
+            rule: state.rule.clone(),
+            severity: state.severity,
+            state: match state.resolved_ms {
+                Some(_) => AlertState::Resolved,
+                None if state.is_suppressed => AlertState::Suppressed,
+                None if is_silenced => AlertState::Silenced,
+                None => AlertState::Firing,
+            },
+            summary: state.sentence(),
+            kind: state.object.kind,
+            namespace: given(&state.object.namespace),
+            name: state.object.name.clone(),
+            protocol: given(&state.object.protocol),
+            node: if let Duty::Node(id) = state.duty { Some(id) } else { None },
+            series: state.series,
+            value: state.value,
+            threshold: state.threshold,
+            fired_ms: state.fired_ms,
+        }
+    }
+}
+
+impl State {
+    /// Says in English what fired the alert.
+    pub(super) fn sentence(&self) -> String {
+        use AlertSeries::*;
+        let (object, value) = (&self.object, (self.value * 10.0).round() / 10.0);
+        let subject = match (object.kind, object.namespace.as_str(), self.duty) {
+            (ObjectKind::Node | ObjectKind::Shard, ..) => format!("{} {}", object.kind.word(), object.name),
+            (kind, _, Duty::Node(node)) => format!("{} {:?} on node {node}", kind.word(), object.name),
+            (kind, "/", _) => format!("{} {:?}", kind.word(), object.name),
+            (kind, namespace, _) => format!("{} {:?} in {namespace:?}", kind.word(), object.name),
+        };
+        let fact = match self.series {
+            Lag => format!("has a lag of {value}"),
+            LagSeconds => format!("is {value} s behind"),
+            Members => format!("has a member count of {value}"),
+            Backlog => format!("has a backlog of {value}"),
+            Unattended => format!("has a backlog of {value} and no consumer"),
+            InRate => format!("gets {value} messages a second"),
+            TrafficPercent => format!("has {value} % of yesterday's traffic"),
+            DeadLetters => format!("got new dead letters: {value}"),
+            ShardUnserved => "has no serving node".to_owned(),
+            TakeOvers => format!("changed its owner {value} times in ten minutes"),
+            NodeLost => "is lost".to_owned(),
+            Throttled => "is throttled".to_owned(),
+            DiskPercent => format!("has used {value} % of its disk"),
+            DiskHoursLeft => format!("will fill its disk in {value} hours"),
+            DiskFull => "has a full disk, and refuses publishes".to_owned(),
+            BucketFailing => "cannot use the bucket".to_owned(),
+            BackupAge => format!("has no backup of the last {value} s"),
+            CertificateDaysLeft => format!("has a certificate with {value} days left"),
+            ShardZeroUnreachable => "cannot reach shard 0".to_owned(),
+        };
+        format!("{subject} {fact}")
+    }
+}

@@ -1,0 +1,371 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The life of alerts, from values and time alone.
+//!
+//! ```text
+//! beyond the threshold -> pending -(duration)-> firing -(within the threshold)-> resolved -(all told)-> gone
+//! ```
+//!
+//! Owns: the states, their bounds, grouping and retries. Must not know: sources, formats or storage.
+//! Invariant: a missing value resolves an alert only if the round could have seen the object.
+
+use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One rule has at most this many pending or firing alerts in one namespace. Further objects are only counted.
+pub(super) const RULE_ALERTS_MAX: usize = 100;
+/// The same bound over all rules and namespaces. Nodes and shards always find room.
+const ALERTS_MAX: usize = 2_000;
+/// A longer name loses its end, and gains a hash.
+const NAME_BYTES_MAX: usize = 255;
+/// Further alerts leave with the next round.
+const NOTICE_ALERTS_MAX: usize = 200;
+/// The pause doubles from one round, so a notification is dropped after 255 rounds, or about 42 minutes.
+pub(super) const ATTEMPTS_MAX: u32 = 9;
+
+/// The part of the rules that one watch evaluates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Duty {
+    /// Groups, topics, queues, shards and lost nodes.
+    Cluster,
+    /// The node's own faults.
+    Node(u32),
+}
+
+/// The kind of an alert's object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ObjectKind {
+    /// A consumer group.
+    Group,
+    /// A topic or a stream.
+    Topic,
+    /// A queue.
+    Queue,
+    /// A user.
+    User,
+    /// A node.
+    Node,
+    /// A shard.
+    Shard,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Object {
+    pub kind: ObjectKind,
+    /// Empty for users, nodes and shards.
+    pub namespace: String,
+    pub name: String,
+    /// Empty except for a group.
+    pub protocol: String,
+    /// `name` is only the start of the name, so no rights check can judge the object.
+    pub is_cut: bool,
+}
+
+/// One reading of a series.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Value {
+    Exactly(f64),
+    AtLeast(f64),
+    Unknown,
+}
+
+/// Tells what the lack of a value means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sight {
+    /// The object is gone, or has nothing to report.
+    Seen,
+    /// This round did not look.
+    Skipped,
+    /// The object's node or shard is lost.
+    Lost,
+}
+
+/// A firing or resolved alert. This is also the stored form.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct State {
+    pub duty: Duty,
+    pub rule: String,
+    pub object: Object,
+    pub series: AlertSeries,
+    pub severity: AlertSeverity,
+    pub threshold: f64,
+    /// The value that fired the alert. Later values cause no write.
+    pub value: f64,
+    pub fired_ms: u64,
+    pub resolved_ms: Option<u64>,
+    pub is_suppressed: bool,
+    /// The channels that have heard of the firing, and not of the resolution.
+    pub told: BTreeSet<String>,
+}
+
+/// One notification for one channel.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Notice {
+    /// Every retry has the same id.
+    pub id: String,
+    pub alerts: Vec<State>,
+}
+
+/// The fate of an attempt to notify.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Delivered,
+    Failed,
+    Dropped,
+}
+
+/// The rule's name and the object.
+type Key = (String, Object);
+
+/// An object that is beyond a threshold, but not yet for long enough.
+struct Pending {
+    since_ms: u64,
+    first_value: f64,
+}
+
+/// A channel with news.
+#[derive(Default)]
+struct Delivery {
+    /// The rounds that the news still wait, for company or after a failure.
+    wait_rounds: u32,
+    failure_count: u32,
+}
+
+pub(super) struct Machine {
+    duty: Duty,
+    now_ms: u64,
+    rules: Vec<AlertRule>,
+    pending: BTreeMap<Key, Pending>,
+    states: BTreeMap<Key, State>,
+    /// The keys that this round has confirmed or could not judge.
+    kept: BTreeSet<Key>,
+    /// Pending and firing alerts by rule and namespace.
+    counts: BTreeMap<(String, String), usize>,
+    deliveries: BTreeMap<String, Delivery>,
+    /// The objects of this round that met a bound.
+    pub left_out: u64,
+}
+
+impl ObjectKind {
+    pub fn word(self) -> &'static str {
+        match self {
+            ObjectKind::Group => "group",
+            ObjectKind::Topic => "topic",
+            ObjectKind::Queue => "queue",
+            ObjectKind::User => "user",
+            ObjectKind::Node => "node",
+            ObjectKind::Shard => "shard",
+        }
+    }
+}
+
+impl Object {
+    pub(super) fn new(kind: ObjectKind, namespace: &str, name: &str) -> Object {
+        let is_cut = name.len() > NAME_BYTES_MAX;
+        let name = match is_cut {
+            true => format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX - 35)], digest(&name)),
+            false => name.to_owned(),
+        };
+        Object { kind, namespace: namespace.to_owned(), name, protocol: String::new(), is_cut }
+    }
+}
+
+impl State {
+    /// The same rule and object always have the same id.
+    pub fn id(&self) -> String {
+        digest(&(self.duty, &self.rule, &self.object))
+    }
+
+    pub(crate) fn is_silenced(&self, silences: &[AlertSilence], now_ms: u64) -> bool {
+        silences.iter().any(|silence| silence.covers(&self.rule, &self.object.namespace, &self.object.name, now_ms))
+    }
+}
+
+impl Machine {
+    /// Continues the stored alerts of `duty`. Pending alerts start their durations again.
+    pub fn new(duty: Duty, stored: impl IntoIterator<Item = State>) -> Machine {
+        let own = stored.into_iter().filter(|state| state.duty == duty);
+        Machine {
+            duty,
+            now_ms: 0,
+            rules: Vec::new(),
+            pending: BTreeMap::new(),
+            states: own.map(|state| ((state.rule.clone(), state.object.clone()), state)).collect(),
+            kept: BTreeSet::new(),
+            counts: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
+            left_out: 0,
+        }
+    }
+
+    pub fn states(&self) -> impl Iterator<Item = &State> {
+        self.states.values()
+    }
+
+    /// Begins a round. [`Machine::observe`] and [`Machine::finish`] follow.
+    pub fn begin(&mut self, now_ms: u64, mut rules: Vec<AlertRule>) {
+        rules.retain(|rule| rule.enabled && rule.series.is_local() == (self.duty != Duty::Cluster));
+        (self.now_ms, self.rules, self.left_out) = (now_ms, rules, 0);
+        self.kept.clear();
+        self.counts.clear();
+        for (rule, object) in self.pending.keys().chain(self.states.keys()) {
+            *self.counts.entry((rule.clone(), object.namespace.clone())).or_default() += 1;
+        }
+    }
+
+    pub fn observe(&mut self, series: AlertSeries, object: &Object, value: Value) {
+        let rules = std::mem::take(&mut self.rules);
+        for rule in rules.iter().filter(|rule| rule.series == series && rule.watches(&object.namespace, &object.name)) {
+            let key = || (rule.name.clone(), object.clone());
+            match value {
+                Value::Exactly(value) if rule.is_broken_by(value) => self.confirm(rule, key(), value),
+                Value::AtLeast(value) if !rule.below && rule.is_broken_by(value) => self.confirm(rule, key(), value),
+                Value::AtLeast(value) if rule.below && !rule.is_broken_by(value) => {}
+                Value::Exactly(_) => {}
+                Value::AtLeast(_) | Value::Unknown => {
+                    if self.states.contains_key(&key()) {
+                        self.kept.insert(key());
+                    }
+                }
+            }
+        }
+        self.rules = rules;
+    }
+
+    fn confirm(&mut self, rule: &AlertRule, key: Key, value: f64) {
+        let now_ms = self.now_ms;
+        if self.states.get(&key).is_some_and(|state| state.resolved_ms.is_none()) {
+            self.kept.insert(key);
+            return;
+        }
+        if !self.pending.contains_key(&key) && !self.make_room(&key) {
+            self.left_out += 1;
+            return;
+        }
+        self.kept.insert(key.clone());
+        let pending = self.pending.entry(key.clone()).or_insert(Pending { since_ms: now_ms, first_value: value });
+        // Rounds come a little early or late, and a duration of six rounds must not take seven.
+        if now_ms.saturating_sub(pending.since_ms) < rule.duration_ms - (rule.duration_ms / 20).min(1000) {
+            return;
+        }
+        if rule.growing && value <= pending.first_value {
+            *pending = Pending { since_ms: now_ms, first_value: value };
+            return;
+        }
+        self.pending.remove(&key);
+        let state = State {
+            duty: self.duty,
+            rule: rule.name.clone(),
+            object: key.1.clone(),
+            series: rule.series,
+            severity: rule.severity,
+            threshold: rule.threshold,
+            value,
+            fired_ms: now_ms,
+            resolved_ms: None,
+            is_suppressed: false,
+            // A channel that has missed the resolution needs no second firing.
+            told: self.states.remove(&key).map(|state| state.told).unwrap_or_default(),
+        };
+        self.states.insert(key, state);
+    }
+
+    fn make_room(&mut self, (rule, object): &Key) -> bool {
+        let is_crowded = self.pending.len() + self.states.len() >= ALERTS_MAX && !object.namespace.is_empty();
+        if is_crowded {
+            return false;
+        }
+        let count = self.counts.entry((rule.clone(), object.namespace.clone())).or_default();
+        *count += 1;
+        *count <= RULE_ALERTS_MAX
+    }
+
+    /// Ends the round: resolves or suppresses the alerts that got no confirmation.
+    pub fn finish(&mut self, sight: impl Fn(&Object) -> Sight) {
+        let (rules, kept) = (&self.rules, &self.kept);
+        // `None` stands for a confirmed alert.
+        let verdict = |key: &Key| match rules.iter().any(|rule| rule.name == key.0) {
+            true if kept.contains(key) => None,
+            true => Some(sight(&key.1)),
+            false => Some(Sight::Seen),
+        };
+        self.pending.retain(|key, _| matches!(verdict(key), None | Some(Sight::Skipped)));
+        for (key, state) in self.states.iter_mut().filter(|(_, state)| state.resolved_ms.is_none()) {
+            match verdict(key) {
+                None => state.is_suppressed = false,
+                Some(Sight::Skipped) => {}
+                Some(Sight::Lost) => state.is_suppressed = true,
+                Some(Sight::Seen) => (state.resolved_ms, state.is_suppressed) = (Some(self.now_ms), false),
+            }
+        }
+    }
+
+    /// Returns the notifications of this round. Each channel comes with the lowest severity that the channel wants.
+    ///
+    /// News wait one round, so that alerts with one cause leave together. Pass each outcome to [`Machine::settle`].
+    pub fn notices(
+        &mut self,
+        channels: &BTreeMap<String, AlertSeverity>,
+        silences: &[AlertSilence],
+    ) -> Vec<(String, Notice)> {
+        self.states.values_mut().for_each(|state| state.told.retain(|channel| channels.contains_key(channel)));
+        self.drop_finished();
+        let (mut waiting, mut notices) = (std::mem::take(&mut self.deliveries), Vec::new());
+        for (channel, severity_min) in channels {
+            let is_news = |state: &&State| match (state.resolved_ms, state.told.contains(channel)) {
+                (Some(_), is_told) => is_told,
+                (None, true) => false,
+                (None, false) => {
+                    state.severity >= *severity_min && !state.is_suppressed && !state.is_silenced(silences, self.now_ms)
+                }
+            };
+            let mut news: Vec<&State> = self.states.values().filter(is_news).collect();
+            if news.is_empty() {
+                continue;
+            }
+            let mut delivery = waiting.remove(channel).unwrap_or(Delivery { wait_rounds: 1, failure_count: 0 });
+            if delivery.wait_rounds == 0 {
+                news.sort_by_key(|state| (state.resolved_ms.is_some(), std::cmp::Reverse(state.severity)));
+                news.truncate(NOTICE_ALERTS_MAX);
+                let events: Vec<_> = news.iter().map(|state| (state.id(), state.fired_ms, state.resolved_ms)).collect();
+                let id = format!("msg_{}", digest(&(channel, events)));
+                notices.push((channel.clone(), Notice { id, alerts: news.into_iter().cloned().collect() }));
+            }
+            delivery.wait_rounds = delivery.wait_rounds.saturating_sub(1);
+            self.deliveries.insert(channel.clone(), delivery);
+        }
+        notices
+    }
+
+    pub fn settle(&mut self, channel: &str, notice: &Notice, is_delivered: bool) -> Fate {
+        let delivery = self.deliveries.entry(channel.to_owned()).or_default();
+        if !is_delivered && delivery.failure_count + 1 < ATTEMPTS_MAX {
+            delivery.wait_rounds = (1 << delivery.failure_count) - 1;
+            delivery.failure_count += 1;
+            return Fate::Failed;
+        }
+        self.deliveries.remove(channel);
+        for sent in &notice.alerts {
+            let Some(state) = self.states.get_mut(&(sent.rule.clone(), sent.object.clone())) else { continue };
+            match sent.resolved_ms {
+                None => state.told.insert(channel.to_owned()),
+                Some(_) => state.told.remove(channel),
+            };
+        }
+        self.drop_finished();
+        if is_delivered { Fate::Delivered } else { Fate::Dropped }
+    }
+
+    fn drop_finished(&mut self) {
+        self.states.retain(|_, state| state.resolved_ms.is_none() || !state.told.is_empty());
+    }
+}
+
+/// 32 hexadecimal digits that identify a value.
+fn digest(value: &impl Serialize) -> String {
+    Sha256::digest(super::store::text_of(value))[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+}

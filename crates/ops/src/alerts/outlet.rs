@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The node's side of alerts: the services that the node supplies, and the board that the node keeps.
+//!
+//! Owns: the choice between memory and documents. Must not know: how a round runs.
+
+use super::formats::Post;
+use super::machine::{Duty, State};
+use super::metrics::{AlertLevels, Readings};
+use super::store::{Channel, Deliveries, Stored};
+use crate::admin::Result;
+use kernel::auth::documents::Documents;
+use kernel::auth::registry::Change;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+
+type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The services that alerts need from the node.
+pub trait Outlet: Send + Sync {
+    fn board(&self) -> &Mutex<Board>;
+
+    /// The cluster's id, and the scheme and host of the console.
+    fn identity(&self) -> (&str, &str);
+
+    /// Encrypts a text with the master key. Only [`Outlet::open`] with the same `purpose` returns the text.
+    fn seal(&self, purpose: &str, text: &str) -> Result<String>;
+
+    fn open(&self, purpose: &str, sealed: &str) -> Option<String>;
+
+    /// Checks the form of an address, and returns its host. The error does not repeat the address.
+    fn host_of(&self, url: &str) -> std::result::Result<String, String>;
+
+    /// Starts the request at once, through the egress guard. Yields the status and the start of the answer.
+    fn post(&self, post: Post) -> Later<'static, std::result::Result<(u16, Vec<u8>), String>>;
+
+    /// Stores the changes, and gives up soon. The next round offers the same changes again.
+    fn store(&self, changes: Vec<Change>) -> Later<'_, ()>;
+}
+
+/// The memory of this node's watches. The board is ahead of the documents while writes fail.
+#[derive(Default)]
+pub struct Board {
+    pub(super) duties: BTreeMap<Duty, Posted>,
+    pub(super) deliveries: BTreeMap<String, Deliveries>,
+    pub(super) fates: [u64; 3],
+}
+
+#[derive(Default)]
+pub(super) struct Posted {
+    pub states: Vec<State>,
+    pub readings: Vec<Readings>,
+    pub left_out: u64,
+}
+
+impl Board {
+    /// The firing alerts: from memory for the duties of this node, and from the documents for all other duties.
+    pub(crate) fn firing(&self, documents: &Documents) -> Vec<State> {
+        let foreign = State::all(documents).into_values().filter(|state| !self.duties.contains_key(&state.duty));
+        let own = self.duties.values().flat_map(|posted| posted.states.iter().cloned());
+        foreign.chain(own).filter(|state| state.resolved_ms.is_none()).collect()
+    }
+
+    /// The newer of the stored outcomes and this node's outcomes.
+    pub(crate) fn deliveries(&self, documents: &Documents, name: &str, channel: &Channel) -> Deliveries {
+        let known = Deliveries::find(documents, name).into_iter().chain(self.deliveries.get(name).cloned());
+        let newest = known.filter(|it| it.version == channel.version()).max_by_key(Deliveries::latest_ms);
+        newest.unwrap_or_else(|| Deliveries { version: channel.version().to_owned(), ..Deliveries::default() })
+    }
+
+    pub fn levels(&self) -> AlertLevels {
+        let states = self.duties.values().flat_map(|posted| &posted.states);
+        AlertLevels {
+            readings: self.duties.values().flat_map(|posted| posted.readings.clone()).collect(),
+            firing: states.filter(|state| state.resolved_ms.is_none()).map(|state| state.severity).collect(),
+            left_out: self.duties.values().map(|posted| posted.left_out).sum(),
+            fates: self.fates,
+        }
+    }
+
+    /// The outcomes whose stored copies tell another story.
+    pub(super) fn changes(&mut self, documents: &Documents, channels: &BTreeMap<String, Channel>) -> Vec<Change> {
+        self.deliveries.retain(|name, own| channels.get(name).is_some_and(|channel| channel.version() == own.version));
+        let story = |it: &Deliveries| (it.version.clone(), it.is_failing(), it.error.clone());
+        let is_news = |(name, own): &(&String, &Deliveries)| {
+            let stored = Deliveries::find(documents, name);
+            stored.is_none_or(|stored| stored.latest_ms() < own.latest_ms() && story(&stored) != story(own))
+        };
+        self.deliveries.iter().filter(is_news).map(|(name, own)| own.put(name)).collect()
+    }
+}

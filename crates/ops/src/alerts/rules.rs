@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The series that rules can watch, the rules, the built-in rules, and silences.
+//!
+//! Owns: the meaning of a threshold and of a name pattern. Must not know: where a value comes from.
+//! `deploy/prometheus/alerts.yaml` has the same built-in rules, which a test compares.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+macro_rules! series {
+    ($(#[doc = $meaning:literal] $variant:ident $word:literal $is_local:literal,)+) => {
+        /// A figure that a rule can watch.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        pub enum AlertSeries {
+            $(#[doc = $meaning] #[serde(rename = $word)] $variant,)+
+        }
+
+        impl AlertSeries {
+            pub const WORDS: &'static [&'static str] = &[$($word,)+];
+
+            pub fn word(self) -> &'static str {
+                match self {
+                    $(AlertSeries::$variant => $word,)+
+                }
+            }
+
+            /// Each node watches this series by itself.
+            pub(super) fn is_local(self) -> bool {
+                match self {
+                    $(AlertSeries::$variant => $is_local,)+
+                }
+            }
+        }
+    };
+}
+
+series! {
+    /// The records that a group has not finished.
+    Lag "lag" false,
+    /// The age of a group's oldest unread record.
+    LagSeconds "lag_seconds" false,
+    /// The members of a group.
+    Members "members" false,
+    /// The ready and unacknowledged messages of a queue.
+    Backlog "backlog" false,
+    /// The ready messages of a queue that nobody consumes.
+    Unattended "unattended_backlog" false,
+    /// The messages that arrive in a topic or a queue each second, over five minutes.
+    InRate "in_rate" false,
+    /// The same rate in percent of the rate 24 hours earlier; 0 below ten messages a second.
+    TrafficPercent "traffic_percent" false,
+    /// The dead letters that a topic or a queue got in five minutes.
+    DeadLetters "dead_letters" false,
+    /// 1 while no node serves a shard.
+    ShardUnserved "shard_unserved" false,
+    /// The changes of a shard's owner in ten minutes, except for drains and stops.
+    TakeOvers "take_overs" false,
+    /// 1 while a node is dead, isolated or cut off.
+    NodeLost "node_lost" false,
+    /// 1 while a quota or the fair share slows a user on a node.
+    Throttled "throttled" true,
+    /// The used part of a node's disk.
+    DiskPercent "disk_percent" true,
+    /// The time until a node's disk is full, at the pace of the last hour.
+    DiskHoursLeft "disk_hours_left" true,
+    /// 1 while a node refuses publishes for lack of space.
+    DiskFull "disk_full" true,
+    /// 1 while a node's requests to the bucket keep failing.
+    BucketFailing "bucket_failing" true,
+    /// The age of a tiered node's newest backup.
+    BackupAge "backup_age_seconds" true,
+    /// The time until the first certificate of a node's listeners expires.
+    CertificateDaysLeft "certificate_days_left" true,
+    /// 1 while a node cannot reach shard 0, whose owner evaluates the cluster's rules.
+    ShardZeroUnreachable "shard_0_unreachable" true,
+}
+
+/// The urgency of an alert.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AlertSeverity {
+    /// Somebody should look soon.
+    Warning,
+    /// Clients suffer now.
+    Critical,
+}
+
+/// A rule fires one alert for each object whose series stays beyond the threshold.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertRule {
+    /// The name.
+    pub name: String,
+    /// The watched figure.
+    pub series: AlertSeries,
+    /// The names of the watched objects. `*` stands for any text.
+    pub pattern: String,
+    /// Only this namespace; null for all.
+    pub namespace: Option<String>,
+    /// The limit, in the unit of the series.
+    pub threshold: f64,
+    /// The rule fires below the threshold instead of above.
+    pub below: bool,
+    /// The rule fires only if the value has also grown during the duration.
+    pub growing: bool,
+    /// The time for which the value must stay beyond the threshold.
+    pub duration_ms: u64,
+    /// The severity of the alerts.
+    pub severity: AlertSeverity,
+    /// The rule is in force.
+    pub enabled: bool,
+    /// The broker ships this rule. Deleting the rule restores its defaults.
+    pub built_in: bool,
+}
+
+/// A silence keeps matching alerts out of the channels until its end.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertSilence {
+    /// The id that the broker chose.
+    pub id: String,
+    /// The names of the rules. `*` stands for any text.
+    pub rule: String,
+    /// The names of the objects. `*` stands for any text.
+    pub pattern: String,
+    /// Only this namespace; null for all.
+    pub namespace: Option<String>,
+    /// The end, in Unix milliseconds.
+    pub until_ms: u64,
+    /// The user who added the silence; empty for the operator.
+    pub author: String,
+    /// The reason.
+    pub comment: String,
+}
+
+impl AlertSeverity {
+    pub fn word(self) -> &'static str {
+        match self {
+            AlertSeverity::Warning => "warning",
+            AlertSeverity::Critical => "critical",
+        }
+    }
+}
+
+impl AlertRule {
+    /// An enabled warning for every object above 0.
+    pub fn new(name: &str, series: AlertSeries) -> AlertRule {
+        AlertRule {
+            name: name.to_owned(),
+            series,
+            pattern: "*".to_owned(),
+            namespace: None,
+            threshold: 0.0,
+            below: false,
+            growing: false,
+            duration_ms: 0,
+            severity: AlertSeverity::Warning,
+            enabled: true,
+            built_in: false,
+        }
+    }
+
+    pub(super) fn watches(&self, namespace: &str, name: &str) -> bool {
+        self.namespace.as_ref().is_none_or(|own| own == namespace) && matches(&self.pattern, name)
+    }
+
+    pub(super) fn is_broken_by(&self, value: f64) -> bool {
+        if self.below { value < self.threshold } else { value > self.threshold }
+    }
+}
+
+impl AlertSilence {
+    pub(crate) fn covers(&self, rule: &str, namespace: &str, name: &str, now_ms: u64) -> bool {
+        let is_there = self.namespace.as_ref().is_none_or(|own| own == namespace);
+        now_ms < self.until_ms && is_there && matches(&self.rule, rule) && matches(&self.pattern, name)
+    }
+}
+
+/// The rules that ship enabled.
+pub fn built_in_rules() -> Vec<AlertRule> {
+    use AlertSeries::*;
+    use AlertSeverity::{Critical, Warning};
+    let rules = [
+        ("group-lagging", LagSeconds, 300.0, 60, Warning),
+        ("queue-unattended", Unattended, 0.0, 300, Warning),
+        ("dead-letters", DeadLetters, 0.0, 0, Warning),
+        ("traffic-surge", TrafficPercent, 300.0, 300, Warning),
+        ("user-throttled", Throttled, 0.0, 300, Warning),
+        ("shard-unserved", ShardUnserved, 0.0, 30, Critical),
+        ("node-lost", NodeLost, 0.0, 30, Critical),
+        ("shard-flapping", TakeOvers, 2.0, 0, Warning),
+        ("shard-0-unreachable", ShardZeroUnreachable, 0.0, 60, Critical),
+        ("disk-high", DiskPercent, 85.0, 300, Warning),
+        ("disk-filling", DiskHoursLeft, 6.0, 600, Warning),
+        ("disk-full", DiskFull, 0.0, 0, Critical),
+        ("bucket-failing", BucketFailing, 0.0, 30, Critical),
+        ("backup-stale", BackupAge, 900.0, 0, Warning),
+        ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),
+    ];
+    let rule = |(name, series, threshold, duration_s, severity): (&str, AlertSeries, f64, u64, _)| AlertRule {
+        threshold,
+        below: matches!(series, DiskHoursLeft | CertificateDaysLeft),
+        growing: matches!(series, LagSeconds | Unattended),
+        duration_ms: duration_s * 1000,
+        severity,
+        built_in: true,
+        ..AlertRule::new(name, series)
+    };
+    rules.map(rule).into()
+}
+
+/// Matches a whole name. The first fit of each part leaves the most room for the rest, so no step goes back.
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (inner, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle.and_then(|middle| inner.split('*').try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Finds the values of all series: from the cluster's view, the shards, the history and the node's own facts.
+//!
+//! Owns: the definition of each series, and which objects a lost shard hides. Must not know: rules.
+
+use super::machine::{Object, ObjectKind, Value};
+use super::rules::AlertSeries as Series;
+use super::trends::{DiskTrend, TakeOvers};
+use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
+use crate::admin::groups::{count_lags, visible_groups};
+use crate::admin::host::Host;
+use crate::admin::{Result, Scope};
+use crate::history::{Arrivals, Kind};
+use kernel::queue::BindTo;
+use kernel::survey::Survey;
+use model::ShardId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A smaller rate is never a surge.
+const SURGE_PER_S_MIN: f64 = 10.0;
+/// A round looks at the bindings of this many queues in a namespace. Further queues count no dead letters.
+const DEAD_LETTER_QUEUES_MAX: usize = 256;
+/// A failure after this time was a timeout.
+const SILENCE_US: u64 = 2_000_000;
+
+/// Takes one value of one object.
+pub(super) type Observer<'a> = &'a mut (dyn FnMut(Series, &Object, Value) + Send);
+
+/// The facts that only the node itself knows. `None` means that the node has no such part.
+#[derive(Clone, Debug, Default)]
+pub struct NodeFacts {
+    /// The free bytes and the size of the data directory's file system.
+    pub disk_bytes: Option<(u64, u64)>,
+    pub is_disk_full: bool,
+    pub is_bucket_failing: bool,
+    pub backup_age_s: Option<u64>,
+    /// The earliest expiry among the listeners' certificates, in Unix milliseconds.
+    pub certificate_expiry_ms: Option<u64>,
+    /// The node lacks links or a current catalog.
+    pub is_unfit: bool,
+    pub throttled_users: Vec<Arc<str>>,
+}
+
+fn flag(is_so: bool) -> Value {
+    Value::Exactly(u8::from(is_so).into())
+}
+
+fn count(number: u64) -> Value {
+    Value::Exactly(number as f64)
+}
+
+fn is_served(cluster: &Cluster, id: ShardId) -> bool {
+    let shard = cluster.shards.get(id.0 as usize).filter(|shard| shard.state == ShardWord::Serving);
+    shard.is_some_and(|shard| {
+        cluster.nodes.iter().any(|node| Some(node.id) == shard.node && (node.is_local || node.reachable))
+    })
+}
+
+pub(super) fn read_node(
+    id: u32,
+    facts: &NodeFacts,
+    cluster: &Cluster,
+    (now_ms, disk): (u64, &mut DiskTrend),
+    observe: Observer<'_>,
+) {
+    let node = Object::new(ObjectKind::Node, "", &id.to_string());
+    if let Some((free_bytes, all_bytes)) = facts.disk_bytes.filter(|(_, all_bytes)| *all_bytes > 0) {
+        observe(Series::DiskPercent, &node, Value::Exactly(100.0 - 100.0 * free_bytes as f64 / all_bytes as f64));
+        observe(Series::DiskHoursLeft, &node, disk.hours_left(now_ms, free_bytes));
+    }
+    observe(Series::DiskFull, &node, flag(facts.is_disk_full));
+    observe(Series::BucketFailing, &node, flag(facts.is_bucket_failing));
+    if let Some(age_s) = facts.backup_age_s {
+        observe(Series::BackupAge, &node, count(age_s));
+    }
+    if let Some(expiry_ms) = facts.certificate_expiry_ms {
+        observe(Series::CertificateDaysLeft, &node, Value::Exactly(expiry_ms.saturating_sub(now_ms) as f64 / 864e5));
+    }
+    observe(Series::ShardZeroUnreachable, &node, flag(facts.is_unfit || !is_served(cluster, ShardId::META)));
+    for user in &facts.throttled_users {
+        observe(Series::Throttled, &Object::new(ObjectKind::User, "", user), flag(true));
+    }
+}
+
+pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: Observer<'_>) {
+    for node in &cluster.nodes {
+        let is_lost = matches!(node.state, NodeWord::Dead | NodeWord::CutOff | NodeWord::Isolated);
+        observe(Series::NodeLost, &Object::new(ObjectKind::Node, "", &node.id.to_string()), flag(is_lost));
+    }
+    for shard in &cluster.shards {
+        let object = Object::new(ObjectKind::Shard, "", &shard.id.to_string());
+        observe(Series::ShardUnserved, &object, flag(!is_served(cluster, ShardId(shard.id))));
+        observe(Series::TakeOvers, &object, count(take_overs.count(shard.id) as u64));
+    }
+}
+
+/// Reads all groups, topics and queues. Returns the kinds and namespaces that a lost shard has hidden.
+pub(super) async fn read_objects(
+    host: &Arc<dyn Host>,
+    cluster: &Cluster,
+    observe: Observer<'_>,
+) -> BTreeSet<(ObjectKind, String)> {
+    // Any shard may hold a partition of a topic or of a group's topic.
+    let mut is_whole = cluster.shards.iter().all(|shard| is_served(cluster, ShardId(shard.id)));
+    let (catalog, mut hidden, mut silent) = (host.catalog(), BTreeSet::new(), BTreeSet::new());
+    let names: Vec<Arc<str>> = catalog.access.namespaces().map(|(name, _)| name.clone()).collect();
+    for name in names {
+        let Ok(scope) = Scope::system(host, &name) else { continue };
+        // A shard that has let one question time out gets no further question in this round.
+        let (cell, began_us) = (catalog.cell(scope.ctx.namespace), host.now().mono_us);
+        let has_waited = || host.now().mono_us > began_us + SILENCE_US;
+        if !is_served(cluster, cell) || silent.contains(&cell) || read_queues(&scope, observe).await.is_err() {
+            if has_waited() {
+                silent.insert(cell);
+            }
+            hidden.insert((ObjectKind::Queue, name.to_string()));
+        }
+        if is_whole && silent.is_empty() {
+            read_topics(&scope, observe);
+            if read_groups(&scope, observe).await.is_ok() {
+                continue;
+            }
+            is_whole = !has_waited();
+        }
+        hidden.extend([ObjectKind::Topic, ObjectKind::Group].map(|kind| (kind, name.to_string())));
+    }
+    hidden
+}
+
+async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+    let mut groups = visible_groups(scope, None).await?;
+    count_lags(scope, &mut groups).await?;
+    for group in groups {
+        let age = match (group.lag_seconds, group.lag_seconds_is_minimum) {
+            (Some(seconds), false) => count(seconds),
+            (Some(seconds), true) => Value::AtLeast(seconds as f64),
+            (None, _) => Value::Unknown,
+        };
+        let object =
+            Object { protocol: group.protocol, ..Object::new(ObjectKind::Group, &scope.name, &group.group_id) };
+        observe(Series::Lag, &object, group.lag.map_or(Value::Unknown, count));
+        observe(Series::LagSeconds, &object, age);
+        observe(Series::Members, &object, count(group.member_count.into()));
+    }
+    Ok(())
+}
+
+fn read_topics(scope: &Scope, observe: Observer<'_>) {
+    let (catalog, arrivals) = (scope.catalog(), scope.host.history().lock().arrivals(Kind::Topic, scope.ctx.namespace));
+    for topic in catalog.topics(&scope.ctx) {
+        let (object, arrivals) = (Object::new(ObjectKind::Topic, &scope.name, &topic.name), arrivals.of(&topic.name));
+        read_traffic(&object, arrivals, observe);
+        if names_dead_letters(&topic.name) {
+            observe(Series::DeadLetters, &object, arrivals.map_or(Value::Unknown, |it| Value::Exactly(it.count)));
+        }
+    }
+}
+
+/// RocketMQ's prefix, or the suffix that Spring and the users of Kafka Connect choose.
+fn names_dead_letters(topic: &str) -> bool {
+    let suffix = topic.rsplit_once(['.', '-', '_']).map_or("", |(_, suffix)| suffix);
+    topic.starts_with("%DLQ%") || ["dlt", "dlq"].iter().any(|word| suffix.eq_ignore_ascii_case(word))
+}
+
+async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+    let (arrivals, busy) = {
+        let history = scope.host.history().lock();
+        (history.arrivals(Kind::Queue, scope.ctx.namespace), history.busy(Kind::Queue, scope.ctx.namespace))
+    };
+    let (mut pieces, mut exchanges, mut targets) = (scope.queues(), BTreeSet::new(), BTreeSet::new());
+    let mut candidates = Vec::new();
+    while let Some(piece) = pieces.next().await? {
+        for figures in piece {
+            let (name, depth) = (&figures.queue.name, &figures.depth);
+            let (object, arrivals) = (Object::new(ObjectKind::Queue, &scope.name, name), arrivals.of(name));
+            observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
+            read_traffic(&object, arrivals, observe);
+            let dead_letter = figures.queue.settings.dead_letter.as_ref();
+            match dead_letter.map(|route| (&route.topic, &route.key)) {
+                Some((exchange, Some(key))) if exchange.is_empty() => _ = targets.insert(key.clone()),
+                Some((exchange, _)) => _ = exchanges.insert(exchange.clone()),
+                None => {}
+            }
+            // A client that polls is no consumer, and the queue of an offline device is meant to wait.
+            let is_attended = figures.consumer_count > 0
+                || busy.get(name).is_some_and(|rates| rates.outgoing > 0.0)
+                || scope.host.key_dialects().iter().any(|dialect| dialect.owns_queue(name));
+            observe(Series::Unattended, &object, count(if is_attended { 0 } else { depth.ready }));
+            // A queue with consumers, or with a way on, is part of a loop of retries.
+            let is_end = figures.consumer_count == 0 && dead_letter.is_none();
+            match arrivals {
+                None => observe(Series::DeadLetters, &object, Value::Unknown),
+                Some(Arrivals { count, .. }) if is_end && count > 0.0 => candidates.push((name.clone(), count)),
+                Some(_) => {}
+            }
+        }
+    }
+    exchanges.remove("");
+    for (at, (name, count)) in candidates.into_iter().enumerate() {
+        let mut is_target = targets.contains(name.as_bytes());
+        if !is_target && !exchanges.is_empty() && at < DEAD_LETTER_QUEUES_MAX {
+            // The queue may have gone since the walk.
+            let found = scope.survey(Survey::BindingsTo { destination: BindTo::Queue(name.clone()) }).await;
+            let bindings = crate::admin::optional(found)?.map(|found| found.bindings).unwrap_or_default();
+            is_target = bindings.iter().any(|binding| exchanges.contains(&binding.source));
+        }
+        if is_target {
+            observe(Series::DeadLetters, &Object::new(ObjectKind::Queue, &scope.name, &name), Value::Exactly(count));
+        }
+    }
+    Ok(())
+}
+
+fn read_traffic(object: &Object, arrivals: Option<Arrivals>, observe: Observer<'_>) {
+    let percent = |now: Arrivals| match now.yesterday_per_s {
+        Some(yesterday) if yesterday > 0.0 && now.per_s >= SURGE_PER_S_MIN => 100.0 * now.per_s / yesterday,
+        _ => 0.0,
+    };
+    observe(Series::InRate, object, arrivals.map_or(Value::Unknown, |now| Value::Exactly(now.per_s)));
+    observe(Series::TrafficPercent, object, arrivals.map_or(Value::Unknown, |now| Value::Exactly(percent(now))));
+}

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The machine and the trends over virtual time. `polylog/tests/it/admin_http/alerts.rs` checks the formats.
+
+use super::machine::{ATTEMPTS_MAX, Duty, Fate, Machine, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
+use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules, matches};
+use super::store::text_of;
+use super::trends::{DiskTrend, TakeOvers};
+use crate::admin::cluster::{Cluster, ClusterShard, ShardWord};
+use std::collections::BTreeMap;
+
+const ROUND_MS: u64 = 10_000;
+
+/// A machine with the built-in rules and one channel, and groups whose lag in seconds the test chooses.
+struct World {
+    machine: Machine,
+    now_ms: u64,
+    rules: Vec<AlertRule>,
+    channels: BTreeMap<String, AlertSeverity>,
+    silences: Vec<AlertSilence>,
+    sight: Sight,
+    is_receiver_up: bool,
+    /// The second, the id and the fate of each attempt, with `+name` for a firing and `-name` for a resolution.
+    attempts: Vec<(u64, String, Fate, String)>,
+}
+
+impl World {
+    fn new() -> World {
+        World {
+            machine: Machine::new(Duty::Cluster, []),
+            now_ms: 0,
+            rules: built_in_rules(),
+            channels: [("team".to_owned(), AlertSeverity::Warning)].into(),
+            silences: Vec::new(),
+            sight: Sight::Seen,
+            is_receiver_up: true,
+            attempts: Vec::new(),
+        }
+    }
+
+    /// A world whose only rule fires at once above 0.
+    fn eager() -> World {
+        World { rules: vec![AlertRule::new("any", AlertSeries::LagSeconds)], ..World::new() }
+    }
+
+    fn round(&mut self, lags: &[(&str, Value)]) {
+        self.now_ms += ROUND_MS;
+        self.machine.begin(self.now_ms, self.rules.clone());
+        for (name, value) in lags {
+            let (namespace, name) = name.split_once(':').unwrap_or(("/", name));
+            self.machine.observe(AlertSeries::LagSeconds, &Object::new(ObjectKind::Group, namespace, name), *value);
+        }
+        self.machine.finish(|_| self.sight);
+        for (channel, notice) in self.machine.notices(&self.channels, &self.silences) {
+            let words = notice
+                .alerts
+                .iter()
+                .map(|it| format!("{}{}", if it.resolved_ms.is_some() { '-' } else { '+' }, it.object.name));
+            let (words, fate) = (words.collect(), self.machine.settle(&channel, &notice, self.is_receiver_up));
+            self.attempts.push((self.now_ms / 1000, notice.id, fate, words));
+        }
+    }
+
+    fn rounds(&mut self, count: usize, lags: &[(&str, Value)]) {
+        (0..count).for_each(|_| self.round(lags));
+    }
+
+    fn restart(&mut self) {
+        let stored: Vec<_> =
+            self.machine.states().map(|state| serde_json::from_str(&text_of(state)).unwrap()).collect();
+        self.machine = Machine::new(Duty::Cluster, stored);
+    }
+
+    fn heard(&self) -> Vec<(u64, &str)> {
+        self.attempts.iter().filter(|it| it.2 == Fate::Delivered).map(|it| (it.0, it.3.as_str())).collect()
+    }
+}
+
+const HIGH: Value = Value::Exactly(400.0);
+
+#[test]
+fn a_growing_lag_is_reported_ten_seconds_after_its_duration_and_a_shrinking_or_short_lag_never() {
+    let mut world = World::new();
+    for step in 0..20 {
+        let [growing, shrinking] = [301.0 + f64::from(step), 900.0 - f64::from(step)].map(Value::Exactly);
+        let flapping = if step % 5 == 0 { Value::Exactly(300.0) } else { growing };
+        world.round(&[("growing", growing), ("shrinking", shrinking), ("flapping", flapping)]);
+    }
+    world.rounds(3, &[("growing", Value::Exactly(0.0))]);
+    // The lag is first seen at 10 s, and the duration is 60 s.
+    assert_eq!(world.heard(), [(80, "+growing"), (220, "-growing")]);
+    assert_eq!(world.machine.states().count(), 0);
+}
+
+#[test]
+fn a_restart_in_any_round_repeats_nothing_and_loses_nothing() {
+    for restart_at in 0..12 {
+        let mut world = World::eager();
+        for step in 0..12 {
+            if step == restart_at {
+                world.restart();
+            }
+            // A new process knows only a minimum at first.
+            let value = if step == restart_at && step > 0 { Value::AtLeast(0.0) } else { HIGH };
+            world.round(&[("g", value)][..usize::from(step < 6)]);
+        }
+        assert_eq!(world.heard().iter().map(|it| it.1).collect::<Vec<_>>(), ["+g", "-g"], "{restart_at}");
+    }
+}
+
+#[test]
+fn neighbouring_rounds_share_a_notification_and_each_channel_gets_its_severity() {
+    let mut world = World::eager();
+    world.channels.insert("pager".to_owned(), AlertSeverity::Critical);
+    world.round(&[("a", HIGH)]);
+    world.rounds(5, &[("a", HIGH), ("b", HIGH)]);
+    world.rules[0].enabled = false;
+    world.sight = Sight::Skipped;
+    world.rounds(3, &[("a", HIGH)]);
+    assert_eq!(world.heard(), [(20, "+a+b"), (80, "-a-b")]);
+}
+
+#[test]
+fn a_silence_delays_the_firing_and_a_lost_shard_delays_both_firing_and_resolution() {
+    let mut world = World::eager();
+    let [id, rule, pattern, author, comment] = ["1", "*", "a*", "", ""].map(String::from);
+    world.silences.push(AlertSilence { id, rule, pattern, namespace: None, until_ms: 50_000, author, comment });
+    world.rounds(3, &[("ab", HIGH), ("b", HIGH)]);
+    world.sight = Sight::Lost;
+    world.rounds(6, &[]);
+    assert!(world.machine.states().all(|state| state.is_suppressed));
+    world.sight = Sight::Seen;
+    world.rounds(3, &[("ab", HIGH)]);
+    assert_eq!(world.heard(), [(20, "+b"), (110, "+ab-b")]);
+}
+
+#[test]
+fn retries_keep_their_id_double_their_pause_and_end() {
+    let mut world = World { is_receiver_up: false, ..World::eager() };
+    world.rounds(600, &[("g", HIGH)]);
+    let seconds: Vec<_> = world.attempts.iter().map(|attempt| attempt.0).collect();
+    assert_eq!(seconds, [20, 30, 50, 90, 170, 330, 650, 1290, 2570]);
+    assert!(world.attempts.iter().all(|attempt| attempt.1 == world.attempts[0].1));
+    assert_eq!(world.attempts[ATTEMPTS_MAX as usize - 1].2, Fate::Dropped);
+    world.is_receiver_up = true;
+    world.rounds(2, &[]);
+    assert_eq!(world.heard(), [(6020, "-g")]);
+}
+
+#[test]
+fn a_flood_of_one_tenant_leaves_room_for_another_and_long_names_stay_apart() {
+    let mut world = World::eager();
+    let names: Vec<_> = (0..150).map(|number| format!("eve:{}{number}", "é".repeat(500))).collect();
+    let lags: Vec<_> = names.iter().map(String::as_str).chain(["ann:g"]).map(|name| (name, HIGH)).collect();
+    world.rounds(2, &lags);
+    assert_eq!((world.machine.states().count(), world.machine.left_out), (RULE_ALERTS_MAX + 1, 50));
+    assert!(world.heard()[0].1.contains("+g") && world.machine.states().all(|state| state.object.name.len() <= 255));
+}
+
+#[test]
+fn a_pattern_matches_the_whole_name() {
+    let fitting = [("*", ""), ("a", "a"), ("a*", "ab"), ("*b", "ab"), ("a*b*c", "abxbc"), ("**", "x")];
+    let others = [("a", "ab"), ("a*a", "a"), ("*b*a*", "ab"), ("a.*", "ab")];
+    assert!(fitting.iter().all(|(pattern, name)| matches(pattern, name)));
+    assert!(!others.iter().any(|(pattern, name)| matches(pattern, name)));
+}
+
+#[test]
+fn a_disk_that_fills_has_few_hours_left_and_a_saw_has_many() {
+    let hours = |minutes: u64, free_bytes: fn(u64) -> u64| {
+        let mut trend = DiskTrend::default();
+        (0..=minutes * 6).map(|step| trend.hours_left(step * ROUND_MS, free_bytes(step / 6))).last().unwrap()
+    };
+    assert_eq!(hours(5, |minute| 1_000 - minute), Value::Unknown);
+    assert!(matches!(hours(120, |minute| 300 - minute), Value::Exactly(2.99..3.01)));
+    assert!(matches!(hours(120, |minute| 300 - minute % 7), Value::Exactly(100.0..)));
+}
+
+#[test]
+fn a_planned_move_is_no_take_over_and_an_old_take_over_is_forgotten() {
+    use ShardWord::{Opening, Releasing, Serving};
+    let mut take_overs = TakeOvers::default();
+    let mut look = |minute: u64, epoch, state| {
+        let shard = ClusterShard { id: 0, node: Some(epoch), epoch: Some(epoch), state, pinned: false };
+        take_overs.look(minute * 60_000, &Cluster { nodes: Vec::new(), shards: vec![shard] });
+        take_overs.count(0)
+    };
+    let looks = [(0, 1, Serving), (1, 2, Opening), (1, 2, Serving), (2, 2, Releasing), (2, 3, Serving)];
+    assert_eq!(looks.map(|(minute, epoch, state)| look(minute, epoch, state)), [0, 0, 1, 1, 1]);
+    assert_eq!([look(3, 4, Serving), look(12, 4, Serving)], [2, 1]);
+}

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One round of one duty: read the series, run the machine, notify the channels, and store the changes.
+//!
+//! Owns: that order, and the pace of walks over all objects. Must not know: when a round is due.
+//! A notification is stored after its delivery. A crash between the two repeats the notification with the same id.
+
+use super::formats::{ChannelKind, Destination, Sender};
+use super::machine::{Duty, Fate, Machine, Notice, Object, Sight, State};
+use super::metrics::Readings;
+use super::outlet::Posted;
+use super::rules::AlertSilence;
+use super::sources::{self, NodeFacts};
+use super::store::{self, Channel, Stored};
+use super::trends::{DiskTrend, TakeOvers};
+use crate::admin::host::{Host, Pending};
+use kernel::auth::registry::Change;
+use std::sync::Arc;
+
+/// After a walk over all objects, the next walk waits this many times as long. Walking takes at most 2 % of the time.
+const WALK_PAUSE_FACTOR: u64 = 50;
+/// A slow shard must not stop the walks for long.
+const WALK_SKIPS_MAX: u32 = 30;
+const HEARTBEAT_ROUNDS: u64 = 6;
+/// Further changes wait for the next round.
+const CHANGES_MAX: usize = 256;
+/// After a start of all nodes, the view may lack a node for a while. The alerts of that node stay this long.
+const ORPHAN_MS: u64 = 600_000;
+
+/// The two watches of a node take one value of this type each.
+pub struct Watch {
+    host: Arc<dyn Host>,
+    duty: Duty,
+    /// The machine and its first round. `None` while another node has the duty.
+    running: Option<(Machine, u64)>,
+    round_count: u64,
+    disk: DiskTrend,
+    take_overs: TakeOvers,
+    /// The monotonic time of the next walk, and the rounds since the last walk.
+    walk: (u64, u32),
+    /// The readings of the last walk, and the objects that the walk left out.
+    walked: (Readings, u64),
+}
+
+impl Watch {
+    pub fn new(host: Arc<dyn Host>, duty: Duty) -> Watch {
+        let (disk, take_overs, walk, walked) = Default::default();
+        Watch { host, duty, running: None, round_count: 0, disk, take_overs, walk, walked }
+    }
+
+    /// Notes the owners of the shards. Every node looks, so that a new owner of shard 0 knows the recent take-overs.
+    pub fn look(&mut self) {
+        self.take_overs.look(self.host.now().mono_us / 1000, &self.host.cluster());
+    }
+
+    /// Gives up the duty. The next round starts from the documents.
+    pub fn rest(&mut self) {
+        (self.running, self.walk, self.walked) = Default::default();
+        self.host.outlet().board().lock().duties.remove(&self.duty);
+    }
+
+    /// Runs one round. Only the watch of a node reads `facts`. A family of metrics gets at most `samples_max` samples.
+    pub async fn round(&mut self, facts: &NodeFacts, samples_max: usize) {
+        let (host, cluster) = (self.host.clone(), self.host.cluster());
+        let (now, documents) = (host.now(), host.catalog().access.documents.clone());
+        let stored = || (Machine::new(self.duty, State::all(&documents).into_values()), now.wall_ms);
+        let (mut machine, since_ms) = self.running.take().unwrap_or_else(stored);
+        machine.begin(now.wall_ms, store::rules(&documents).into_values().collect());
+        let mut readings = Readings::default();
+        let mut observe = |series, object: &Object, value| {
+            machine.observe(series, object, value);
+            readings.add(series, object, value, samples_max);
+        };
+        match self.duty {
+            Duty::Node(id) => sources::read_node(id, facts, &cluster, (now.wall_ms, &mut self.disk), &mut observe),
+            Duty::Cluster => sources::read_cluster(&cluster, &self.take_overs, &mut observe),
+        }
+        let (left_out, mut hidden) = (machine.left_out, None);
+        self.walk.1 += 1;
+        if self.duty == Duty::Cluster && (now.mono_us >= self.walk.0 || self.walk.1 > WALK_SKIPS_MAX) {
+            let mut readings = Readings::default();
+            let mut observe = |series, object: &Object, value| {
+                machine.observe(series, object, value);
+                readings.add(series, object, value, samples_max);
+            };
+            let lost = sources::read_objects(&host, &cluster, &mut observe).await;
+            // With a lost shard, the time went into waiting, so a pause would spare no work.
+            let took_us = if lost.is_empty() { host.now().mono_us.saturating_sub(now.mono_us) } else { 0 };
+            self.walk = (now.mono_us + took_us * WALK_PAUSE_FACTOR, 0);
+            (self.walked, hidden) = ((readings, machine.left_out - left_out), Some(lost));
+        }
+        machine.finish(|object| match &hidden {
+            _ if object.namespace.is_empty() => Sight::Seen,
+            None => Sight::Skipped,
+            Some(hidden) if hidden.contains(&(object.kind, object.namespace.clone())) => Sight::Lost,
+            Some(_) => Sight::Seen,
+        });
+        let mut changes = self.notify(&mut machine).await;
+        let states: Vec<State> = machine.states().cloned().collect();
+        let is_orphan = |duty| match duty {
+            Duty::Node(id) if self.duty == Duty::Cluster && now.wall_ms > since_ms + ORPHAN_MS => {
+                cluster.nodes.iter().all(|node| node.id != id)
+            }
+            _ => false,
+        };
+        let mut stored = State::all(&host.catalog().access.documents);
+        stored.retain(|_, state| state.duty == self.duty || is_orphan(state.duty));
+        for state in &states {
+            // A number may read back a little off, so only the fields that change are compared.
+            let story = |it: &State| (it.fired_ms, it.resolved_ms, it.is_suppressed, it.told.clone());
+            if stored.remove(&state.id()).is_none_or(|stored| story(&stored) != story(state)) {
+                changes.push(state.put(&state.id()));
+            }
+        }
+        changes.splice(0..0, stored.keys().map(|id| State::remove(id)));
+        changes.truncate(CHANGES_MAX);
+        let readings = vec![readings, self.walked.0.clone()];
+        let posted = Posted { states, readings, left_out: left_out + self.walked.1 };
+        host.outlet().board().lock().duties.insert(self.duty, posted);
+        (self.running, self.round_count) = (Some((machine, since_ms)), self.round_count + 1);
+        if !changes.is_empty() {
+            host.outlet().store(changes).await;
+        }
+    }
+
+    /// Posts to all channels at once, and returns the changes of their outcomes.
+    async fn notify(&self, machine: &mut Machine) -> Vec<Change> {
+        // A walk can take long, and a silence from that time must count.
+        let (host, documents) = (&*self.host, self.host.catalog().access.documents.clone());
+        let (channels, silences) = (Channel::all(&documents), AlertSilence::all(&documents));
+        let (hearts, others): (Vec<_>, Vec<_>) = channels.iter().partition(|it| it.1.kind == ChannelKind::Heartbeat);
+        let wanted = others.iter().map(|(name, channel)| ((*name).clone(), channel.severity_min)).collect();
+        let mut notices = machine.notices(&wanted, &silences.into_values().collect::<Vec<_>>());
+        if self.duty == Duty::Cluster && self.round_count.is_multiple_of(HEARTBEAT_ROUNDS) {
+            notices.extend(hearts.iter().map(|(name, _)| ((*name).clone(), test_notice(host))));
+        }
+        let posts: Vec<_> = notices.iter().map(|(name, notice)| deliver(host, name, &channels[name], notice)).collect();
+        for ((name, notice), post) in notices.iter().zip(posts) {
+            let is_delivered = post.await.is_ok();
+            if !notice.alerts.is_empty() {
+                let fate = machine.settle(name, notice, is_delivered);
+                host.outlet().board().lock().fates[fate as usize] += 1;
+                if fate == Fate::Dropped {
+                    let outcome = format_args!("dropped a notification, because channel {name} keeps failing");
+                    kernel::refusal::Requester::default().refused("a notification", "alert channel", outcome);
+                }
+            }
+        }
+        // Both watches of a node offer these changes, because either may be the only one.
+        host.outlet().board().lock().changes(&documents, &channels)
+    }
+}
+
+/// A notice without alerts.
+pub(crate) fn test_notice(host: &dyn Host) -> Notice {
+    Notice { id: format!("msg_{:032x}", u128::from_le_bytes(host.random_bytes())), alerts: Vec::new() }
+}
+
+/// Starts one attempt at once. The returned future notes the outcome on the board.
+pub(crate) fn deliver<'a>(
+    host: &'a dyn Host,
+    name: &'a str,
+    channel: &'a Channel,
+    notice: &Notice,
+) -> Pending<'a, Result<(), String>> {
+    let outlet = host.outlet();
+    let (cluster_id, origin) = outlet.identity();
+    let secrets = outlet.open(name, &channel.sealed).and_then(|pair| serde_json::from_str(&pair).ok());
+    let started = secrets.map(|(url, secret)| {
+        let destination = Destination { kind: channel.kind, url, secret };
+        let post = destination.post(notice, &Sender { cluster_id, origin, now_ms: host.now().wall_ms });
+        (destination, outlet.post(post))
+    });
+    Box::pin(async move {
+        let outcome = match started {
+            Some((destination, answer)) => answer.await.and_then(|(status, body)| destination.judge(status, &body)),
+            None => Err("this master key cannot decrypt the channel: restore the key, or set the channel again".into()),
+        };
+        let (mut board, now_ms) = (outlet.board().lock(), Some(host.now().wall_ms));
+        let mut deliveries = board.deliveries(&host.catalog().access.documents, name, channel);
+        match &outcome {
+            Ok(()) => deliveries.success_ms = now_ms,
+            Err(error) => (deliveries.error_ms, deliveries.error) = (now_ms, Some(error.clone())),
+        }
+        board.deliveries.insert(name.to_owned(), deliveries);
+        outcome
+    })
+}

@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Alerts of the real broker, with a receiver on loopback: the guard, the formats, rights, kills and take-overs.
+
+use super::admin::Broker;
+use crate::node::cluster_members::{cli, column, counts, member, until as until_equal};
+use crate::node::tls::file;
+use crate::support::amqp_client::AmqpClient;
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir, until};
+use crate::support::s3::wire::{self, Message};
+use crate::support::s3::{Bucket, Fault};
+use model::base64;
+use ring::hmac;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+/// The proxy does not exist, so a request that obeyed the variable would fail.
+const QUICK: [(&str, &str); 3] = [
+    ("POLYLOG_ALERTS_INTERVAL_MS", "100ms"),
+    ("POLYLOG_EGRESS_ALLOW", "127.0.0.1"),
+    ("ALL_PROXY", "http://127.0.0.1:1"),
+];
+const TOKEN: &str = "a-token-in-the-path";
+const SECRET: &str = "a-signing-secret";
+
+/// Answers as all four services do. A path with `broken` gets their errors, which come with the status 200.
+struct Receiver {
+    address: SocketAddr,
+    requests: Arc<Mutex<Vec<(String, String)>>>,
+}
+
+impl Receiver {
+    fn start() -> Receiver {
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let kept = requests.clone();
+        let address = wire::serve(move |request| {
+            let code = if request.head.contains("broken") { 19021 } else { 0 };
+            kept.lock().unwrap().push((request.head, String::from_utf8(request.body).unwrap()));
+            let detail = format!("no match for {TOKEN}");
+            let answer = json!({ "errcode": code, "errmsg": detail, "code": code, "msg": detail });
+            Some(Message::response(200, &answer.to_string()))
+        });
+        Receiver { address, requests }
+    }
+
+    /// Adds a channel whose path begins with its name, and returns the answer.
+    fn subscribe(&self, broker: &Broker, name: &str, kind: &str, secret: Option<&str>) -> Value {
+        let body = json!({ "kind": kind, "url": format!("http://{}/{name}/{TOKEN}", self.address), "secret": secret });
+        broker.ok(&format!("PUT /v1/alert-channels/{name} {body}"))
+    }
+
+    /// The heads and bodies that a channel has got.
+    fn got(&self, name: &str) -> Vec<(String, String)> {
+        let requests = self.requests.lock().unwrap();
+        requests.iter().filter(|(head, _)| head.starts_with(&format!("POST /{name}/"))).cloned().collect()
+    }
+
+    /// `state rule name` for each alert that the webhook `hook` has got. The rules of the machine's disk are left out.
+    fn events(&self) -> Vec<String> {
+        let bodies = self.got("hook").into_iter().map(|(_, body)| body.parse::<Value>().unwrap());
+        let alerts = bodies.flat_map(|body| body["data"]["alerts"].as_array().unwrap().clone());
+        let words = alerts.map(|it| ["state", "rule", "name"].map(|field| it[field].as_str().unwrap()).join(" "));
+        words.filter(|words| !words.contains(" disk-")).collect()
+    }
+
+    #[track_caller]
+    fn expect(&self, event: &str) {
+        until(|| self.events().iter().any(|got| got == event));
+    }
+}
+
+fn start() -> Broker {
+    let dir = TestDir::new();
+    Broker { node: Node::start_with(&dir.data(), &QUICK), dir }
+}
+
+fn sign(key: &[u8], message: &str) -> String {
+    base64::write(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message.as_bytes()).as_ref())
+}
+
+fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
+    text.split_once(start).unwrap().1.split(end).next().unwrap()
+}
+
+/// Waits until the notifications that the test has seen are durable.
+fn until_stored(broker: &Broker, receiver: &Receiver) {
+    // A heartbeat begins a later round than the notification that the test has seen, and a round ends with its write.
+    receiver.subscribe(broker, "pulse", "heartbeat", None);
+    let count = receiver.got("pulse").len();
+    until(|| receiver.got("pulse").len() > count);
+    broker.ok("DELETE /v1/alert-channels/pulse");
+}
+
+#[test]
+fn the_guard_refuses_until_the_setting_allows_and_each_format_carries_its_signature() {
+    let (mut broker, receiver) = (Broker::start(), Receiver::start());
+    let secret = receiver.subscribe(&broker, "hook", "webhook", None)["secret"].as_str().unwrap().to_owned();
+    receiver.subscribe(&broker, "slack", "slack", None);
+    for (name, kind) in [("ding", "dingtalk"), ("fei", "feishu"), ("broken1", "dingtalk"), ("broken2", "feishu")] {
+        assert_eq!(receiver.subscribe(&broker, name, kind, Some(SECRET))["secret"], Value::Null);
+    }
+    let (code, text) = cli(&broker.node, "alert channel test hook");
+    assert!(code == 1 && text.contains("egress.allow") && receiver.got("hook").is_empty(), "{text}");
+    let mut seen = json!(broker.node.log()).to_string();
+
+    broker.node.kill();
+    broker.node = Node::start_with(&broker.dir.data(), &QUICK);
+    broker.ok(&format!(r#"PUT /v1/alert-channels/own {{"kind":"slack","url":"http://{}/v1"}}"#, broker.node.http));
+    assert!(cli(&broker.node, "alert channel test own").1.contains("a listener of this cluster"));
+    assert_eq!(cli(&broker.node, "alert rule set deep --series backlog --above 0").0, 0);
+    let mut amqp = AmqpClient::connect(broker.node.amqp());
+    amqp.declare("<!channel>");
+    amqp.publish("<!channel>", b"x");
+    let first = |name| {
+        until(|| !receiver.got(name).is_empty());
+        let (head, body) = receiver.got(name).remove(0);
+        (head, body.parse::<Value>().unwrap(), body)
+    };
+
+    let (head, event, body) = first("hook");
+    let [id, time, signature] =
+        ["id", "timestamp", "signature"].map(|it| between(&head, &format!("webhook-{it}: "), '\r'));
+    let key = base64::read(secret.strip_prefix("whsec_").unwrap()).unwrap();
+    assert_eq!(signature, format!("v1,{}", sign(&key, &format!("{id}.{time}.{body}"))));
+    let link = format!("http://{}/console/queue?name=%3C%21channel%3E&ns=%2F", broker.node.http);
+    assert_eq!(event["data"]["alerts"][0]["url"], link);
+    let text = first("slack").1["text"].as_str().unwrap().to_owned();
+    assert!(text.ends_with(&format!("[warning] deep: queue \"‹!channel›\" has a backlog of 1\n{link}")), "{text}");
+    let (head, ding, _) = first("ding");
+    let signature = sign(SECRET.as_bytes(), &format!("{}\n{SECRET}", between(&head, "?timestamp=", '&')));
+    assert_eq!(between(&head, "&sign=", ' '), ops::text::query::encoded(&signature));
+    assert_eq!(ding, json!({ "msgtype": "text", "text": { "content": text } }));
+    let (_, fei, _) = first("fei");
+    let time = fei["timestamp"].as_str().unwrap();
+    let signature = sign(format!("{time}\n{SECRET}").as_bytes(), "");
+    assert_eq!(fei, json!({ "msg_type": "text", "content": { "text": text }, "timestamp": time, "sign": signature }));
+
+    until(|| ["broken1", "broken2"].iter().all(|name| receiver.got(name).len() > 1));
+    let channels = broker.ok("GET /v1/alert-channels");
+    for row in &channels["alert_channels"].as_array().unwrap()[..2] {
+        assert_eq!(row["last_error"], "the receiver answered error 19021: no match for …");
+    }
+    assert_eq!(cli(&broker.node, "alert channel test ding").0, 0);
+    seen += &format!("{channels}{}", json!(broker.node.log()));
+    for file in std::fs::read_dir(broker.dir.data().join("wal/00")).unwrap() {
+        let bytes = std::fs::read(file.unwrap().path()).unwrap();
+        seen.extend(bytes.iter().take(1 << 19).filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)));
+    }
+    assert!(seen.contains("\"sealed\"") && ![TOKEN, SECRET, &secret].iter().any(|secret| seen.contains(secret)));
+}
+
+#[test]
+fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_its_object() {
+    let (mut broker, receiver) = (start(), Receiver::start());
+    broker.add_user("tenant", "management", r#"{"configure":"^own$","write":"","read":"^own$"}"#);
+    receiver.subscribe(&broker, "hook", "webhook", None);
+    assert_eq!(cli(&broker.node, "alert rule set group-lagging --above 0 --for 0s").0, 0);
+    assert_eq!(cli(&broker.node, "alert rule set queue-unattended --for 0s --growing false").0, 0);
+    assert_eq!(cli(&broker.node, "alert silence add --for 1h --pattern quiet").0, 0);
+    let mut kafka = Client::connect(broker.node.kafka);
+    kafka.make_topic("log");
+    broker.ok(r#"POST /v1/groups/slow/reset {"to":{"anchor":"start"},"topics":{"log":[]}}"#);
+    assert_eq!(broker.ok("GET /v1/groups")["groups"][0]["lag_seconds"], 0);
+    kafka.produce("log", &[b"x"]);
+    for queue in ["own", "foreign", "quiet"] {
+        broker.ok(&format!("PUT /v1/queues/{queue}"));
+        broker.ok(&format!(r#"POST /v1/messages {{"exchange":"","key":"{queue}","payload":"x"}}"#));
+    }
+    receiver.expect("firing group-lagging slow");
+    let group = &broker.ok("GET /v1/groups")["groups"][0];
+    assert!(group["lag_seconds"].as_u64() >= Some(1) && group["lag_seconds_is_minimum"] == false, "{group}");
+    assert!(broker.node.figure("polylog_group_lag_seconds") >= 1);
+    until_stored(&broker, &receiver);
+    let alerts = broker.ok_as("tenant", "GET /v1/alerts");
+    assert_eq!((&alerts["total"], &alerts["alerts"][0]["name"]), (&json!(1), &json!("own")));
+    assert!(cli(&broker.node, "alert list").1.lines().last().unwrap().starts_with("silenced"));
+
+    broker.node.kill();
+    broker.node = Node::start_with(&broker.dir.data(), &QUICK);
+    assert_eq!(broker.ok_as("tenant", "GET /v1/alerts"), alerts);
+    until_stored(&broker, &receiver);
+    assert_eq!(receiver.events().len(), 3, "{:?}", receiver.events());
+    broker.ok(r#"POST /v1/groups/slow/reset {"to":{"anchor":"end"},"topics":{"log":[]}}"#);
+    ["own", "foreign", "quiet"].into_iter().for_each(|queue| _ = broker.ok(&format!("DELETE /v1/queues/{queue}")));
+    for alert in ["group-lagging slow", "queue-unattended own", "queue-unattended foreign"] {
+        receiver.expect(&format!("resolved {alert}"));
+    }
+    assert_eq!(receiver.events().len(), 6, "{:?}", receiver.events());
+
+    // Rounds without news write nothing, even with a heartbeat.
+    receiver.subscribe(&broker, "beat", "heartbeat", None);
+    // The audit log may still write at first.
+    until(|| {
+        let (frames, beats) = (broker.node.figure("polylog_wal_frames_total"), receiver.got("beat").len());
+        until(|| receiver.got("beat").len() >= beats + 2);
+        broker.node.figure("polylog_wal_frames_total") == frames
+    });
+}
+
+#[test]
+fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
+    let (dir, receiver) = (TestDir::new(), Receiver::start());
+    let [certificate, key] = ["server.pem", "server.key"].map(|name| file(name).display().to_string());
+    let tls = [
+        ("POLYLOG_HTTP_TLS_BIND", "127.0.0.1:0"),
+        ("POLYLOG_HTTP_TLS_CERTIFICATE", &certificate),
+        ("POLYLOG_HTTP_TLS_KEY", &key),
+    ];
+    let broker = Broker { node: Node::start_with(&dir.data(), &[&QUICK[..], &tls].concat()), dir };
+    receiver.subscribe(&broker, "hook", "webhook", None);
+    broker.add_user("ann", "management", r#"{"configure":".*","write":".*","read":".*"}"#);
+    for request in [
+        r#"PUT /v1/alert-rules/certificate-expiring {"threshold":40000,"duration_ms":0}"#,
+        r#"PUT /v1/alert-rules/user-throttled {"duration_ms":0}"#,
+        r#"POST /v1/quotas {"user":"ann","limits":{"in_bytes_per_s":1000}}"#,
+        r#"PUT /v1/exchanges/graves {"type":"fanout"}"#,
+        "PUT /v1/queues/grave",
+        "PUT /v1/queues/plain",
+        r#"POST /v1/exchanges/graves/bindings {"destination":"grave","key":""}"#,
+        r#"PUT /v1/queues/work {"arguments":{"x-dead-letter-exchange":"graves","x-message-ttl":1}}"#,
+    ] {
+        broker.ok(request);
+    }
+    receiver.expect("firing certificate-expiring 0");
+    // The certificate ends on 2126-11-24.
+    let today = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
+    assert!((broker.node.figure("polylog_certificate_left_days") + today).abs_diff(57_305) <= 1);
+    // The history counts traffic only from its first sample on.
+    until(|| broker.ok("GET /v1/history?queue=plain&range_ms=5000")["series"]["in"][0].is_number());
+    let (mut kafka, mut amqp) = (Client::connect(broker.node.kafka), AmqpClient::connect(broker.node.amqp()));
+    kafka.make_topic("orders.DLT");
+    kafka.produce("orders.DLT", &[b"x"]);
+    ["plain", "work"].into_iter().for_each(|queue| amqp.publish(queue, b"x"));
+    let mut ann = AmqpClient::open(broker.node.amqp(), "ann", "ann").0;
+    ann.ask(1, head_amqp::wire::methods::ChannelOpen::default());
+    ann.send("nowhere", &[0; 100_000]);
+    for alert in ["user-throttled ann", "dead-letters grave", "dead-letters orders.DLT"] {
+        receiver.expect(&format!("firing {alert}"));
+    }
+    assert_eq!(receiver.events().len(), 4, "{:?}", receiver.events());
+}
+
+#[test]
+fn a_take_over_repeats_nothing_and_a_node_without_its_bucket_notifies_from_memory() {
+    let Some(bucket) = Bucket::new() else { return };
+    let (proxy, receiver) = (bucket.proxy(), Receiver::start());
+    let [mut one, mut other] = ["a", "b"].map(|name| {
+        let dir = TestDir::new();
+        let mut command = member(&bucket, &dir, name, 2);
+        command.envs(QUICK[..2].iter().copied()).envs(proxy.env());
+        Broker { node: Node::from(command), dir }
+    });
+    until_equal(json!([1, 1]), || counts(&one.node, 2));
+    if column(&one.node, "shards", "node")[0] != 0 {
+        std::mem::swap(&mut one, &mut other);
+    }
+    let [lost, left] = [0, 1].map(|shard| column(&one.node, "shards", "node")[shard].clone());
+    receiver.subscribe(&other, "hook", "webhook", None);
+    for rule in ["node-lost --for 0s", "bucket-failing --for 0s", "deep --series backlog --above 0"] {
+        assert_eq!(cli(&other.node, &format!("alert rule set {rule}")).0, 0);
+    }
+    other.ok("PUT /v1/queues/jobs");
+    other.ok(r#"POST /v1/messages {"exchange":"","key":"jobs","payload":"x"}"#);
+    receiver.expect("firing deep jobs");
+    until_stored(&other, &receiver);
+    until_equal(json!(["jobs"]), || column(&other.node, "alerts", "name"));
+
+    one.node.kill();
+    receiver.expect(&format!("firing node-lost {lost}"));
+    until_stored(&other, &receiver);
+    proxy.set(Fault::Away);
+    receiver.expect(&format!("firing bucket-failing {left}"));
+    assert_eq!(receiver.events().iter().filter(|event| event.ends_with("jobs")).count(), 1);
+}

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: Apache-2.0
+# `promtool test rules` checks that each rule fires for one object, and for no healthy object beside that object.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'polylog_group_lag_seconds{group="a"}', values: 0+60x30 }
+      - { series: 'polylog_group_lag_seconds{group="b"}', values: 9000-60x30 }
+      - { series: 'polylog_queue_unattended_backlog{name="a"}', values: 1+5x30 }
+      - { series: 'polylog_queue_unattended_backlog{name="b"}', values: 7+0x30 }
+      - { series: 'polylog_recent_dead_letters{name="a"}', values: 2+0x30 }
+      - { series: 'polylog_traffic_of_yesterday_percent{name="a"}', values: 400+0x30 }
+      - { series: 'polylog_traffic_of_yesterday_percent{name="b"}', values: 300+0x30 }
+      - { series: 'polylog_user_throttled{user="a"}', values: 1+0x30 }
+      - { series: 'polylog_user_throttled{user="b"}', values: _x18 1+0x9 }
+      - { series: 'polylog_cluster_shards{job="a",served="nowhere"}', values: 1+0x30 }
+      - { series: 'polylog_cluster_shards{job="b",served="here"}', values: 1+0x30 }
+      - { series: 'polylog_cluster_nodes{job="a",state="dead"}', values: 1+0x30 }
+      - { series: 'polylog_cluster_nodes{job="b",state="draining"}', values: 1+0x30 }
+      - { series: 'polylog_recent_take_overs{shard="a"}', values: 3+0x30 }
+      - { series: 'polylog_recent_take_overs{shard="b"}', values: 2+0x30 }
+      - { series: 'polylog_shard_0_unreachable{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_disk_bytes{instance="a"}', values: 1000+0x30 }
+      - { series: 'polylog_disk_free_bytes{instance="a"}', values: 100+0x30 }
+      - { series: 'polylog_disk_bytes{instance="b"}', values: 1000+0x30 }
+      - { series: 'polylog_disk_free_bytes{instance="b"}', values: 900-5x30 }
+      - { series: 'polylog_disk_free_bytes{instance="c"}', values: 900-1x30 }
+      - { series: 'polylog_disk_free_bytes{instance="d"}', values: 100+5x30 }
+      - { series: 'polylog_reserve_in_use{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_reserve_in_use{instance="b"}', values: 0+0x30 }
+      - { series: 'polylog_bucket_failing{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_tier_backup_age_seconds{instance="a"}', values: 0+60x30 }
+      - { series: 'polylog_tier_backup_age_seconds{instance="b"}', values: 300+0x30 }
+      - { series: 'polylog_certificate_left_days{instance="a"}', values: 13+0x30 }
+      - { series: 'polylog_certificate_left_days{instance="b"}', values: 14+0x30 }
+    alert_rule_test:
+      - alertname: PolylogGroupLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: group-lagging, severity: warning, group: a }
+            exp_annotations: { summary: "Group a is 1200 s behind" }
+      - alertname: PolylogQueueUnattended
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: queue-unattended, severity: warning, name: a }
+            exp_annotations: { summary: "Queue a grows and has no consumer" }
+      - alertname: PolylogDeadLetters
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: dead-letters, severity: warning, name: a }
+            exp_annotations: { summary: "a got new dead letters" }
+      - alertname: PolylogTrafficSurge
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: traffic-surge, severity: warning, name: a }
+            exp_annotations: { summary: "a has 400 % of the traffic of yesterday" }
+      - alertname: PolylogUserThrottled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: user-throttled, severity: warning, user: a }
+            exp_annotations: { summary: "User a is throttled" }
+      - alertname: PolylogShardUnserved
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: shard-unserved, severity: critical, job: a }
+            exp_annotations: { summary: "A shard has no serving node" }
+      - alertname: PolylogNodeLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: node-lost, severity: critical, job: a }
+            exp_annotations: { summary: "A node is lost" }
+      - alertname: PolylogShardFlapping
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: shard-flapping, severity: warning, shard: a }
+            exp_annotations: { summary: "Shard a keeps changing its owner" }
+      - alertname: PolylogShard0Unreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: shard-0-unreachable, severity: critical, instance: a }
+            exp_annotations: { summary: "a cannot reach shard 0" }
+      - alertname: PolylogDiskHigh
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: disk-high, severity: warning, instance: a }
+            exp_annotations: { summary: "The disk of a is nearly full" }
+      - alertname: PolylogDiskFilling
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: disk-filling, severity: warning, instance: b }
+            exp_annotations: { summary: "The disk of b fills within six hours" }
+      - alertname: PolylogDiskFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: disk-full, severity: critical, instance: a }
+            exp_annotations: { summary: "a has a full disk" }
+      - alertname: PolylogBucketFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: bucket-failing, severity: critical, instance: a }
+            exp_annotations: { summary: "a cannot use the bucket" }
+      - alertname: PolylogBackupStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: backup-stale, severity: warning, instance: a }
+            exp_annotations: { summary: "The backup of a is stale" }
+      - alertname: PolylogCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: certificate-expiring, severity: warning, instance: a }
+            exp_annotations: { summary: "A certificate of a has 13 days left" }

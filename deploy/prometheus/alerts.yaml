@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: Apache-2.0
+# The broker's built-in alert rules, for Prometheus. Name this file in `rule_files`, and scrape every node.
+# docs/user/alerts.md explains the rules. Add your own rule on `up`, because a dead broker has no metrics.
+groups:
+  - name: polylog
+    rules:
+      - alert: PolylogGroupLagging
+        expr: polylog_group_lag_seconds > 300 and polylog_group_lag_seconds > polylog_group_lag_seconds offset 1m
+        for: 60s
+        labels: { rule: group-lagging, severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value }} s behind"
+      - alert: PolylogQueueUnattended
+        expr: polylog_queue_unattended_backlog > 0 and deriv(polylog_queue_unattended_backlog[5m]) > 0
+        for: 300s
+        labels: { rule: queue-unattended, severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.name }} grows and has no consumer"
+      - alert: PolylogDeadLetters
+        expr: polylog_recent_dead_letters > 0
+        for: 0s
+        labels: { rule: dead-letters, severity: warning }
+        annotations:
+          summary: "{{ $labels.name }} got new dead letters"
+      - alert: PolylogTrafficSurge
+        expr: polylog_traffic_of_yesterday_percent > 300
+        for: 300s
+        labels: { rule: traffic-surge, severity: warning }
+        annotations:
+          summary: "{{ $labels.name }} has {{ $value }} % of the traffic of yesterday"
+      - alert: PolylogUserThrottled
+        expr: polylog_user_throttled > 0
+        for: 300s
+        labels: { rule: user-throttled, severity: warning }
+        annotations:
+          summary: "User {{ $labels.user }} is throttled"
+      - alert: PolylogShardUnserved
+        expr: min by (job) (polylog_cluster_shards{served="nowhere"}) > 0
+        for: 30s
+        labels: { rule: shard-unserved, severity: critical }
+        annotations:
+          summary: "A shard has no serving node"
+      - alert: PolylogNodeLost
+        expr: max by (job) (polylog_cluster_nodes{state=~"dead|cut_off|unreachable"}) > 0
+        for: 30s
+        labels: { rule: node-lost, severity: critical }
+        annotations:
+          summary: "A node is lost"
+      - alert: PolylogShardFlapping
+        expr: polylog_recent_take_overs > 2
+        for: 0s
+        labels: { rule: shard-flapping, severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} keeps changing its owner"
+      - alert: PolylogShard0Unreachable
+        expr: polylog_shard_0_unreachable > 0
+        for: 60s
+        labels: { rule: shard-0-unreachable, severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach shard 0"
+      - alert: PolylogDiskHigh
+        expr: 100 - 100 * polylog_disk_free_bytes / polylog_disk_bytes > 85
+        for: 300s
+        labels: { rule: disk-high, severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+      - alert: PolylogDiskFilling
+        expr: polylog_disk_free_bytes / (-3600 * deriv(polylog_disk_free_bytes[1h]) > 0) < 6
+        for: 600s
+        labels: { rule: disk-filling, severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} fills within six hours"
+      - alert: PolylogDiskFull
+        expr: max by (job, instance) (polylog_reserve_in_use) > 0
+        for: 0s
+        labels: { rule: disk-full, severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a full disk"
+      - alert: PolylogBucketFailing
+        expr: polylog_bucket_failing > 0
+        for: 30s
+        labels: { rule: bucket-failing, severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the bucket"
+      - alert: PolylogBackupStale
+        expr: polylog_tier_backup_age_seconds > 900
+        for: 0s
+        labels: { rule: backup-stale, severity: warning }
+        annotations:
+          summary: "The backup of {{ $labels.instance }} is stale"
+      - alert: PolylogCertificateExpiring
+        expr: polylog_certificate_left_days < 14
+        for: 60s
+        labels: { rule: certificate-expiring, severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} has {{ $value }} days left"
