@@ -14,6 +14,8 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 /// A walk asks for no further records after this time.
 const WALK_US_MAX: u64 = 2_000_000;
+/// The first piece is small, so that the newest records cost little and never depend on an old, damaged segment.
+const FIRST_PIECE_RECORDS: u32 = 8;
 const PIECE_RECORDS_MAX: u32 = 1_024;
 const PIECE_BYTES_MAX: u32 = 1024 * 1024;
 
@@ -38,6 +40,7 @@ impl Admin {
         scope.ctx.namespace = system::NAMESPACE;
         let Some(place) = scope.catalog().own_topic(wanted.topic) else { return Ok(None) };
         let (deadline_us, mut before) = (self.host.now().mono_us + WALK_US_MAX, wanted.before.map(Offset));
+        let mut records_max = FIRST_PIECE_RECORDS;
         loop {
             let find = Find {
                 partition: place.partition,
@@ -45,7 +48,7 @@ impl Admin {
                 term: wanted.key.to_owned().into(),
                 times_ms: wanted.times_ms.clone(),
                 before,
-                records_max: PIECE_RECORDS_MAX,
+                records_max,
                 bytes_max: PIECE_BYTES_MAX,
             };
             let Reply::Found(found) = scope.ask_shard(ShardId::META, Command::Find(Box::new(find))).await? else {
@@ -61,7 +64,7 @@ impl Admin {
                     return Ok(Some(stored.offset.0));
                 }
             }
-            before = found.resume;
+            (before, records_max) = (found.resume, PIECE_RECORDS_MAX.min(2 * records_max));
             if before.is_none() || self.host.now().mono_us >= deadline_us {
                 return Ok(before.map(|offset| offset.0));
             }

@@ -126,6 +126,8 @@ impl Site {
             ("POLYLOG_INVENTORY_CHECK_MS", "200ms"),
             ("POLYLOG_ROCKETMQ_STOP_DELAY_MS", "0"),
             ("POLYLOG_SHUTDOWN_DRAIN_MS", "0"),
+            // The table knows which records each file holds, and in which record the log ends.
+            ("POLYLOG_TRACE_ENABLED", "false"),
         ]);
         if self.mode != Mode::Local {
             command.envs(self.bucket.env());
