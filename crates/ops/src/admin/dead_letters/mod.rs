@@ -136,6 +136,10 @@ impl Admin {
             letters.extend(piece.letters.into_iter().filter(|letter| choice.takes(letter)));
             next = piece.next;
         }
+        if !letters.is_empty() {
+            let noun = if query.queue.is_some() { "queue" } else { "topic" };
+            self.audit_view(namespace, format_args!("{noun} {name}"));
+        }
         Ok(DeadLetters { letters, next_after: next.map(|next| format!("{}:{}", next.partition, next.offset)) })
     }
 }
