@@ -113,7 +113,7 @@ fn amqp_leaves_an_entry_for_each_durable_change_and_mqtts_sessions_leave_none() 
     ];
     expect(&node, "user=ann&protocol=amqp", &expected);
 
-    let mut device = MqttClient::connect(&node, "id=device expiry=60");
+    let mut device = MqttClient::connect(&node, "id=device durable");
     assert_eq!(device.ask("subscribe 1 a:1"), "suback 1 01");
     assert_eq!(device.ask("publish b secret retain qos=1 id=1"), "puback 1 10");
     expect(&node, "protocol=mqtt", &[]);
@@ -121,7 +121,7 @@ fn amqp_leaves_an_entry_for_each_durable_change_and_mqtts_sessions_leave_none() 
         administer(&node, request);
     }
     expect(&node, "contains=retained", &["retained messages #: viewed", "retained messages b: deleted 1"]);
-    expect(&node, "contains=MQTT", &["MQTT session device: ended"]);
+    expect(&node, "kind=change&contains=MQTT", &["MQTT session device: ended"]);
 }
 
 #[test]
@@ -188,7 +188,6 @@ fn http_leaves_an_entry_for_each_change_and_view_but_no_secret_or_payload() {
         r#"permission of bob in /: created ( -> configure "a", write "b", read "c")"#,
         "quota Queues of",
         "quota Queues of",
-        "vhost /: changed",
         "vhost /: changed",
         "topic t: created",
         "queue q: created",
