@@ -10,7 +10,7 @@ use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
-use crate::own_records::OwnRecords;
+use crate::own_records::state::OwnRecords;
 use crate::peers::forwarding::{BLIND, Forwarding};
 use crate::peers::questions::Questions;
 use crate::peers::{Peers, STRANDED};

@@ -152,7 +152,7 @@ impl Journal {
                 row.bytes_in += header.bytes as u64;
             }
             let step = Step::of(Event::Published, self.tracer.actor);
-            self.tracer.note(super::trace::object_of(topic), step, place.0.0..place.0.0 + count, None);
+            self.tracer.note(topic.traced(), step, place.0.0..place.0.0 + count, None);
         }
         self.state.apply(lsn, &entry);
         lsn

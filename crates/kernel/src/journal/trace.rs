@@ -4,8 +4,7 @@
 //! Must not know: which notes the tracer wants.
 
 use crate::journal::Journal;
-use crate::log::partition::Partition;
-use crate::trace::{Object, Step};
+use crate::trace::Step;
 use model::PartitionId;
 use std::ops::Range;
 
@@ -15,15 +14,8 @@ impl Journal {
         if self.tracer.is_on
             && let Some(partition) = self.state.partitions.get(partition)
         {
-            self.tracer.note(object_of(partition), step, offsets, id);
+            self.tracer.note(partition.traced(), step, offsets, id);
         }
     }
 }
 
-pub(super) fn object_of(partition: &Partition) -> Object<'_> {
-    let (namespace, name, index) = match &partition.queue {
-        Some(live) => (live.namespace, &live.queue.name, None),
-        None => (partition.hosted.namespace, &partition.hosted.name, Some(partition.index)),
-    };
-    Object { namespace, partition: partition.id, name, index }
-}

@@ -24,6 +24,7 @@ use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
 use crate::log::transactions::Transactions;
 use crate::payer::Payer;
+use crate::trace;
 use model::batch::Header;
 use model::planted::{Bug, planted};
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
@@ -104,6 +105,15 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// The partition or the queue as the trace names it.
+    pub(crate) fn traced(&self) -> trace::Object<'_> {
+        let (namespace, name, index) = match &self.queue {
+            Some(live) => (live.namespace, &live.queue.name, None),
+            None => (self.hosted.namespace, &self.hosted.name, Some(self.index)),
+        };
+        trace::Object { namespace, partition: self.id, name, index }
+    }
+
     pub fn new(hosted: Arc<Hosted>, row: HostedRow) -> Partition {
         Partition {
             id: row.partition,

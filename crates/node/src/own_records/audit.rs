@@ -7,7 +7,8 @@
 //! share one sync, and no client hears of a change whose entry a crash could lose. In a cluster, a task sends the
 //! entries to shard 0 at once, one batch at a time.
 
-use super::{Config, FLUSH_TIME_MAX, publish, record, writer};
+use super::state::{AuditWriter, Config};
+use super::{FLUSH_TIME_MAX, publish, record, writer};
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use crate::process::logging::audit::WAITING;
@@ -18,23 +19,15 @@ use model::{HolderId, Now, ShardId, Ticket};
 use ops::admin::audit::{AuditEntry, EVERY_KIND};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 const BATCH_BYTES: usize = 256 * 1024;
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
-pub(super) struct Writer {
-    /// No write starts before this monotonic time.
-    retry_us: AtomicU64,
-    settled: Notify,
-}
-
-impl Writer {
+impl AuditWriter {
     fn is_resting(&self, node: &Node) -> bool {
         node.clock.mono_us() < self.retry_us.load(Ordering::Relaxed)
     }
@@ -60,9 +53,15 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Appends the waiting entries to the open frame of shard 0, which belongs to no cluster.
-#[cold]
-pub fn append_in_drain(node: &Arc<Node>, shard: &mut Shard, now: Now) {
+impl Node {
+    /// Appends the waiting entries to the open frame of shard 0, which belongs to no cluster.
+    #[cold]
+    pub(crate) fn append_audit_entries(self: &Arc<Node>, shard: &mut Shard, now: Now) {
+        append_in_drain(self, shard, now);
+    }
+}
+
+fn append_in_drain(node: &Arc<Node>, shard: &mut Shard, now: Now) {
     let Some(config) = node.own_records.config().filter(|_| !node.own_records.audit.is_resting(node)) else { return };
     if shard.catalog().own_topic(config.audit.name).is_none() {
         // No mailbox has this holder. The shard's own catalog shows the outcome at once.

@@ -7,6 +7,7 @@
 //! Invariant: no client waits for these records. A node that has nothing to record writes nothing.
 
 pub mod audit;
+pub(crate) mod state;
 pub mod trace;
 
 use crate::node::Node;
@@ -21,8 +22,9 @@ use kernel::{Command, Ctx, Reply, system};
 use model::batch::{self, NewRecord, Numbering};
 use model::{HolderId, ShardId, TopicId};
 use secrets::random;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use state::{Config, OwnTopic};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -32,41 +34,6 @@ const BATCH_BYTES_MAX: u32 = 2 * 1024 * 1024;
 const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A reader or a stop waits this long for the node's own records.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// The node's part in both topics.
-#[derive(Default)]
-pub struct OwnRecords {
-    /// Set by [`start`].
-    config: OnceLock<Config>,
-    is_tracing: AtomicBool,
-    /// The node is writing its last checkpoint, which no record may follow.
-    is_closed: AtomicBool,
-    audit: audit::Writer,
-    pub trace: trace::Writer,
-}
-
-struct Config {
-    node_id: u32,
-    audit: OwnTopic,
-    trace: OwnTopic,
-}
-
-struct OwnTopic {
-    name: &'static str,
-    settings: TopicSettings,
-}
-
-impl OwnRecords {
-    #[inline]
-    pub fn is_tracing(&self) -> bool {
-        self.is_tracing.load(Ordering::Relaxed)
-    }
-
-    /// `None` before the start and after the stop.
-    fn config(&self) -> Option<&Config> {
-        self.config.get().filter(|_| !self.is_closed.load(Ordering::Relaxed))
-    }
-}
 
 /// Starts both writers. Call this once the node reaches shard 0, and before the first client.
 pub fn start(node: &Arc<Node>, settings: &Settings, node_id: u32) {

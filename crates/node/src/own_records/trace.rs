@@ -5,17 +5,15 @@
 //!
 //! Invariant: each dropped step lies within a gap, which the next successful write stores.
 
+use super::state::Clients;
 use super::{FLUSH_TIME_MAX, record};
 use crate::node::Node;
 use kernel::lease::unscoped;
 use kernel::queue_ledger::SettleReason;
 use kernel::refusal::cut;
 use kernel::trace::{BROKER, Event, Span};
-use model::HolderId;
 use model::batch::NewRecord;
 use ops::admin::trace::{GAP_KEY, StoredSpan, TraceActor, TraceGap, connection_key, object_key};
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,41 +25,6 @@ const RECORD_OVERHEAD_BYTES: usize = 64;
 const GAP_BYTES: usize = 256;
 /// A longer span becomes several records, so that the budget can cut the span.
 const RECORD_RUNS_MAX: usize = 256;
-
-#[derive(Default)]
-pub struct Writer {
-    clients: Mutex<Clients>,
-    /// Only the holder of this lock harvests and writes.
-    progress: tokio::sync::Mutex<Progress>,
-}
-
-/// The client ids of this node's connections. A shard knows only the user.
-#[derive(Default)]
-struct Clients {
-    ids: HashMap<HolderId, Box<str>>,
-    /// The connections that have ended in this round and in the round before.
-    ended: [Vec<HolderId>; 2],
-}
-
-#[derive(Default)]
-struct Progress {
-    harvested_ms: u64,
-    /// The monotonic second of `spent_bytes`.
-    second: u64,
-    spent_bytes: usize,
-    gap: Option<TraceGap>,
-}
-
-impl Writer {
-    pub fn name_client(&self, holder: HolderId, id: &str) {
-        self.clients.lock().ids.insert(holder, cut(id).into());
-    }
-
-    /// The name stays until the client's last steps are stored.
-    pub fn end_client(&self, holder: HolderId) {
-        self.clients.lock().ended[0].push(holder);
-    }
-}
 
 pub(super) async fn run(node: Arc<Node>) {
     node.own_records.trace.progress.lock().await.harvested_ms = node.clock.now().wall_ms;

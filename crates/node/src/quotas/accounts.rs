@@ -8,7 +8,7 @@
 
 use super::rate::Rate;
 use super::reports::{Name, Report, Reports};
-use super::rounds::Steering;
+use super::steering::Steering;
 use cluster::shares;
 use kernel::auth::quotas::{Allowance, Amount, Measure, Party, Subject};
 use model::NodeId;

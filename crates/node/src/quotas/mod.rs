@@ -20,6 +20,7 @@ pub mod meter;
 pub(crate) mod rate;
 mod reports;
 pub mod rounds;
+mod steering;
 pub mod toll;
 
 use kernel::auth::quotas::Party;

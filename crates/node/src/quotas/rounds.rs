@@ -8,10 +8,11 @@
 //! Invariant: the last report of a silent node counts until that node is dead or has left.
 
 use super::accounts::Account;
-use super::adaptive::{Burst, Headroom, Load};
+use super::adaptive::{Headroom, Load};
 use super::reports::{Entry, Report};
+use super::steering::{Round, Steering};
 use crate::node::Node;
-use cluster::shares::{self, Demand, Pool};
+use cluster::shares::Demand;
 use kernel::Shard;
 use kernel::auth::quotas::{Allowance, Measure, Quotas};
 use ops::admin::limits::{LimitReason, Reading};
@@ -20,28 +21,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 const ROUND: Duration = Duration::from_secs(1);
-/// The weight of one round in the use that operators see. Clients that send large batches have uneven rounds.
-const SHOWN_WEIGHT: f64 = 0.5;
-/// A throttle has ended after this time without a wait.
-const THROTTLE_GAP_US: u64 = 3_000_000;
-
-/// The state of one rate between rounds.
-#[derive(Default)]
-pub(super) struct Steering {
-    share: f64,
-    pool: Pool,
-    burst: Burst,
-    used_per_s: f64,
-    /// The first and the last round of the present throttle.
-    throttled_us: Option<(u64, u64)>,
-}
-
-#[derive(Clone, Copy)]
-struct Round {
-    now_us: u64,
-    seconds: f64,
-    headroom: Headroom,
-}
 
 /// Runs the rounds. Never returns.
 pub async fn run(node: Arc<Node>) {
@@ -124,37 +103,3 @@ fn parked_publishes(node: &Arc<Node>) -> u64 {
     node.shards.iter().filter_map(|mailbox| mailbox.with(node, count)).sum()
 }
 
-impl Steering {
-    pub fn with_share(share: f64) -> Steering {
-        Steering { share, ..Steering::default() }
-    }
-
-    /// Sets the account's limit for the next round, and returns the demand of the last round.
-    ///
-    /// The demand leaves the factor out, so the nodes divide the guarantee, and each node adds its own burst.
-    fn end_round(&mut self, account: &Account, round: Round, ceiling: f64, others: &[Demand]) -> Demand {
-        let Round { now_us, seconds, headroom } = round;
-        let (spent_s, has_waited) = account.take_round();
-        let debt_s = account.rate.paid_at_us().saturating_sub(now_us) as f64 / 1e6 * self.share;
-        let (charged_s, is_throttled) = (spent_s * self.share, has_waited || debt_s > 0.0);
-        let own = Demand { rate: charged_s / seconds, charged_s, debt_s, is_throttled };
-
-        self.used_per_s += (spent_s * account.limit() / seconds - self.used_per_s) * SHOWN_WEIGHT;
-        if spent_s == 0.0 && self.used_per_s < account.amount / 1e4 {
-            self.used_per_s = 0.0;
-        }
-        self.throttled_us = match self.throttled_us.filter(|(_, last_us)| now_us < last_us + THROTTLE_GAP_US) {
-            earlier if is_throttled => Some((earlier.map_or(now_us, |(since_us, _)| since_us), now_us)),
-            earlier => earlier,
-        };
-
-        self.burst.end_round(headroom, ceiling, (!is_throttled).then_some(self.burst.factor * spent_s / seconds));
-        self.share = shares::share(others);
-        account.set_limit(account.amount * self.share * self.burst.factor, is_throttled || self.burst.factor > 1.0);
-        let owed_s = self.pool.end_round(seconds, own, others);
-        if owed_s > 0.0 && !others.is_empty() {
-            account.add_debt(now_us, owed_s / self.share);
-        }
-        own
-    }
-}

@@ -411,7 +411,7 @@ impl ShardMailbox {
             drop(turn);
             self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
             if crate::process::logging::audit::WAITING.has_entries() && self.id == ShardId::META && tenure.is_none() {
-                crate::own_records::audit::append_in_drain(node, shard, now);
+                node.append_audit_entries(shard, now);
             }
             shard.finish(now);
             let effects = std::iter::from_fn(|| shard.poll_effect());
