@@ -113,7 +113,7 @@ impl Server {
         node.questions.answerer.get_or_init(|| {
             Box::new(move |question| {
                 let host = answering.clone();
-                Box::pin(async move { turns::aside(ops::admin::questions::answer(host, &question)).await })
+                Box::pin(async move { turns::aside(ops::admin::answering::answer(host, &question)).await })
             })
         });
         node.runtime.spawn(async move {

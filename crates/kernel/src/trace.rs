@@ -35,7 +35,7 @@ const SETTING_PREFIX: &str = "trace:";
 /// The holder of steps that no client asked for.
 pub const BROKER: HolderId = HolderId(0);
 
-/// What happened to a record.
+/// The fate of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     Published,
@@ -121,7 +121,7 @@ pub(crate) struct Object<'a> {
     pub index: Option<u32>,
 }
 
-/// Who did what.
+/// An event with its actor.
 #[derive(Clone, Copy)]
 pub(crate) struct Step<'a> {
     pub event: Event,

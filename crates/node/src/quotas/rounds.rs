@@ -102,4 +102,3 @@ fn parked_publishes(node: &Arc<Node>) -> u64 {
     let count = |shard: &Shard| shard.figures().parked_publishes;
     node.shards.iter().filter_map(|mailbox| mailbox.with(node, count)).sum()
 }
-

@@ -32,7 +32,7 @@ pub struct AuditEntry {
     pub namespace: Option<String>,
     /// The node that decided.
     pub node: u32,
-    /// What happened, such as `deleted`.
+    /// The action, such as `deleted`.
     pub action: String,
     /// The object, such as `topic orders`.
     pub object: String,

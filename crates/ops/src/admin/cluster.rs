@@ -11,35 +11,7 @@ use model::{NodeId, ShardId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The cluster as the answering node sees it.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Cluster {
-    pub nodes: Vec<ClusterNode>,
-    pub shards: Vec<ClusterShard>,
-}
-
-/// A node. A node that has died or left stays in the list for 10 minutes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterNode {
-    /// The node's id, which clients see as the broker's id.
-    pub id: u32,
-    /// The node's zone.
-    pub zone: Option<String>,
-    /// The node's state.
-    pub state: NodeWord,
-    /// Beats flow in both directions between this node and the answering node.
-    pub reachable: bool,
-    /// This node gave the answer.
-    pub is_local: bool,
-    /// The address at which other nodes connect; null outside a cluster.
-    pub address: Option<String>,
-    /// The address of the node's HTTP server; null outside a cluster.
-    pub http: Option<String>,
-    /// The version of the node's binary.
-    pub version: String,
-    /// The shards that the node opens, serves or releases.
-    pub shards: Vec<u32>,
-}
+pub use super::node_state::{Cluster, ClusterNode, ClusterShard, NodeWord, ShardWord};
 
 /// The figures of all nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -61,57 +33,6 @@ impl Question for Describe {
         admin.require(Right::Monitor)?;
         admin.host.describe().await
     }
-}
-
-/// A shard with its owner.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterShard {
-    /// The shard's number.
-    pub id: u32,
-    /// The node that opens, serves or releases the shard.
-    pub node: Option<u32>,
-    /// Grows with every change of the owner; null outside a cluster.
-    pub epoch: Option<u32>,
-    /// The shard's state.
-    pub state: ShardWord,
-    /// An operator moved the shard recently, so balancing rests.
-    pub pinned: bool,
-}
-
-/// The state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeWord {
-    /// The node takes its share of the shards.
-    Active,
-    /// The node is handing over its shards.
-    Draining,
-    /// The node runs without shards, and may be stopped.
-    Drained,
-    /// The node runs, but cannot write to the bucket.
-    CutOff,
-    /// The node lacks links to the larger part of the cluster, and gives up its shards.
-    Isolated,
-    /// The node fell silent.
-    Dead,
-    /// The node stopped in good order.
-    Left,
-}
-
-/// The state of a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ShardWord {
-    /// A node is claiming or loading the shard.
-    Opening,
-    /// The owner answers clients.
-    Serving,
-    /// The owner is handing the shard over.
-    Releasing,
-    /// No node has taken the shard yet.
-    Unowned,
-    /// The shard failed to open. The nodes' logs give the reason.
-    Failed,
 }
 
 /// Hands a shard to another node.

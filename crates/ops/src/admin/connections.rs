@@ -229,6 +229,18 @@ pub(super) struct Consuming {
 }
 
 impl Admin {
+    /// Returns `None` if a node's readers are unknown.
+    pub(super) async fn reader_counts(&self) -> Option<queues::ReaderCounts> {
+        let answers = self.ask_all(&ListConsuming(None)).await.ok().filter(|it| it.missing_nodes.is_empty())?;
+        let mut counts = queues::ReaderCounts::new();
+        for consumer in answers.given.into_iter().flatten() {
+            if let Some(stream) = consumer.stream {
+                *counts.entry((model::NamespaceId(consumer.namespace), stream)).or_default() += 1;
+            }
+        }
+        Some(counts)
+    }
+
     /// Lists the connections of all nodes. A node whose part exceeds 32 MiB counts as missing, so page long lists.
     pub async fn connections(
         &self,

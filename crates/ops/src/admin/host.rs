@@ -102,7 +102,7 @@ pub trait Host: Send + Sync {
     /// True if the connection with this id may belong to `node`.
     fn may_hold(&self, node: NodeId, holder: HolderId) -> bool;
 
-    /// Sends a question at once, for [`super::questions::answer`] of other nodes. `None` is a missing answer.
+    /// Sends a question at once, for [`super::answering::answer`] of other nodes. `None` is a missing answer.
     fn ask_nodes(&self, nodes: Vec<NodeId>, question: &[u8]) -> Pending<'_, Vec<(NodeId, Option<Bytes>)>>;
 
     /// The names of the protocols that the binary speaks.

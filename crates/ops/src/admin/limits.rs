@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use std::collections::BTreeMap;
 
-pub use quota_use::{LimitReason, NodeShare, QuotaUse, Reading};
+pub use super::node_state::{LimitReason, Reading};
+pub use quota_use::{NodeShare, QuotaUse};
 
 /// Stands for every name that has no quota of its own.
 pub const DEFAULT_NAME: &str = "<default>";

@@ -7,7 +7,6 @@
 //! Owns: the order of lists and the form of cursors. Must not know: any kind of object.
 //! Invariant: a selector holds at most `2 * (skip + limit) + SLACK` entries, however many objects exist.
 
-use super::questions::Answers;
 use super::{AdminError, Result};
 use kernel::auth::Pattern;
 use kernel::survey::QueueMeasure;
@@ -362,6 +361,14 @@ impl<T> From<Page<T>> for Part<T> {
     fn from(page: Page<T>) -> Part<T> {
         Part { total: page.total, matched: page.matched, has_more: page.next_after.is_some(), rows: page.rows }
     }
+}
+
+/// The answers of the cluster.
+pub(super) struct Answers<T> {
+    /// This node's answer comes first.
+    pub given: Vec<T>,
+    /// The nodes that are dead, gave no answer in two seconds, or refused. A node that left in good order is absent.
+    pub missing_nodes: Vec<u32>,
 }
 
 /// Joins the nodes' parts into the page of `query`. `key` returns a row's namespace, name and detail.

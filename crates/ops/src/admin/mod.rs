@@ -17,6 +17,7 @@
 pub mod access_checks;
 mod advice;
 pub mod alerts;
+pub mod answering;
 pub mod audit;
 pub mod bindings;
 pub mod cluster;
@@ -39,6 +40,7 @@ pub mod logouts;
 pub mod looks;
 pub mod messages;
 pub mod namespaces;
+mod node_state;
 pub mod offsets;
 mod own_records;
 pub mod permissions;

@@ -1,26 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Puts one question to every node, for the facts that only each node knows, such as its connections.
 //!
-//! A new question is a type that implements [`Question`], and one name in [`answer`]. An operation passes the question
-//! to [`Admin::ask_all`], joins the answers, and lists `missing_nodes` in its own answer. The console and the command
-//! line name the nodes of that field by themselves.
+//! A new question is a type that implements [`Question`], and one name in `answering.rs`. An operation passes the
+//! question to [`Admin::ask_all`], joins the answers, and lists `missing_nodes` in its own answer. The console and the
+//! command line name the nodes of that field by themselves.
 //!
 //! Owns: the encoding, which is JSON, and the rule for missing nodes. Must not know: how bytes reach another node.
 //! Invariant: each node answers as the caller, and checks the caller's rights against its own tables.
 
-use super::cluster::{Describe, NodeWord};
-use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
-use super::habits::JudgeClients;
-use super::history::ReadClients;
-use super::host::Host;
-use super::quota_use::ReadUses;
+use super::node_state::NodeWord;
 use super::{Admin, AdminError, Observed, Result};
 use model::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::net::IpAddr;
-use std::sync::Arc;
+
+pub(super) use super::listing::Answers;
 
 pub(super) trait Question: Serialize + DeserializeOwned + Sync {
     /// Names the question between nodes. A node that lacks the name counts as missing.
@@ -31,48 +27,14 @@ pub(super) trait Question: Serialize + DeserializeOwned + Sync {
     fn answer(&self, admin: &Admin) -> impl Future<Output = Result<Self::Answer>> + Send;
 }
 
-/// The answers of the cluster.
-pub(super) struct Answers<T> {
-    /// This node's answer comes first.
-    pub given: Vec<T>,
-    /// The nodes that are dead, gave no answer in two seconds, or refused. A node that left in good order is absent.
-    pub missing_nodes: Vec<u32>,
-}
-
 #[derive(Serialize, Deserialize)]
-struct Envelope {
-    user: String,
-    skips_permissions: bool,
-    observes: Option<Observed>,
-    address: IpAddr,
-    name: String,
-    question: Box<RawValue>,
-}
-
-/// Answers the question of another node, which has verified the caller's login.
-pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
-    let Ok(Envelope { user, skips_permissions, observes, address, name, question }) = serde_json::from_slice(envelope)
-    else {
-        return encoded::<()>(&Err(unreadable()));
-    };
-    let admin = Admin { skips_permissions, observes, ..Admin::new(host, user.into(), address) };
-    macro_rules! one_of {
-        ($($kind:ty),+ $(,)?) => { $(
-            if name == <$kind as Question>::NAME {
-                return answer_as::<$kind>(&admin, &question).await;
-            }
-        )+ };
-    }
-    one_of!(JudgeClients, Describe, ReadClients, ReadUses);
-    one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
-    encoded::<()>(&Err(unreadable()))
-}
-
-async fn answer_as<Q: Question>(admin: &Admin, question: &RawValue) -> Vec<u8> {
-    match serde_json::from_str::<Q>(question.get()) {
-        Ok(question) => encoded(&question.answer(admin).await),
-        Err(_) => encoded::<()>(&Err(unreadable())),
-    }
+pub(super) struct Envelope {
+    pub user: String,
+    pub skips_permissions: bool,
+    pub observes: Option<Observed>,
+    pub address: IpAddr,
+    pub name: String,
+    pub question: Box<RawValue>,
 }
 
 impl Admin {
@@ -117,16 +79,11 @@ impl Admin {
     }
 }
 
-/// An answer that cannot be encoded becomes empty, which the asker reports as unreadable.
-fn encoded<T: Serialize>(answer: &Result<T>) -> Vec<u8> {
-    serde_json::to_vec(answer).unwrap_or_default()
-}
-
 fn decoded<T: DeserializeOwned>(node: NodeId, answer: Option<&[u8]>) -> Result<T> {
     let answer = answer.ok_or_else(|| AdminError::unavailable(format!("node {node} did not answer")))?;
     serde_json::from_slice::<Result<T>>(answer).map_err(|_| unreadable())?
 }
 
-fn unreadable() -> AdminError {
+pub(super) fn unreadable() -> AdminError {
     AdminError::unavailable("two nodes do not understand each other: check that their versions match")
 }

@@ -3,7 +3,6 @@
 //!
 //! Owns: the operations on queues and their figures. Must not know: the meaning of a queue's arguments.
 
-use super::connections::ListConsuming;
 use super::dialect::QueueChange;
 use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
@@ -132,7 +131,7 @@ impl From<Flow> for Traffic {
 }
 
 /// The number of consumers of each topic.
-type ReaderCounts = BTreeMap<(NamespaceId, String), u64>;
+pub(super) type ReaderCounts = BTreeMap<(NamespaceId, String), u64>;
 
 /// Names one row of a page before the row exists.
 struct Chosen {
@@ -206,18 +205,6 @@ impl Admin {
             }
         }
         Ok(rows)
-    }
-
-    /// Returns `None` if a node's readers are unknown.
-    async fn reader_counts(&self) -> Option<ReaderCounts> {
-        let answers = self.ask_all(&ListConsuming(None)).await.ok().filter(|it| it.missing_nodes.is_empty())?;
-        let mut counts = ReaderCounts::new();
-        for consumer in answers.given.into_iter().flatten() {
-            if let Some(stream) = consumer.stream {
-                *counts.entry((NamespaceId(consumer.namespace), stream)).or_default() += 1;
-            }
-        }
-        Some(counts)
     }
 
     pub async fn declare_queue(&self, namespace: &str, name: &str, queue: &NewQueue) -> Result<Saved> {

@@ -3,13 +3,13 @@
 //!
 //! Owns: the shapes, and the sum over the nodes. Must not know: how a node arrives at its limit.
 
+use super::node_state::{LimitReason, Reading};
 use super::questions::Question;
 use super::{Admin, Result, Right};
-use kernel::auth::quotas::{Allowance, Measure, Subject};
+use kernel::auth::quotas::{Measure, Subject};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// A default quota shows this many holders for each measure: the throttled ones, and then the busiest.
 const HOLDERS_MAX: usize = 20;
@@ -50,39 +50,6 @@ pub struct NodeShare {
     pub limit: f64,
     /// The reason for this node's present burst.
     pub reason: LimitReason,
-}
-
-/// The reason for a present limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum LimitReason {
-    /// The quota has no burst.
-    Fixed,
-    /// No client waits, so the limit has no cause to rise.
-    Enough,
-    /// Clients wait and the node has headroom, so the limit rises.
-    Rising,
-    /// The limit has reached the ceiling.
-    Ceiling,
-    /// The node has no more headroom, so the limit stays.
-    NoHeadroom,
-    /// The limit was lowered, because publishes waited for the disk or the bucket.
-    StorageBehind,
-    /// The limit was lowered, because the node's threads were busy.
-    ThreadsBusy,
-    /// The limit was lowered, because the publishes of other users became slower.
-    OthersSlowed,
-}
-
-/// One account of the answering node.
-pub struct Reading {
-    pub allowance: Arc<Allowance>,
-    pub used: f64,
-    pub share: f64,
-    /// The present multiple of the guarantee.
-    pub factor: f64,
-    pub reason: LimitReason,
-    pub throttled_for_ms: Option<u64>,
 }
 
 /// The uses of each subject, by [`key`].
