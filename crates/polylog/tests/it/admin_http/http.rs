@@ -287,16 +287,15 @@ fn groups_show_members_offsets_and_lag() {
     };
     let page = shaped("/v1/groups?limit=1", "GroupsAnswer");
     assert_eq!((&page["total"], &page["next_after"]), (&json!(2), &json!("audit")));
-    assert_eq!(
-        page["groups"],
-        json!([{ "group_id": "audit", "protocol": "kafka", "protocol_type": "", "state": "Empty",
-            "group_type": "classic", "member_count": 0 }])
-    );
+    let fields = ["group_id", "protocol", "protocol_type", "state", "group_type", "member_count", "lag"];
+    let only_row = |page: &Value| {
+        let [row] = &page["groups"].as_array().unwrap()[..] else { panic!("{page}") };
+        json!(fields.map(|field| &row[field]))
+    };
+    assert_eq!(only_row(&page), json!(["audit", "kafka", "", "Empty", "classic", 0, 3]));
     let page = shaped("/v1/groups?limit=1&after=audit", "GroupsAnswer");
     assert_eq!(page["next_after"], Value::Null);
-    let billing = json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer",
-        "state": "Stable", "group_type": "classic", "member_count": 1 }]);
-    assert_eq!(page["groups"], billing);
+    assert_eq!(only_row(&page), json!(["billing/eu", "kafka", "consumer", "Stable", "classic", 1, 2]));
 
     let group = shaped("/v1/groups/billing%2Feu", "GroupAnswer");
     assert_eq!((&group["state"], &group["protocol_name"]), (&json!("Stable"), &json!("range")));

@@ -82,6 +82,7 @@ fn every_list_prints_one_json_object_with_its_rows() {
     for noun in nouns {
         let document = broker.run(&format!("{} list --json", noun.get_name())).json();
         let fields = document.as_object().unwrap();
-        assert!(fields.len() == 1 && fields.values().all(|rows| rows.is_array()), "{document}");
+        let rows: Vec<_> = fields.iter().filter(|(name, _)| !name.ends_with("_count")).collect();
+        assert!(matches!(rows[..], [(_, rows)] if rows.is_array()), "{document}");
     }
 }
