@@ -116,6 +116,7 @@ pub const IF_UNUSED: Group =
     &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or an exchange with bindings.")];
 pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];
 pub const OPERATOR: Group = &[Parameter::of::<bool>("operator", "Selects operator policies.")];
+pub const NODE: Group = &[Parameter::of::<u32>("node", "The node's id. The default is the answering node.")];
 pub const USER: Group = &[Parameter::of::<String>("user", "Only this user.")];
 pub const QUEUE: Group = &[Parameter::of::<String>("queue", "Only this queue.")];
 pub const PROTOCOL: Group = &[Parameter::of::<String>("protocol", "Only this protocol.")];

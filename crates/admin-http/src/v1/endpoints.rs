@@ -339,8 +339,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     change_quota: POST "/v1/quotas", Administer, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
 
-    /// Lists the settings of the answering node, each with its source and its central value.
-    settings: GET "/v1/settings", Administer, [] -> NodeSettings = call.admin()?.settings();
+    /// Lists the settings of one node, each with its source and its central value.
+    settings: GET "/v1/settings", Administer, [NODE] -> NodeSettings =
+        call.admin()?.settings_of(call.parsed("node")?).await;
     /// Sets or removes central values, as one new revision.
     change_settings: POST "/v1/settings", Administer, [] (change: SettingsChange) -> SettingsDiff =
         call.admin()?.change_settings(&change).await;

@@ -22,6 +22,9 @@ pub enum SettingsCommand {
         /// Only the settings whose names contain one of these texts
         #[arg(value_name = "TEXT")]
         parts: Vec<String>,
+        /// The id of another node of the cluster
+        #[arg(long, value_name = "NODE")]
+        node: Option<u32>,
         #[command(flatten)]
         api: Api,
     },
@@ -82,7 +85,7 @@ impl SettingsCommand {
     /// The broker is unreachable, or has refused the request.
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            SettingsCommand::Show { parts, api } => show(api, parts),
+            SettingsCommand::Show { parts, node, api } => show(api, parts, *node),
             SettingsCommand::Set { values, change } => {
                 let values: Map<_, _> = values.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
                 change.send("settings", json!({ "values": values }))
@@ -107,7 +110,7 @@ impl SettingsCommand {
 
 impl Change {
     fn send(&self, path: &str, mut body: Value) -> Result<(), CommandError> {
-        let (api, before) = (&self.api, fetch(&self.api)?);
+        let (api, before) = (&self.api, fetch(&self.api, None)?);
         body["revision"] = self.revision.unwrap_or(before.revision).into();
         body["comment"] = self.comment.as_deref().unwrap_or_default().into();
         let answer = api.call(SUBJECT, "POST", path, Some(&body))?;
@@ -130,12 +133,13 @@ impl Change {
     }
 }
 
-fn fetch(api: &Api) -> Result<NodeSettings, CommandError> {
-    parse(api.call(SUBJECT, "GET", "settings", None)?)
+fn fetch(api: &Api, node: Option<u32>) -> Result<NodeSettings, CommandError> {
+    let query = node.map(|id| format!("?node={id}")).unwrap_or_default();
+    parse(api.call(SUBJECT, "GET", &format!("settings{query}"), None)?)
 }
 
-fn show(api: &Api, parts: &[String]) -> Result<(), CommandError> {
-    let mut node = fetch(api)?;
+fn show(api: &Api, parts: &[String], id: Option<u32>) -> Result<(), CommandError> {
+    let mut node = fetch(api, id)?;
     if let Some(part) = parts.iter().find(|part| node.settings.iter().all(|it| !it.name.contains(*part))) {
         let names = node.settings.iter().map(|setting| setting.name.clone());
         let hint = nearest(part, names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();

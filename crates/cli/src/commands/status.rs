@@ -4,7 +4,8 @@
 //! The verdict rests on `/readyz`, which needs no login. The other parts appear as far as the user may see them.
 //! A *problem* keeps clients from working and makes the exit code 1. A *warning* asks for attention soon.
 //!
-//! JSON: `{well, problems, warnings, node, totals, nodes, shards, cluster}`, with null for a part that the user may not see.
+//! JSON: `{well, problems, warnings, node, totals, nodes, shards, cluster}`, with null for a part that the user
+//! may not see.
 
 use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};

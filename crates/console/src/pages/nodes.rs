@@ -133,12 +133,13 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Name", "名称"), |it| text::name(&it.name))
         .text(("Bound to", "绑定地址"), |it| text::code(&it.address))
         .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
+    let answering: Vec<u32> = facts.figures.iter().map(|node| node.node_id as u32).collect();
     let body = html! {
         @if !is_cluster { (tiles) }
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))
-        @if is_cluster { (choice(view, &facts.figures, own.node_id)) (tiles) }
+        @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
     };
@@ -164,14 +165,14 @@ fn loads(view: &View, nodes: &[NodeAnswer]) -> Markup {
     parts::card(view.t(("Load", "负载")), html! {}, html! { (table) })
 }
 
-/// Lets the viewer choose the node that the rest of the page describes.
-fn choice(view: &View, nodes: &[NodeAnswer], chosen: i32) -> Markup {
-    html! { nav.tabs #details aria-label=(view.t(("Details of a node", "节点详情"))) {
-        @for id in nodes.iter().map(|node| node.node_id) {
+/// Lets the viewer choose the node that the rest of the page describes. A single node needs no choice.
+pub fn choice(view: &View, ids: &[u32], chosen: Option<u32>) -> Markup {
+    html! { @if ids.len() > 1 { nav.tabs #details aria-label=(view.t(("Details of a node", "节点详情"))) {
+        @for id in ids {
             a href={ (view.here(&[("node", &id.to_string())])) "#details" }
-                aria-current=[(id == chosen).then_some("page")] { (say!(view, "Node {id}", "节点 {id}")) }
+                aria-current=[(Some(*id) == chosen).then_some("page")] { (say!(view, "Node {id}", "节点 {id}")) }
         }
-    } }
+    } } }
 }
 
 fn storage(view: &View, own: &NodeAnswer) -> Markup {

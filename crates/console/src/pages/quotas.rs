@@ -62,7 +62,9 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     rates.sort_by_key(|it| it.throttled_for_ms.is_none());
     let body = html! {
         (table)
-        @if !rates.is_empty() { div.columns { @for rate in rates.iter().take(EXPLAINED_MAX) { (explain(view, rate)) } } }
+        @if !rates.is_empty() {
+            div.columns { @for rate in rates.iter().take(EXPLAINED_MAX) { (explain(view, rate)) } }
+        }
     };
     Ok(Screen::new("quotas", view.t(("Quotas", "配额")), body).state(view.t(sentence)).buttons(create))
 }

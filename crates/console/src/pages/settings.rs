@@ -9,6 +9,7 @@ use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
+use ops::admin::cluster::ClusterNode;
 use ops::admin::settings::{NodeSettings, Revision, Setting, SettingsDiff, ValueChange};
 use ops::admin::{AdminError, Result};
 
@@ -18,11 +19,14 @@ const TABS: [(&str, Words); 3] =
 const CHANGES_MAX: usize = 3;
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
-    let node: NodeSettings = view.ask("settings").get().await?;
+    let node: NodeSettings = view.ask("settings").passing("node", "node").get().await?;
+    let members: Vec<ClusterNode> = view.ask("nodes").rows().await?;
+    let running: Vec<u32> = members.iter().filter(|it| it.is_running()).map(|it| it.id).collect();
+    let chosen = view.query.get("node").parse().ok().or(members.iter().find(|it| it.is_local).map(|it| it.id));
     let (tabs, tab) = parts::tabs(view, &TABS);
     let body = match tab {
         "history" => history(view, &view.ask("settings_revisions").rows().await?),
-        tab => values(view, &node, tab == "local"),
+        tab => html! { (super::nodes::choice(view, &running, chosen)) (values(view, &node, tab == "local")) },
     };
     let (revision, count) = (node.revision, node.settings.iter().filter(|it| it.central.is_some()).count());
     let pending = node.settings.iter().filter(|it| it.pending.is_some()).count();

@@ -115,7 +115,7 @@ pub fn arguments(fields: &ops::admin::Fields) -> Markup {
 pub fn tabs(view: &View, tabs: &[(&'static str, Words)]) -> (Markup, &'static str) {
     let chosen = tabs.iter().find(|tab| tab.0 == view.query.get("tab")).or(tabs.first()).map_or("", |tab| tab.0);
     let mut kept = view.fields_without(&[]);
-    kept.retain(|(name, _)| matches!(*name, "name" | "protocol" | "range"));
+    kept.retain(|(name, _)| matches!(*name, "name" | "protocol" | "range" | "node"));
     let links = html! { nav.tabs aria-label=(view.t(("Sections", "分栏"))) { @for (id, title) in tabs {
         a href=(view.link(view.page(), &[&kept[..], &[("tab", *id)]].concat()))
             aria-current=[(*id == chosen).then_some("page")] { (view.t(*title)) }

@@ -46,8 +46,10 @@ impl Steering {
         let (charged_s, is_throttled) = (spent_s * self.share, has_waited || debt_s > 0.0);
         let own = Demand { rate: charged_s / seconds, charged_s, debt_s, is_throttled };
 
-        self.used_per_s += (spent_s * account.limit() / seconds - self.used_per_s) * SHOWN_WEIGHT;
-        if spent_s == 0.0 && self.used_per_s < account.amount / 1e4 {
+        // Clients that wait for a large batch send nothing, and still use the whole limit.
+        let paid_s = if debt_s > 0.0 { seconds } else { spent_s };
+        self.used_per_s += (paid_s * account.limit() / seconds - self.used_per_s) * SHOWN_WEIGHT;
+        if paid_s == 0.0 && self.used_per_s < account.amount / 1e4 {
             self.used_per_s = 0.0;
         }
         self.throttled_us = match self.throttled_us.filter(|(_, last_us)| now_us < last_us + THROTTLE_GAP_US) {

@@ -9,6 +9,7 @@ use super::history::ReadClients;
 use super::host::Host;
 use super::questions::{Envelope, Question, unreadable};
 use super::quota_use::ReadUses;
+use super::settings::ReadSettings;
 use super::{Admin, Result};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -28,7 +29,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
             }
         )+ };
     }
-    one_of!(JudgeClients, Describe, ReadClients, ReadUses);
+    one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

@@ -12,6 +12,7 @@ mod revisions;
 pub use report::{NodeSettings, Setting};
 pub use revisions::{Central, Revision, Texts, ValueChange};
 
+use super::questions::Question;
 use super::{Admin, AdminError, ErrorKind, Result, Right, consoles, registry};
 use crate::text::nearest::nearest;
 use contract::settings::{Declaration, Scope, Value};
@@ -92,7 +93,25 @@ pub fn read_central(setting: &Declaration, text: &str) -> std::result::Result<Va
     setting.kind.read(text).map_err(invalid)
 }
 
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadSettings;
+
+impl Question for ReadSettings {
+    const NAME: &'static str = "settings";
+    type Answer = NodeSettings;
+
+    async fn answer(&self, admin: &Admin) -> Result<NodeSettings> {
+        admin.settings()
+    }
+}
+
 impl Admin {
+    /// Describes every setting of any node. `None` is the answering node.
+    pub async fn settings_of(&self, node: Option<u32>) -> Result<NodeSettings> {
+        self.require(Right::Administer)?;
+        self.ask_one(node.unwrap_or_else(|| self.node_id()), &ReadSettings).await
+    }
+
     /// Describes every setting of this node.
     pub fn settings(&self) -> Result<NodeSettings> {
         self.require(Right::Administer)?;

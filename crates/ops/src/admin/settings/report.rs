@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The settings of the answering node.
+/// The settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeSettings {
     /// The newest revision of the central settings. 0 before the first change.
@@ -15,7 +15,7 @@ pub struct NodeSettings {
     pub settings: Vec<Setting>,
 }
 
-/// One setting on the answering node. Values are written as in the settings file.
+/// One setting on one node. Values are written as in the settings file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Setting {
     /// The name, such as `log.level`.

@@ -60,6 +60,8 @@ fn connections_are_listed_and_closed_from_any_node_within_the_callers_rights([a,
     assert!(hoarder, "the advisor judges the clients of other nodes");
     assert_eq!(must(a, "GET channels").as_array().map(Vec::len), Some(3));
     assert!(must(a, "GET nodes")[2]["mem_used"].is_u64());
+    assert_eq!(get(a, "settings?node=2"), get(c, "settings"));
+    assert_ne!(cli(a, "settings show node.zone --node 2"), cli(a, "settings show node.zone"));
     let connections = |path| get(a, path)["series"]["connections"].as_array().unwrap().last().cloned();
     until(json!([4.0, 2.0]), || json!(["history?protocol=amqp", "history?node=1"].map(connections)));
 
