@@ -116,13 +116,23 @@ impl Broker {
     }
 
     /// Sends letters of [`Broker::read_letters`] back, and counts that in each copy. The group's offset stays.
-    pub async fn redrive(&self, group: &str, letters: Vec<Letter>) -> Result<(), Error> {
-        let counted = |mut letter: Letter| {
+    ///
+    /// Each destination takes all of its letters or none. `sent` gets their offsets, also if a later destination fails.
+    pub async fn redrive(&self, group: &str, letters: Vec<Letter>, sent: &mut Vec<u64>) -> Result<(), Error> {
+        let mut batches = BTreeMap::<Destination, (Vec<u64>, Vec<Message>)>::new();
+        for mut letter in letters {
+            let Some(destination) = self.destination(group, &letter.message) else { continue };
             let count = letter.redrives().saturating_add(1);
             letter.message.properties.set(REDRIVES, &count.to_string());
-            letter.message
-        };
-        self.copy_back(group, letters.into_iter().map(counted).collect()).await.map(drop)
+            let (offsets, messages) = batches.entry(destination).or_default();
+            offsets.push(letter.offset);
+            messages.push(letter.message);
+        }
+        for (offsets, messages) in batches.into_values() {
+            self.copy_back(group, messages).await?;
+            sent.extend(offsets);
+        }
+        Ok(())
     }
 
     /// Marks the dead letters before `offset` as dealt with.

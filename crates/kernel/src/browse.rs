@@ -14,7 +14,7 @@ pub use crate::queue_ledger::Standing;
 pub const RECORDS_MAX: u32 = 1_024;
 /// A reply ends before the record that would exceed this size. The first record may be larger.
 pub const BYTES_MAX: u64 = 1024 * 1024;
-/// A queue whose name begins like this serves an operator's look, and every client finds the queue locked.
+/// A queue whose name begins like this serves an operator's look, so no client can declare or use the queue.
 pub const TAP_PREFIX: &str = "$tail/";
 
 /// Needs the right to read the queue. A record that a group leases counts as ready.

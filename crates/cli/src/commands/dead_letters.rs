@@ -129,7 +129,7 @@ struct Orders {
 pub struct Redrive {
     #[command(flatten)]
     source: Source,
-    /// Include letters with three earlier redrives
+    /// Include letters with three earlier redrives; with --offset, also letters that an earlier job has taken
     #[arg(long)]
     force: bool,
     #[command(flatten)]

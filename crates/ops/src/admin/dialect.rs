@@ -185,6 +185,16 @@ pub trait LogDialect: GroupDialect {
     ) -> Pending<'a, Result<TopicSettings>>;
 }
 
+/// The answer of [`LetterDialect::read`].
+pub struct ReadLetters {
+    /// The dead letters before `end`.
+    pub letters: Vec<DeadLetter>,
+    /// The records from here up to `next` are unreadable.
+    pub end: u64,
+    /// The offset of the next read.
+    pub next: u64,
+}
+
 /// Reads the dead letters that one protocol keeps in topics, and sends the letters back. The scope's rights apply.
 pub trait LetterDialect: Send + Sync {
     /// A topic of this name may hold the protocol's dead letters.
@@ -196,7 +206,7 @@ pub trait LetterDialect: Send + Sync {
     /// The offsets of each partition that the protocol has not dealt with.
     fn waiting<'a>(&'a self, scope: &'a Scope, topic: &'a Topic) -> Pending<'a, Result<Vec<Range<u64>>>>;
 
-    /// Returns the dead letters among at most `count_max` records from `offset` on, and the next offset.
+    /// Looks at up to `count_max` records from `offset` on.
     fn read<'a>(
         &'a self,
         scope: &'a Scope,
@@ -204,19 +214,26 @@ pub trait LetterDialect: Send + Sync {
         partition: u32,
         offset: u64,
         count_max: u32,
-    ) -> Pending<'a, Result<(Vec<DeadLetter>, u64)>>;
+    ) -> Pending<'a, Result<ReadLetters>>;
 
     /// The result that a letter for this destination would have now.
     fn probe(&self, scope: &Scope, destination: &str) -> JobOutcome;
 
-    /// Stores a copy of each letter in its destination. Returns one result for each of the ascending offsets.
+    /// Checks the right to give the topic's letters up. A discard hides the letters from every user.
+    fn check_discard(&self, scope: &Scope, topic: &Topic) -> Result<()>;
+
+    /// Stores a copy of some of the letters at the ascending offsets, and returns at least one offset with its result.
+    /// The caller asks again for the other letters.
+    ///
+    /// # Errors
+    /// Only if no letter has a result, because the caller would repeat a copy whose result is lost.
     fn send_back<'a>(
         &'a self,
         scope: &'a Scope,
         topic: &'a Topic,
         partition: u32,
         offsets: &'a [u64],
-    ) -> Pending<'a, Result<Vec<JobOutcome>>>;
+    ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>>;
 
     /// Tells that no letter before `offset` waits. Returns true if [`LetterDialect::waiting`] starts there from now on.
     fn pass<'a>(&'a self, _scope: &'a Scope, _topic: &'a Topic, _offset: u64) -> Pending<'a, Result<bool>> {

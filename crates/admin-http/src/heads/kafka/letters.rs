@@ -13,15 +13,18 @@ use model::batch::{self, Builder, Header, Record, Records};
 use model::partitioner::place_of;
 use model::{Offset, ShardId};
 use ops::admin::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
-use ops::admin::dialect::LetterDialect;
+use ops::admin::dialect::{LetterDialect, ReadLetters};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Counts a record's redrives as decimal text. Every convention copies this header into the next dead letter.
 const REDRIVES: &[u8] = b"polylog-redrives";
 /// A read asks for this much for each record. The first batch is always whole.
 const RECORD_BYTES: u32 = 4 * 1024;
+/// A scan ends after the batch that crosses this inflated size, and a round of copies after the record that does so.
+const INFLATED_BYTES_MAX: usize = 4 * 1024 * 1024;
 const NAME_BYTES_MAX: usize = 249;
 
 struct Convention {
@@ -105,12 +108,12 @@ impl LetterDialect for KafkaLetters {
         partition: u32,
         offset: u64,
         count_max: u32,
-    ) -> Pending<'a, Result<(Vec<DeadLetter>, u64)>> {
+    ) -> Pending<'a, Result<ReadLetters>> {
         Box::pin(async move {
             let mut letters = Vec::new();
             let visit = |offset: u64, record: &Record<'_>, _| letters.extend(letter_of(partition, offset, record));
-            let next = scan(scope, topic, (partition, offset), count_max, visit).await?;
-            Ok((letters, next))
+            let Range { start: end, end: next } = scan(scope, topic, (partition, offset), count_max, visit).await?;
+            Ok(ReadLetters { letters, end, next })
         })
     }
 
@@ -121,78 +124,116 @@ impl LetterDialect for KafkaLetters {
         scope.catalog().by_name(&scope.ctx, destination).map_or(JobOutcome::NoDestination, |_| JobOutcome::Sent)
     }
 
+    /// A discard needs the right of a trim.
+    fn check_discard(&self, scope: &Scope, topic: &Topic) -> Result<()> {
+        match scope.ctx.may_topic(&topic.name, Action::Delete) {
+            true => Ok(()),
+            false => {
+                Err(AdminError::forbidden(format!("the user has no Delete permission for topic {:?}", topic.name)))
+            }
+        }
+    }
+
     fn send_back<'a>(
         &'a self,
         scope: &'a Scope,
         topic: &'a Topic,
         partition: u32,
         offsets: &'a [u64],
-    ) -> Pending<'a, Result<Vec<JobOutcome>>> {
+    ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>> {
         Box::pin(async move {
-            let (mut outcomes, mut done_count) = (vec![JobOutcome::Gone; offsets.len()], 0);
-            while let (Some(first), Some(last)) = (offsets.get(done_count), offsets.last()) {
-                let (mut places, mut commands) = (Vec::new(), Vec::new());
-                let visit = |offset: u64, record: &Record<'_>, origin| {
-                    let Ok(at) = offsets.binary_search(&offset) else { return };
-                    match copy_of(scope, record, origin) {
-                        Copied::Goes(shard, publish) => {
-                            places.push(at);
-                            commands.push((shard, Command::Publish(publish)));
-                        }
-                        Copied::Stays(outcome) => outcomes[at] = outcome,
-                    }
-                };
-                let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
-                let next = scan(scope, topic, (partition, *first), count_max, visit).await?;
-                for (at, reply) in places.into_iter().zip(scope.ask_shards(commands).await?) {
-                    outcomes[at] = outcome_of(reply)?;
+            let (Some(&first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(Vec::new()) };
+            let (mut outcomes, mut copies) = (Vec::new(), BTreeMap::<ShardId, (Vec<u64>, Vec<_>)>::new());
+            let (mut seen, mut copied_bytes) = (Vec::new(), 0);
+            let visit = |offset: u64, record: &Record<'_>, origin| {
+                if offsets.binary_search(&offset).is_err() {
+                    return;
                 }
-                done_count = offsets.partition_point(|offset| *offset < next).max(done_count + 1);
+                seen.push(offset);
+                if copied_bytes >= INFLATED_BYTES_MAX {
+                    return;
+                }
+                match copy_of(scope, record, origin) {
+                    Copied::Goes(shard, publish) => {
+                        copied_bytes += publish.batch.bytes().len();
+                        let (places, commands) = copies.entry(shard).or_default();
+                        places.push(offset);
+                        commands.push((shard, Command::Publish(publish)));
+                    }
+                    Copied::Stays(outcome) => outcomes.push((offset, outcome)),
+                }
+            };
+            let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
+            let next = scan(scope, topic, (partition, first), count_max, visit).await?.end.max(first + 1);
+            let gone = offsets.iter().filter(|offset| **offset < next && seen.binary_search(offset).is_err());
+            outcomes.extend(gone.map(|offset| (*offset, JobOutcome::Gone)));
+            // One request for each shard, because a silent shard must not hide the replies of the other shards.
+            let mut trouble = None;
+            for (places, commands) in copies.into_values() {
+                match scope.ask_shards(commands).await {
+                    Ok(replies) => {
+                        for (offset, reply) in places.into_iter().zip(replies) {
+                            match outcome_of(reply) {
+                                Ok(outcome) => outcomes.push((offset, outcome)),
+                                Err(error) => trouble = Some(error),
+                            }
+                        }
+                    }
+                    Err(error) => trouble = Some(error),
+                }
             }
-            Ok(outcomes)
+            trouble.filter(|_| outcomes.is_empty()).map_or(Ok(outcomes), Err)
         })
     }
 }
 
-/// Visits up to `count_max` committed records of one read, and returns the next offset.
+/// Visits up to `count_max` committed records of one read, in ascending order. An unreadable batch ends the scan.
+///
+/// Returns the unreadable offsets, which are mostly none. The next scan starts at their end.
 async fn scan(
     scope: &Scope,
     topic: &Topic,
     (partition, from): (u32, u64),
     count_max: u32,
     mut visit: impl FnMut(u64, &Record<'_>, Origin) + Send,
-) -> Result<u64> {
+) -> Result<Range<u64>> {
     let place = topic.partitions.get(partition as usize).ok_or_else(|| AdminError::invalid("no such partition"))?;
     let (bytes_max, isolation) = (count_max.min(256) * RECORD_BYTES, Isolation::Committed);
     let read =
         Read { partition: place.partition, from: Offset(from), bytes_max, isolation, leader_epoch: None, watch: None };
     let read = match scope.ask_shards(vec![(place.shard, Command::Read(read))]).await?.pop() {
         // Retention has passed the offset.
-        Some(Reply::Read(Err(ReadError::OutOfRange { start, .. }))) => return Ok(start.0.max(from)),
+        Some(Reply::Read(Err(ReadError::OutOfRange { start, .. }))) => return Ok(start.0.max(from)..start.0.max(from)),
         Some(Reply::Read(read)) => read?,
         _ => return Err(AdminError::wrong_reply()),
     };
     let malformed = || AdminError::conflict(format!("a batch from offset {from} on is malformed"));
-    let mut count = 0;
+    let (mut count, mut inflated_bytes) = (0, 0);
     for mut piece in read.pieces {
         while !piece.is_empty() {
             let header =
                 Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
-            let inflated = batch::inflate(&piece.split_to(header.bytes), &header).map_err(|_| malformed())?;
+            let (mut end, next) = (header.base_offset.0.max(from), header.next_offset().0.max(from));
+            // The broker stores compressed batches unchecked.
+            let Ok(inflated) = batch::inflate(&piece.split_to(header.bytes), &header) else { return Ok(end..next) };
             for record in Records::of(&inflated, &header) {
-                let record = record.map_err(|_| malformed())?;
-                let offset = header.base_offset.0 + u64::try_from(record.offset_delta).map_err(|_| malformed())?;
-                if offset >= from {
+                let Ok(record) = record else { return Ok(end..next) };
+                let offset = header.base_offset.0.saturating_add_signed(record.offset_delta.into());
+                if (end..next).contains(&offset) {
                     visit(offset, &record, Origin::of_stored(&header));
-                    count += 1;
+                    (end, count) = (offset + 1, count + 1);
                 }
                 if count >= count_max {
-                    return Ok(offset + 1);
+                    return Ok(end..end);
                 }
+            }
+            inflated_bytes += inflated.len();
+            if inflated_bytes >= INFLATED_BYTES_MAX {
+                return Ok(next..next);
             }
         }
     }
-    Ok(read.next.0)
+    Ok(read.next.0..read.next.0)
 }
 
 fn header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
@@ -250,8 +291,14 @@ fn copy_of(scope: &Scope, record: &Record<'_>, origin: Origin) -> Copied {
     let count = redrives(record).saturating_add(1).to_string();
     let is_own =
         |name: &[u8]| name != REDRIVES && !convention.prefixes.iter().any(|it| name.starts_with(it.as_bytes()));
+    let own_headers = record.headers().filter(|(name, _)| is_own(name));
+    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let header_bytes: usize = own_headers.clone().map(|(name, value)| 2 + name.len() + length(value)).sum();
+    if length(record.key) + length(record.value) + header_bytes > topic.settings.batch_bytes_max as usize {
+        return Copied::Stays(JobOutcome::Refused);
+    }
     let (mut headers, mut header_count) = (Vec::new(), 0);
-    for (name, value) in record.headers().filter(|(name, _)| is_own(name)) {
+    for (name, value) in own_headers {
         batch::write_header(&mut headers, name, value);
         header_count += 1;
     }

@@ -6,11 +6,13 @@
 use super::dialect::RocketMqDialect;
 use head_rocketmq::dead_letters::Letter;
 use head_rocketmq::topics::DEAD_LETTER_PREFIX;
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 use ops::admin::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
-use ops::admin::dialect::LetterDialect;
+use ops::admin::dialect::{LetterDialect, ReadLetters};
 use ops::admin::host::Pending;
-use ops::admin::{Result, Scope};
+use ops::admin::{AdminError, Result, Scope};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 fn group_of(topic: &Topic) -> String {
@@ -38,7 +40,7 @@ impl LetterDialect for RocketMqDialect {
         partition: u32,
         offset: u64,
         count_max: u32,
-    ) -> Pending<'a, Result<(Vec<DeadLetter>, u64)>> {
+    ) -> Pending<'a, Result<ReadLetters>> {
         let group = group_of(topic);
         Box::pin(self.run(scope, move |broker| async move {
             let (letters, pulled) = broker.read_letters(&group, offset, count_max).await?;
@@ -54,7 +56,8 @@ impl LetterDialect for RocketMqDialect {
                     Some(_) => String::new(),
                 },
             };
-            Ok((letters.iter().map(row).collect(), pulled.next))
+            // The group's offset passes an unreadable batch, as a consumer does.
+            Ok(ReadLetters { letters: letters.iter().map(row).collect(), end: pulled.next, next: pulled.next })
         }))
     }
 
@@ -63,29 +66,42 @@ impl LetterDialect for RocketMqDialect {
         JobOutcome::Sent
     }
 
+    /// A discard moves the group's offset, so a discard needs the right of a commit.
+    fn check_discard(&self, scope: &Scope, topic: &Topic) -> Result<()> {
+        let group = group_of(topic);
+        match scope.ctx.may_group(&group, Action::Read) {
+            true => Ok(()),
+            false => Err(AdminError::forbidden(format!("the user has no Read permission for group {group:?}"))),
+        }
+    }
+
     fn send_back<'a>(
         &'a self,
         scope: &'a Scope,
         topic: &'a Topic,
         _partition: u32,
         offsets: &'a [u64],
-    ) -> Pending<'a, Result<Vec<JobOutcome>>> {
+    ) -> Pending<'a, Result<Vec<(u64, JobOutcome)>>> {
         let (group, offsets) = (group_of(topic), offsets.to_vec());
         Box::pin(self.run(scope, |broker| async move {
-            let (mut outcomes, mut done_count) = (vec![JobOutcome::Gone; offsets.len()], 0);
-            while let (Some(first), Some(last)) = (offsets.get(done_count), offsets.last()) {
-                let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
-                let (mut letters, pulled) = broker.read_letters(&group, *first, count_max).await?;
-                letters.retain(|letter| {
-                    let Ok(at) = offsets.binary_search(&letter.offset) else { return false };
-                    let can_go = broker.can_go_back(&group, &letter.message);
-                    outcomes[at] = if can_go { JobOutcome::Sent } else { JobOutcome::NoDestination };
-                    can_go
-                });
-                broker.redrive(&group, letters).await?;
-                done_count = offsets.partition_point(|offset| *offset < pulled.next).max(done_count + 1);
+            let (Some(&first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(Vec::new()) };
+            let count_max = u32::try_from(last - first + 1).unwrap_or(u32::MAX);
+            let (mut letters, pulled) = broker.read_letters(&group, first, count_max).await?;
+            let passed = offsets.iter().take_while(|offset| **offset < pulled.next.max(first + 1));
+            let mut outcomes: BTreeMap<u64, JobOutcome> = passed.map(|offset| (*offset, JobOutcome::Gone)).collect();
+            letters.retain(|letter| outcomes.remove(&letter.offset).is_some());
+            let (going, staying): (Vec<_>, Vec<_>) =
+                letters.into_iter().partition(|letter| broker.can_go_back(&group, &letter.message));
+            outcomes.extend(staying.iter().map(|letter| (letter.offset, JobOutcome::NoDestination)));
+            let mut sent = Vec::new();
+            let redriven = broker.redrive(&group, going, &mut sent).await;
+            outcomes.extend(sent.into_iter().map(|offset| (offset, JobOutcome::Sent)));
+            if outcomes.is_empty() {
+                redriven?;
+                // The first letter's topic was deleted in this very moment.
+                outcomes.insert(first, JobOutcome::NoDestination);
             }
-            Ok(outcomes)
+            Ok(outcomes.into_iter().collect())
         }))
     }
 

@@ -428,6 +428,10 @@ impl QueueOps<'_> {
                 Ok((declared, self.queue_lsn(id)))
             }
             (Err(QueueError::NoQueue), Some(settings)) => {
+                if declare.name.starts_with(crate::browse::TAP_PREFIX) && ctx.principal.is_client() {
+                    let what = Denied::Queue { name: declare.name, action: Action::Create };
+                    return Err(QueueError::Denied { what });
+                }
                 if let Some(target) = settings.dead_letter.as_ref().filter(|_| !declare.by_policy) {
                     // Dead-lettering reads the queue and writes the topic on behalf of the declaring user.
                     may_use_queue(ctx, &declare.name, Action::Read)?;

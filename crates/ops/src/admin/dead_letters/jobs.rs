@@ -27,6 +27,7 @@ impl Admin {
     /// Starts a job, or only previews the job. The job runs with the caller's rights of each moment.
     ///
     /// # Errors
+    /// `Forbidden` for a discard if the caller may only read the topic.
     /// `Conflict` if no message matches, if the source has a running job, or if the namespace runs too many jobs.
     pub async fn start_job(&self, namespace: &str, kind: JobKind, new: NewJob) -> Result<StartedJob> {
         let scope = self.enter(namespace)?;
@@ -34,6 +35,7 @@ impl Admin {
         let (source_kind, name) = named_source(new.queue.as_deref(), new.topic.as_deref())?;
         let (choice, rate) = checked(kind, &new)?;
         let source = Source::open(&scope, source_kind, name).await?;
+        source.check_job(kind)?;
         let job = Job {
             id: 0,
             kind,
@@ -143,7 +145,8 @@ fn checked(kind: JobKind, new: &NewJob) -> Result<(Choice, u32)> {
     }
     let offsets = Vec::from_iter(BTreeSet::from_iter(new.offsets.iter().flatten().copied()));
     let partition = new.partition.or(new.offsets.as_ref().map(|_| 0));
-    Ok((Choice { reason: new.reason.clone(), partition, offsets, takes_living }, rate))
+    let takes_marked = new.force == Some(true) && !offsets.is_empty();
+    Ok((Choice { reason: new.reason.clone(), partition, offsets, takes_living, takes_marked }, rate))
 }
 
 async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview> {

@@ -174,7 +174,7 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
         };
         // The newest record is likely to be in memory. A transaction's marker may follow that record.
         let newest = range.end.saturating_sub(2).max(range.start);
-        if !is_telling(name) && dialect.letters().read(scope, topic, partition, newest, 2).await?.0.is_empty() {
+        if !is_telling(name) && dialect.letters().read(scope, topic, partition, newest, 2).await?.letters.is_empty() {
             return Ok(None);
         }
     }

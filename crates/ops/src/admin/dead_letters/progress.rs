@@ -28,7 +28,7 @@ pub(super) struct Progress {
     pub cursor: Cursor,
     /// Grows whenever a runner claims a batch. Only the latest claim may store the batch's results.
     pub claim: u64,
-    /// Set from the claim until the results are stored. A runner that finds a batch repeats the batch.
+    /// Set from the claim until all results are stored. A runner that finds a batch sends its messages.
     pub batch: Option<Batch>,
 }
 
@@ -39,9 +39,37 @@ pub(super) struct Batch {
     pub plan: Vec<JobResult>,
     /// See [`Piece::span`].
     pub span: Option<(u32, Range<u64>)>,
-    /// The dead letters in the span that the job does not take.
+    /// The dead letters in the span that the job does not take, or that have failed.
     pub kept: Vec<u64>,
     pub next: Option<Cursor>,
+}
+
+impl Batch {
+    /// The planned offsets, each with its stretch.
+    pub fn messages(&self) -> impl Iterator<Item = (u64, &JobResult)> {
+        self.plan
+            .iter()
+            .flat_map(|stretch| (stretch.offset..stretch.offset + stretch.count).map(move |at| (at, stretch)))
+    }
+
+    /// The batch without the messages that have one of the ascending results.
+    pub fn rest(&self, results: &[JobResult]) -> Batch {
+        let mut rest = Batch { plan: Vec::new(), ..self.clone() };
+        for (offset, stretch) in self.messages() {
+            match results.binary_search_by_key(&offset, |result| result.offset) {
+                Ok(at) if results[at].outcome.is_success() => {}
+                Ok(_) => rest.kept.push(offset),
+                Err(_) => rest.add(JobResult { offset, count: 1, ..stretch.clone() }),
+            }
+        }
+        rest
+    }
+
+    fn add(&mut self, planned: JobResult) {
+        if !extend(&mut self.plan, &planned) {
+            self.plan.push(planned);
+        }
+    }
 }
 
 impl State for Progress {
@@ -71,24 +99,30 @@ impl Progress {
         (letter.destination.clone(), outcome)
     }
 
-    pub fn plan(&self, piece: Piece) -> Batch {
+    /// Plans the piece up to its first `count_max` chosen messages.
+    pub fn plan(&self, piece: Piece, count_max: u32) -> Batch {
         let mut batch = Batch { plan: Vec::new(), span: piece.span, kept: Vec::new(), next: piece.next };
+        let mut count = 0;
         for letter in piece.letters {
+            let DeadLetter { partition, offset, .. } = letter;
+            if count == count_max {
+                batch.span = batch.span.map(|(_, span)| (partition, span.start..offset));
+                batch.next = Some(Cursor { partition, offset });
+                break;
+            }
             if self.choice.takes(&letter) {
-                let ((destination, outcome), DeadLetter { partition, offset, .. }) = (self.fate(&letter), letter);
-                let result = JobResult { partition, offset, count: 1, destination, outcome };
-                if !extend(&mut batch.plan, &result) {
-                    batch.plan.push(result);
-                }
+                let (destination, outcome) = self.fate(&letter);
+                batch.add(JobResult { partition, offset, count: 1, destination, outcome });
+                count += 1;
             } else if batch.span.is_some() {
-                batch.kept.push(letter.offset);
+                batch.kept.push(offset);
             }
         }
         batch
     }
 
-    /// Takes the results of the claimed batch, and moves to the position `next`.
-    pub fn finish_batch(&mut self, results: &[JobResult], next: Option<Cursor>, now_ms: u64) {
+    /// Takes results of the claimed batch.
+    pub fn take_results(&mut self, results: &[JobResult]) {
         let job = &mut self.job;
         for result in results {
             job.finished_count += result.count;
@@ -98,7 +132,11 @@ impl Progress {
                 job.results.push(result.clone());
             }
         }
-        (self.batch, job.error) = (None, None);
+    }
+
+    /// Ends the claimed batch, and moves to the position `next`.
+    pub fn finish_batch(&mut self, next: Option<Cursor>, now_ms: u64) {
+        (self.batch, self.job.error) = (None, None);
         match next {
             Some(next) => self.cursor = next,
             None => _ = self.end(JobState::Done, now_ms),

@@ -10,10 +10,11 @@
 //! - A step keeps nothing in memory, so a restart or a take-over continues with the stored batch.
 //! - Only one runner's claim of a step succeeds. A runner that has lost its shard finishes at most its claimed batch.
 //! - A repeated move finds its messages gone. A repeated batch of a topic sends its messages again.
+//! - Trouble never drops the result of a topic's message: the stored batch shrinks to the unfinished messages.
 
 use super::progress::{Batch, Progress};
 use super::sending::{Sleep, send};
-use super::shapes::{JobResult, JobState};
+use super::shapes::JobState;
 use super::source::{PIECE_MAX, Source, Store};
 use super::store;
 use crate::Metrics;
@@ -112,13 +113,14 @@ impl Runner {
         if source.id != seen.source_id {
             return Err(AdminError::conflict("the source was deleted, and a new object has its name"));
         }
+        source.check_job(seen.job.kind)?;
         for (at, range) in source.waiting.iter_mut().enumerate() {
             range.end = range.end.min(seen.ends.get(at).copied().unwrap_or(0));
         }
         let count_max = (seen.job.rate / BATCHES_PER_S).clamp(1, PIECE_MAX);
         let batch = match &seen.batch {
             Some(batch) => batch.clone(),
-            None => seen.plan(source.read(seen.cursor, &seen.choice, count_max).await?),
+            None => seen.plan(source.read(seen.cursor, &seen.choice, PIECE_MAX).await?, count_max),
         };
         let claim = |progress: &mut Progress| {
             let is_free = progress.job.state == JobState::Running
@@ -129,34 +131,50 @@ impl Runner {
         if store::update(system, id, None, claim).await?.is_none() {
             return Ok(Some(Duration::ZERO));
         }
-        let results = send(&source, seen.job.kind, &batch.plan, seen.batch.is_some(), self.sleep).await?;
-        mark(&mut source, &batch, &results).await?;
+        let results = send(&source, seen.job.kind, &batch, seen.batch.is_some(), self.sleep).await?;
+        let rest = batch.rest(&results);
+        let told = mark(&mut source, &rest).await;
+        let is_finished = rest.plan.is_empty() && told.is_ok();
         let marks = match &source.store {
             Store::Topic { topic, marks, .. } => Some((topic.id, marks)),
             Store::Queue { .. } => None,
         };
         let now = self.host.now();
         let finish = |progress: &mut Progress| {
-            progress.finish_batch(&results, batch.next, now.wall_ms);
+            progress.take_results(&results);
+            if is_finished {
+                progress.finish_batch(batch.next, now.wall_ms);
+            } else {
+                progress.batch = Some(rest.clone());
+            }
             progress.claim == seen.claim + 1
         };
         if store::update(system, id, marks, finish).await?.is_some() {
             let mut counts = self.metrics.job_messages.lock();
             results.iter().for_each(|result| *counts.entry(result.outcome.word()).or_default() += 1);
         }
-        let due_us = began_us + results.len() as u64 * 1_000_000 / u64::from(seen.job.rate.max(1));
-        let pause_us = if batch.next.is_some() { due_us.saturating_sub(self.host.now().mono_us) } else { 0 };
-        Ok(Some(Duration::from_micros(pause_us)))
+        told?;
+        let duration_us = |count: u64| count * 1_000_000 / u64::from(seen.job.rate.max(1));
+        let batch_us = match results.len() as u64 {
+            // A piece without a chosen message has still cost a read and two writes.
+            0 => duration_us(PIECE_MAX.into()).min(1_000_000 / u64::from(BATCHES_PER_S)),
+            count => duration_us(count),
+        };
+        let pause_us = (began_us + batch_us).saturating_sub(self.host.now().mono_us);
+        Ok(Some(Duration::from_micros(if is_finished && batch.next.is_none() { 0 } else { pause_us })))
     }
 }
 
 /// Marks the records of a topic that wait no longer, and tells the protocol where the waiting records begin.
-async fn mark(source: &mut Source<'_>, batch: &Batch, results: &[JobResult]) -> Result<()> {
-    let (Store::Topic { topic, dialect, marks }, Some((partition, span))) = (&mut source.store, &batch.span) else {
+///
+/// # Errors
+/// The protocol has not taken the position. The marks are set nevertheless.
+async fn mark(source: &mut Source<'_>, rest: &Batch) -> Result<()> {
+    let (Store::Topic { topic, dialect, marks }, Some((partition, span))) = (&mut source.store, &rest.span) else {
         return Ok(());
     };
-    let failed = results.iter().filter(|result| !result.outcome.is_success()).map(|result| result.offset);
-    let kept = Vec::from_iter(BTreeSet::from_iter(failed.chain(batch.kept.iter().copied())));
+    let unfinished = rest.messages().map(|(offset, _)| offset);
+    let kept = Vec::from_iter(BTreeSet::from_iter(unfinished.chain(rest.kept.iter().copied())));
     marks.add(*partition, span.clone(), &kept);
     if let Some(waiting) = source.waiting.get_mut(*partition as usize) {
         let open = marks.next_open(*partition, waiting.start);

@@ -4,12 +4,14 @@
 //! Owns: the meaning of a destination's refusal. Must not know: where a job stands.
 //! An error concerns the whole job. A destination's trouble concerns only that destination's messages.
 
+use super::progress::Batch;
 use super::shapes::{JobKind, JobOutcome, JobResult};
 use super::source::{Source, Store, ask_move};
 use crate::admin::host::Pending;
 use crate::admin::{AdminError, Result};
 use kernel::auth::Action;
 use kernel::queue::{Denied, MoveOutcome, MoveTo, QueueError};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A move that waits for the disk or for room asks again after this pause.
@@ -28,40 +30,48 @@ pub(super) async fn probe(source: &Source<'_>, kind: JobKind, destination: &str)
     moved.map_or_else(refusal, |_| Ok(JobOutcome::Sent))
 }
 
-/// Carries out a plan, and returns one result for each message. A repeated plan finds its moved messages gone.
+/// Carries out a batch, and returns ascending results. A repeated batch finds its moved messages gone.
+///
+/// If trouble interrupts the redrive of a topic, only the finished messages have a result.
 pub(super) async fn send(
     source: &Source<'_>,
     kind: JobKind,
-    plan: &[JobResult],
+    batch: &Batch,
     is_repeated: bool,
     sleep: Sleep,
 ) -> Result<Vec<JobResult>> {
-    let offsets_of = |stretch: &JobResult| stretch.offset..stretch.offset + stretch.count;
-    let mut outcomes = Vec::new();
-    match (&source.store, plan.first()) {
+    let (going, staying): (Vec<_>, Vec<_>) = batch.messages().partition(|(_, stretch)| stretch.outcome.is_success());
+    let planned = |(offset, stretch): &(u64, &JobResult)| (*offset, stretch.outcome);
+    let mut outcomes: BTreeMap<u64, JobOutcome> = staying.iter().map(planned).collect();
+    match (&source.store, batch.plan.first()) {
         (Store::Topic { topic, dialect, .. }, Some(first)) if kind == JobKind::Redrive => {
-            let offsets: Vec<u64> = plan.iter().filter(|it| it.outcome.is_success()).flat_map(offsets_of).collect();
-            outcomes = dialect.letters().send_back(source.scope, topic, first.partition, &offsets).await?;
+            let mut open: Vec<u64> = going.iter().map(|(offset, _)| *offset).collect();
+            while !open.is_empty() {
+                match dialect.letters().send_back(source.scope, topic, first.partition, &open).await {
+                    Ok(round) if round.is_empty() => return Err(AdminError::wrong_reply()),
+                    Ok(round) => outcomes.extend(round),
+                    Err(error) if outcomes.is_empty() => return Err(error),
+                    // The results so far must be stored. The next step meets the trouble again.
+                    Err(_) => break,
+                }
+                open.retain(|offset| !outcomes.contains_key(offset));
+            }
         }
-        (Store::Topic { .. }, _) => {}
+        (Store::Topic { .. }, _) => outcomes.extend(going.iter().map(planned)),
         (Store::Queue { .. }, _) => {
-            let moving: Vec<&JobResult> = plan.iter().filter(|it| it.outcome.is_success()).collect();
-            for run in moving.chunk_by(|one, other| one.destination == other.destination) {
-                let offsets: Vec<u64> = run.iter().flat_map(|stretch| offsets_of(stretch)).collect();
-                let gone = if is_repeated { run[0].outcome } else { JobOutcome::Gone };
-                let to = move_to(kind, run[0].destination.as_deref());
-                outcomes.extend(move_all(source, &offsets, to, (run[0].outcome, gone), sleep).await?);
+            for run in going.chunk_by(|(_, one), (_, other)| one.destination == other.destination) {
+                let (offsets, (_, stretch)) = (Vec::from_iter(run.iter().map(|(offset, _)| *offset)), run[0]);
+                let gone = if is_repeated { stretch.outcome } else { JobOutcome::Gone };
+                let to = move_to(kind, stretch.destination.as_deref());
+                let moved = move_all(source, &offsets, to, (stretch.outcome, gone), sleep).await?;
+                outcomes.extend(offsets.into_iter().zip(moved));
             }
         }
     }
-    let (mut outcomes, mut results) = (outcomes.into_iter(), Vec::new());
-    for stretch in plan {
-        for offset in offsets_of(stretch) {
-            let found = if stretch.outcome.is_success() { outcomes.next() } else { None };
-            results.push(JobResult { offset, count: 1, outcome: found.unwrap_or(stretch.outcome), ..stretch.clone() });
-        }
-    }
-    Ok(results)
+    let result = |(offset, stretch): (u64, &JobResult)| {
+        Some(JobResult { offset, count: 1, outcome: *outcomes.get(&offset)?, ..stretch.clone() })
+    };
+    Ok(batch.messages().filter_map(result).collect())
 }
 
 async fn move_all(

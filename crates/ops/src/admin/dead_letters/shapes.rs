@@ -100,7 +100,8 @@ pub struct NewJob {
     pub offsets: Option<Vec<u64>>,
     /// Messages in a second, from 1 to 100,000. The default is 500.
     pub rate: Option<u32>,
-    /// Also redrives the letters with three earlier redrives.
+    /// Also redrives the letters with three earlier redrives. With `offsets`, also takes a topic's letters that an
+    /// earlier job has taken.
     pub force: Option<bool>,
     /// Only answers with the preview.
     pub dry_run: Option<bool>,

@@ -4,9 +4,9 @@
 //! Owns: the order of the walk, its end, and the choice of messages. Must not know: what happens to a message.
 
 use super::marks::Marks;
-use super::shapes::{DeadLetter, SourceKind};
+use super::shapes::{DeadLetter, JobKind, SourceKind};
 use super::store;
-use crate::admin::dialect::GroupDialect;
+use crate::admin::dialect::{GroupDialect, ReadLetters};
 use crate::admin::{AdminError, Result, Scope, queues, topics};
 use kernel::browse::{Browse, Browsed};
 use kernel::catalog::Topic;
@@ -39,6 +39,9 @@ pub(super) struct Choice {
     pub offsets: Vec<u64>,
     /// Also the messages of a queue that have never died.
     pub takes_living: bool,
+    /// Also the records of a topic that an earlier job has taken. Only with `offsets`.
+    #[serde(default)]
+    pub takes_marked: bool,
 }
 
 /// Consecutive messages. The messages of a topic's piece share their partition.
@@ -47,7 +50,7 @@ pub(super) struct Piece {
     pub letters: Vec<DeadLetter>,
     /// The waiting messages that the piece passes, including those that are no dead letters.
     pub passed_count: u64,
-    /// The partition and the offsets that the piece of a topic covers.
+    /// The partition and the offsets that the piece of a topic covers, without unreadable records.
     pub span: Option<(u32, Range<u64>)>,
     /// `None` at the end of the source.
     pub next: Option<Cursor>,
@@ -101,6 +104,16 @@ impl<'a> Source<'a> {
         Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, dialect, marks } })
     }
 
+    /// Checks the right that a job needs beyond reading. A queue's reader may settle its messages anyway.
+    pub fn check_job(&self, kind: JobKind) -> Result<()> {
+        match (&self.store, kind) {
+            (Store::Topic { topic, dialect, .. }, JobKind::Discard) => {
+                dialect.letters().check_discard(self.scope, topic)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The number of waiting messages, including those that are no dead letters.
     pub fn waiting_count(&self, choice: &Choice) -> u64 {
         match &self.store {
@@ -118,16 +131,20 @@ impl<'a> Source<'a> {
         let Store::Topic { topic, dialect, marks } = &self.store else {
             return self.read_queue(from.offset, choice, count_max).await;
         };
+        let no_marks = Marks::default();
+        let marks = if choice.takes_marked { &no_marks } else { marks };
         let Some(Cursor { partition, offset }) = self.seek(marks, from, choice) else { return Ok(Piece::default()) };
-        let (mut letters, next) = dialect.letters().read(self.scope, topic, partition, offset, count_max).await?;
+        let ReadLetters { mut letters, end: read_end, next } =
+            dialect.letters().read(self.scope, topic, partition, offset, count_max).await?;
         // A read that does not advance has met an open transaction, or the end of a trimmed partition.
         let end = self.waiting[partition as usize].end;
-        let (span, resumed) = if next > offset { (offset..next.min(end), next) } else { (offset..offset, end) };
+        let resumed = if next > offset { next } else { end };
+        let (span, passed) = (offset..read_end.clamp(offset, end), offset..next.clamp(offset, end));
         letters.retain(|it| span.contains(&it.offset) && marks.next_open(partition, it.offset) == it.offset);
-        let chosen_count = choice.offsets.iter().filter(|offset| span.contains(offset)).count() as u64;
+        let chosen_count = choice.offsets.iter().filter(|offset| passed.contains(offset)).count() as u64;
         Ok(Piece {
             letters,
-            passed_count: if choice.offsets.is_empty() { marks.open_count(partition, &span) } else { chosen_count },
+            passed_count: if choice.offsets.is_empty() { marks.open_count(partition, &passed) } else { chosen_count },
             span: Some((partition, span)),
             next: self.seek(marks, Cursor { partition, offset: resumed }, choice),
         })
@@ -137,7 +154,9 @@ impl<'a> Source<'a> {
     fn seek(&self, marks: &Marks, from: Cursor, choice: &Choice) -> Option<Cursor> {
         let later = (0..).zip(&self.waiting).skip(from.partition as usize);
         later.filter(|(at, _)| choice.partition.is_none_or(|it| it == *at)).find_map(|(partition, range)| {
-            let offset = if partition == from.partition { from.offset.max(range.start) } else { range.start };
+            // A protocol's own position is a mark too.
+            let start = if choice.takes_marked { 0 } else { range.start };
+            let offset = if partition == from.partition { from.offset.max(start) } else { start };
             let offset = marks.next_open(partition, choice.next_offset(offset)?);
             (offset < range.end).then_some(Cursor { partition, offset })
         })

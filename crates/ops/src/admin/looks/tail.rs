@@ -29,6 +29,8 @@ const PER_SECOND_MAX: u64 = 100;
 const TAP_RECORDS_MAX: u64 = 2 * PER_SECOND_MAX;
 const TAP_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const TAP_IDLE_MS_MAX: u64 = 30_000;
+/// A user has at most this many taps in a namespace. A further tail is refused.
+const USER_TAPS_MAX: usize = 16;
 
 /// Polls one topic, queue, exchange or MQTT filter for new messages. Poll about once in a second.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -129,9 +131,10 @@ impl Admin {
         let random = self.host.random_bytes().iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte));
         let token = previous.as_ref().map_or(random, |previous| previous.token);
         let digest = Sha256::digest(format!("{:?}", (self.caller(), exchange, key, token)));
-        let queue: Arc<str> = format!("{TAP_PREFIX}{}", model::base64::write_id(&digest[..16])).into();
+        let own = format!("{TAP_PREFIX}{}", model::base64::write_id(&Sha256::digest(self.caller().as_bytes())[..9]));
+        let queue: Arc<str> = format!("{own}{}", model::base64::write_id(&digest[..16])).into();
         let Some(previous) = previous else {
-            open_tap(&scope, &queue, exchange, key).await?;
+            open_tap(&scope, &own, &queue, exchange, key).await?;
             return Ok((Cursor { token, ..Cursor::default() }, 0));
         };
         let (mut next, mut skipped) = (previous.spans.first().map_or(0, |span| span.from), 0);
@@ -242,8 +245,8 @@ fn tap_key<'a>(
     Err(AdminError::conflict(format!("a tail would {harm}: follow a queue instead")))
 }
 
-/// A tap whose binding fails stays empty until it expires.
-async fn open_tap(scope: &Scope, queue: &Arc<str>, exchange: &str, key: &[u8]) -> Result<()> {
+/// A tap whose binding fails stays empty until it expires. The names of the user's taps begin with `own`.
+async fn open_tap(scope: &Scope, own: &str, queue: &Arc<str>, exchange: &str, key: &[u8]) -> Result<()> {
     let (records_max, bytes_max) = (Some(TAP_RECORDS_MAX), Some(TAP_BYTES_MAX));
     let settings = QueueSettings {
         life: Lifetime::Volatile,
@@ -258,6 +261,16 @@ async fn open_tap(scope: &Scope, queue: &Arc<str>, exchange: &str, key: &[u8]) -
         return Err(AdminError::wrong_reply());
     };
     declared?;
+    // The count follows the declaration, so that simultaneous requests cannot pass the bound together.
+    let mut tap_count = 0;
+    scope.index_queues(None, |name, _| tap_count += usize::from(name.starts_with(own))).await?;
+    if tap_count > USER_TAPS_MAX {
+        // A tap that outlives this command has no binding, and expires.
+        scope.ask(Command::DeleteQueue { name: queue.clone(), if_unused: false, if_empty: false }).await?;
+        return Err(AdminError::conflict(format!(
+            "the user already follows {USER_TAPS_MAX} exchanges or filters; a tail ends 30 seconds after its last poll"
+        )));
+    }
     match scope.ask(Command::Bind(bind)).await? {
         Reply::Done(bound) => Ok(bound.map(drop)?),
         _ => Err(AdminError::wrong_reply()),

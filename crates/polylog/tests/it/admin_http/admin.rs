@@ -65,9 +65,14 @@ impl Broker {
 
     /// Returns the answer, and how far the request raised the process's memory.
     fn measured(&self, request: &str) -> (Value, u64) {
+        self.growth(|| self.ok(request))
+    }
+
+    /// Like `measured`, for any work.
+    pub fn growth(&self, work: impl FnOnce() -> Value) -> (Value, u64) {
         std::fs::write(format!("/proc/{}/clear_refs", self.node.pid()), "5").unwrap();
         let before = self.node.resident_bytes();
-        let answer = self.ok(request);
+        let answer = work();
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.node.pid())).unwrap();
         let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
         (answer, (peak_kib * 1024).saturating_sub(before))

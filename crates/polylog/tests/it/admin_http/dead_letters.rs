@@ -9,8 +9,9 @@ use crate::support::rocketmq_client::{RocketMqClient, request};
 use crate::support::s3::memory::MemoryBucket;
 use head_rocketmq::remoting::wire::stored;
 use model::batch::{self, NewRecord, Numbering};
+use model::compression::Compression;
 use serde_json::{Value, json};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const PUT_TOPIC: i32 = 17;
 const SEND_BACK: i32 = 36;
@@ -262,6 +263,95 @@ fn kafkas_letters_return_to_their_partition_and_wait_no_longer() {
     assert_eq!(reasons(&broker), json!([]));
 }
 
+/// Appends one batch to the topic `lost`. Each record has a numbered key, a body of this size, and dies of `orders`.
+fn lose(broker: &Broker, keys: std::ops::Range<u32>, body_bytes: usize, compression: Option<Compression>) {
+    ["orders", "lost"].into_iter().for_each(|name| drop(broker.ok(&format!("PUT /v1/topics/{name} {{}}"))));
+    let record = |key: u32| NewRecord {
+        timestamp_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64,
+        key: Some(key.to_string().into()),
+        value: Some(vec![0; body_bytes].into()),
+        headers: vec![("__dlq.errors.topic".into(), Some("orders".into()))],
+    };
+    let mut built = batch::build(&keys.map(record).collect::<Vec<_>>(), Numbering::NONE);
+    if let Some(compression) = compression {
+        built = batch::compressed(&built, compression).unwrap();
+    }
+    let mut produce = produce_request("lost", &[b""]);
+    produce.topic_data[0].partition_data[0].records = Some(built.bytes().clone());
+    assert_eq!(Client::connect(broker.node.kafka).call(9, &produce).responses[0].partition_responses[0].error_code, 0);
+}
+
+fn returned_keys(broker: &Broker) -> Vec<Value> {
+    each(&broker.ok(r#"POST /v1/search {"topic":"orders","value_bytes_max":1}"#)["messages"], "/key/data")
+}
+
+#[test]
+fn a_redrive_that_a_quota_interrupts_sends_each_letter_once() {
+    let broker = Broker::start();
+    (0..8).for_each(|key| lose(&broker, key..key + 1, 20_000, None));
+    broker.add_user("ann", "management", r#"{"configure":"^$","write":"^orders$","read":"^lost$"}"#);
+    broker.ok(r#"POST /v1/quotas {"user":"ann","limits":{"in_bytes_per_s":2000}}"#);
+    let id = start(&broker, "ann", "dead-letters/redrive", &json!({ "topic": "lost" }));
+    let job = || broker.ok(&format!("GET /v1/jobs/{id}"));
+    until(|| job()["error"].is_string());
+    let sent_count = returned_keys(&broker).len();
+    assert!((1..8).contains(&sent_count) && job()["outcomes"] == json!({ "sent": sent_count }), "{}", job());
+    assert_eq!(reasons(&broker), json!([["lost", { "given_up": 8 - sent_count }]]));
+    broker.ok(r#"POST /v1/quotas {"user":"ann","limits":{"in_bytes_per_s":null}}"#);
+    assert_eq!(ended(&broker, &id)["outcomes"], json!({ "sent": 8 }));
+    assert_eq!(returned_keys(&broker), ["0", "1", "2", "3", "4", "5", "6", "7"]);
+}
+
+#[test]
+fn a_topics_reader_is_audited_and_cannot_discard_and_force_undoes_a_discard() {
+    let broker = Broker::start();
+    lose(&broker, 0..100, 1, None);
+    let grant = |configure: &str| json!({ "configure": configure, "write": "^$", "read": "^lost$" }).to_string();
+    broker.add_user("ann", "management", &grant("^$"));
+    broker.ok_as("ann", "GET /v1/dead-letters/letters?topic=lost");
+    until(|| each(&broker.ok("GET /v1/audit?kind=view&user=ann")["entries"], "/object") == ["topic lost"]);
+    assert_eq!(broker.status("ann", r#"POST /v1/dead-letters/discard {"topic":"lost"}"#), 403);
+
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^lost$")));
+    let id = start(&broker, "ann", "dead-letters/discard", &json!({ "topic": "lost", "rate": 5 }));
+    until(|| broker.ok(&format!("GET /v1/jobs/{id}"))["finished_count"] != 0);
+    broker.ok(&format!("PUT /v1/permissions/ann {}", grant("^$")));
+    let job = ended(&broker, &id);
+    assert_eq!(job["state"], "failed");
+    assert_eq!(reasons(&broker), json!([["lost", { "given_up": 100 - job["finished_count"].as_u64().unwrap() }]]));
+
+    assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/redrive {"topic":"lost","offsets":[0]}"#), 409);
+    let forced = json!({ "topic": "lost", "offsets": [0], "force": true });
+    assert_eq!((run(&broker, "redrive", &forced), returned_keys(&broker)), (json!({ "sent": 1 }), vec![json!("0")]));
+}
+
+#[test]
+fn a_redrive_inflates_little_at_once_and_passes_an_unreadable_batch() {
+    let broker = Broker::start();
+    lose(&broker, 0..1, 1, None);
+    // This batch inflates beyond the permitted ratio.
+    lose(&broker, 1..2, 16 << 20, Some(Compression::Zstd));
+    (2..26).for_each(|key| lose(&broker, key..key + 1, 4 << 20, Some(Compression::Lz4)));
+    lose(&broker, 26..27, 1, None);
+    let (outcomes, grown_bytes) = broker.growth(|| run(&broker, "redrive", &json!({ "topic": "lost" })));
+    assert_eq!(
+        (outcomes, returned_keys(&broker)),
+        (json!({ "sent": 2, "refused": 24 }), vec![json!("0"), json!("26")])
+    );
+    assert!(grown_bytes < 64 << 20, "{grown_bytes}");
+}
+
+#[test]
+fn a_job_pauses_where_nothing_matches_but_reads_whole_pieces() {
+    let broker = Broker::start();
+    lose(&broker, 0..1, 1, None);
+    Client::connect(broker.node.kafka).produce("lost", &[&b"plain"[..]; 1_000]);
+    lose(&broker, 1..2, 1, None);
+    let began = Instant::now();
+    assert_eq!(run(&broker, "discard", &json!({ "topic": "lost", "rate": 5 })), json!({ "discarded": 2 }));
+    assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
+}
+
 #[test]
 fn rocketmqs_letters_return_to_their_group_alone() {
     let broker = Broker::start();
@@ -289,4 +379,8 @@ fn rocketmqs_letters_return_to_their_group_alone() {
     };
     assert_eq!([bodies("topic=%RETRY%g"), bodies("topic=t")], [vec!["b", "a", "c", "b"], vec!["a", "b", "c"]]);
     assert_eq!(broker.ok("GET /v1/groups/g")["unfinished"]["dead_letters"], 0);
+    let forced = json!({ "topic": "%DLQ%g", "offsets": [0], "force": true });
+    assert_eq!((run(&broker, "redrive", &forced), bodies("topic=%RETRY%g").len()), (json!({ "sent": 1 }), 5));
+    broker.add_user("ann", "management", r#"{"configure":"^g$","write":"^$","read":"DLQ"}"#);
+    assert_eq!(broker.status("ann", r#"POST /v1/dead-letters/discard {"topic":"%DLQ%g"}"#), 403);
 }

@@ -7,7 +7,8 @@ use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;
 use crate::support::process::{Node, until};
 use crate::support::rocketmq_client::{RocketMqClient, request};
-use head_amqp::wire::methods::BasicGet;
+use head_amqp::wire::Method;
+use head_amqp::wire::methods::{BasicGet, QueueDeclare};
 use head_rocketmq::remoting::wire::stored;
 use ops::text::body::{Form, forms, show};
 use serde_json::{Value, json};
@@ -292,6 +293,19 @@ fn a_tail_shows_new_messages_and_counts_the_rest() {
         assert_eq!(broker.status("guest", r#"POST /v1/tail {"exchange":"e"}"#), 409, "{settings}");
         broker.ok("DELETE /v1/exchanges/e");
     }
+}
+
+#[test]
+fn no_client_declares_a_tap_and_a_user_has_sixteen_taps() {
+    let broker = Broker::start();
+    let declare = QueueDeclare { queue: "$tail/x".into(), ..QueueDeclare::default() };
+    let answer = AmqpClient::connect(broker.node.amqp()).ask(1, declare);
+    assert!(matches!(&answer, Method::ChannelClose(close) if close.reply_code == 403), "{answer:?}");
+    broker.add_user("ann", "management", r#"{"configure":"^$","write":"^$","read":".*"}"#);
+    let open = |user: &str| broker.status(user, r#"POST /v1/tail {"exchange":"amq.fanout"}"#);
+    assert_eq!([(); 16].map(|()| open("ann")), [200; 16]);
+    assert_eq!([open("ann"), open("guest")], [409, 200]);
+    assert_eq!(broker.ok("GET /v1/queues")["total"], 17);
 }
 
 #[test]
