@@ -218,10 +218,12 @@ impl ChannelCommand {
                 channel.api.report(&saved, std::iter::once(format!("set: {}", channel.name)))?;
                 print_line(&channel.api, &saved["secret"])
             }
-            ChannelCommand::Test(channel) => match channel.call("POST", "channels", "/test", None)?["error"].as_str() {
-                Some(error) => Err(CommandError::failed(format!("{}: {error}", channel.name))),
-                None => channel.say("delivered"),
-            },
+            ChannelCommand::Test(channel) => {
+                match channel.call("POST", "channels", "/test", Some(&json!({})))?["error"].as_str() {
+                    Some(error) => Err(CommandError::failed(format!("{}: {error}", channel.name))),
+                    None => channel.say("delivered"),
+                }
+            }
             ChannelCommand::Delete(it) => it.call("DELETE", "channels", "", None).and_then(|_| it.say("deleted")),
         }
     }
