@@ -113,7 +113,7 @@ fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
             AlertState::Firing | AlertState::Resolved => severity(view, it.severity),
         })
         .text(("Object", "对象"), |it| object(view, it))
-        .text(("When it fired", "触发时"), |it| fact(view, it))
+        .text(("Cause", "原因"), |it| fact(view, it))
         .text(RULE, |it| text::code(&it.rule))
         .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms));
     if !view.backend.allows("add_alert_silence") {

@@ -58,7 +58,6 @@ pub mod trace;
 pub mod transactions;
 pub mod users;
 
-pub(crate) use error::optional;
 pub use error::{AdminError, ErrorKind, Result};
 pub use listing::{Page, Query};
 pub use rights::{Observed, Right};

@@ -11,15 +11,15 @@ use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
-use kernel::queue::BindTo;
-use kernel::survey::Survey;
+use kernel::browse::Browse;
+use kernel::{Command, Reply};
 use model::ShardId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A smaller rate is never a surge.
 const SURGE_PER_S_MIN: f64 = 10.0;
-/// A round looks at the bindings of this many queues in a namespace. Further queues count no dead letters.
+/// A round looks at the first message of this many queues in a namespace. Further queues count no dead letters.
 const DEAD_LETTER_QUEUES_MAX: usize = 256;
 /// A failure after this time was a timeout.
 const SILENCE_US: u64 = 2_000_000;
@@ -168,8 +168,7 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         let history = scope.host.history().lock();
         (history.arrivals(Kind::Queue, scope.ctx.namespace), history.busy(Kind::Queue, scope.ctx.namespace))
     };
-    let (mut pieces, mut exchanges, mut targets) = (scope.queues(), BTreeSet::new(), BTreeSet::new());
-    let mut candidates = Vec::new();
+    let (mut pieces, mut candidates, mut has_source) = (scope.queues(), Vec::new(), false);
     while let Some(piece) = pieces.next().await? {
         for figures in piece {
             let (name, depth) = (&figures.queue.name, &figures.depth);
@@ -177,11 +176,7 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
             observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
             read_traffic(&object, arrivals, observe);
             let dead_letter = figures.queue.settings.dead_letter.as_ref();
-            match dead_letter.map(|route| (&route.topic, &route.key)) {
-                Some((exchange, Some(key))) if exchange.is_empty() => _ = targets.insert(key.clone()),
-                Some((exchange, _)) => _ = exchanges.insert(exchange.clone()),
-                None => {}
-            }
+            has_source |= dead_letter.is_some();
             // A client that polls is no consumer, and the queue of an offline device is meant to wait.
             let is_attended = figures.consumer_count > 0
                 || busy.get(name).is_some_and(|rates| rates.outgoing > 0.0)
@@ -196,16 +191,13 @@ async fn read_queues(scope: &Scope, observe: Observer<'_>) -> Result<()> {
             }
         }
     }
-    exchanges.remove("");
-    for (at, (name, count)) in candidates.into_iter().enumerate() {
-        let mut is_target = targets.contains(name.as_bytes());
-        if !is_target && !exchanges.is_empty() && at < DEAD_LETTER_QUEUES_MAX {
-            // The queue may have gone since the walk.
-            let found = scope.survey(Survey::BindingsTo { destination: BindTo::Queue(name.clone()) }).await;
-            let bindings = crate::admin::optional(found)?.map(|found| found.bindings).unwrap_or_default();
-            is_target = bindings.iter().any(|binding| exchanges.contains(&binding.source));
-        }
-        if is_target {
+    for (name, count) in candidates.into_iter().filter(|_| has_source).take(DEAD_LETTER_QUEUES_MAX) {
+        // An exchange may carry both dead letters and other messages, so only a message tells the queue's purpose.
+        let first = Browse { queue: name.clone(), from: 0, records_max: 1 };
+        // The queue may have gone since the walk.
+        if let Reply::Browsed(Ok(browsed)) = scope.ask(Command::Browse(first)).await?
+            && browsed.records.iter().any(|record| record.delivery.deaths.is_some())
+        {
             observe(Series::DeadLetters, &Object::new(ObjectKind::Queue, &scope.name, &name), Value::Exactly(count));
         }
     }

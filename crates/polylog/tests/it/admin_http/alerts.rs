@@ -214,10 +214,11 @@ fn dead_letters_a_throttled_user_and_a_certificate_fire_their_built_in_rules() {
         r#"PUT /v1/alert-rules/certificate-expiring {"threshold":40000,"duration_ms":0}"#,
         r#"PUT /v1/alert-rules/user-throttled {"duration_ms":0}"#,
         r#"POST /v1/quotas {"user":"ann","limits":{"in_bytes_per_s":1000}}"#,
-        r#"PUT /v1/exchanges/graves {"type":"fanout"}"#,
+        r#"PUT /v1/exchanges/graves {"type":"direct"}"#,
         "PUT /v1/queues/grave",
         "PUT /v1/queues/plain",
-        r#"POST /v1/exchanges/graves/bindings {"destination":"grave","key":""}"#,
+        r#"POST /v1/exchanges/graves/bindings {"destination":"grave","key":"work"}"#,
+        r#"POST /v1/exchanges/graves/bindings {"destination":"plain","key":"other"}"#,
         r#"PUT /v1/queues/work {"arguments":{"x-dead-letter-exchange":"graves","x-message-ttl":1}}"#,
     ] {
         broker.ok(request);
