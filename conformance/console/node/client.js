@@ -266,7 +266,6 @@ async function journeys(browser) {
   await see('#equal', 'polylog rule add reader --allow read --topic=invoices');
   await press('Add rule');
   await see('tr', /reader.*invoices/s);
-  await page.getByLabel('User', { exact: true }).fill('reader');
   await page.getByLabel('Name', { exact: true }).fill('invoices');
   await page.keyboard.press('Enter');
   await see('.answer', /Allowed.*allow read: topic "invoices"/s);

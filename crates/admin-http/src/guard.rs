@@ -36,13 +36,15 @@ pub fn mark_public(request: &mut Request, public_url: &str) -> bool {
 /// 403 for a foreign host or origin, 415 for a change that is not JSON.
 pub fn check(method: &Method, path: &str, headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
     if is_loopback_listener && !text(headers, "host").is_none_or(is_loopback_name) {
-        return Err(Refused::new(StatusCode::FORBIDDEN, "a loopback listener accepts only a loopback name as Host"));
+        let why = "a loopback listener accepts only a loopback name as Host; behind a proxy, set http.public_url";
+        return Err(Refused::new(StatusCode::FORBIDDEN, why));
     }
     if method.is_safe() {
         return Ok(());
     }
     if is_foreign(headers) {
-        return Err(Refused::new(StatusCode::FORBIDDEN, "a page of another origin cannot change anything"));
+        let why = "a page of another origin cannot change anything; behind a proxy, set http.public_url";
+        return Err(Refused::new(StatusCode::FORBIDDEN, why));
     }
     if console::owns(path) {
         return Ok(());

@@ -65,9 +65,12 @@ pub fn peer(head: &Parts) -> IpAddr {
     head.extensions.get::<ConnectInfo<Client>>().map_or(Ipv4Addr::UNSPECIFIED.into(), |client| client.0.peer.ip())
 }
 
-/// The client's address, for a decision that trusts loopback. A web page on the node's machine counts as remote.
+/// The client's address, for a decision that trusts loopback. A web page on the node's machine counts as remote,
+/// and so does a request that a proxy has forwarded.
 pub fn trusted_peer(head: &Parts) -> IpAddr {
-    let is_remote = guard::may_be_rebound(&head.headers) || head.extensions.get::<guard::Public>().is_some();
+    let is_forwarded = ["forwarded", "x-forwarded-for"].iter().any(|name| head.headers.contains_key(*name));
+    let is_remote =
+        is_forwarded || guard::may_be_rebound(&head.headers) || head.extensions.get::<guard::Public>().is_some();
     if is_remote { Ipv4Addr::UNSPECIFIED.into() } else { peer(head) }
 }
 

@@ -131,7 +131,8 @@ impl Exchange<'_> {
         let login = cookies(head, &name).find_map(verify);
         let Some(login) = login.filter(|login| self.may_enter(node, host, &login.user)) else {
             let here = head.uri.path_and_query().map_or(ROOT, |here| here.as_str());
-            return Ok(Redirect::to(&format!("{LOGIN}?next={}", query::encoded(here))).into_response());
+            let after = if is_post { "&after=form" } else { "" };
+            return Ok(Redirect::to(&format!("{LOGIN}?next={}{after}", query::encoded(here))).into_response());
         };
         let backend = Endpoints { pages, table, host, head, user: &login.user };
         let (admin, token) = (backend.admin(), login.form_token(node));
@@ -142,8 +143,10 @@ impl Exchange<'_> {
             return Err(AdminError::forbidden("the form belongs to another login; open the page again"));
         }
         if is_post && path == "/console/logout" {
-            admin.end_login(login.id()).await?;
-            return Ok(self.redirect_with(LOGIN, &name, "", 0));
+            // The browser forgets the cookie even while the cluster can store nothing.
+            let ended = admin.end_login(login.id()).await;
+            let next = if ended.is_ok() { LOGIN.to_owned() } else { format!("{LOGIN}?after=unstored-logout") };
+            return Ok(self.redirect_with(&next, &name, "", 0));
         }
         let visit = Visit {
             backend: &backend,
@@ -243,11 +246,8 @@ impl Exchange<'_> {
         (status, Html(console::login_page(self.look, given, names_guest, trouble))).into_response()
     }
 
-    /// A request that a proxy has forwarded is never local.
     fn admits(&self, node: &Node, user: &str) -> bool {
-        let is_forwarded = ["forwarded", "x-forwarded-for"].iter().any(|name| self.head.headers.contains_key(*name));
-        let peer = if is_forwarded { std::net::Ipv4Addr::UNSPECIFIED.into() } else { login::trusted_peer(self.head) };
-        node.logins.admits(user, peer)
+        node.logins.admits(user, login::trusted_peer(self.head))
     }
 
     fn may_enter(&self, node: &Node, host: &Arc<dyn Host>, user: &Arc<str>) -> bool {

@@ -80,6 +80,9 @@ impl Report {
             {
                 self.warnings.push(format!("{disk} has only {} of {} free", bytes(*free), bytes(*all)));
             }
+            if storage.disk_full {
+                self.problems.push(format!("{disk} is full, so publishes are refused"));
+            }
             // `/readyz` has reported the answering node's own trouble.
             if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_ref()).filter(|_| !is_own) {
                 self.warnings.push(format!("the bucket fails for node {node_id}: {why}"));

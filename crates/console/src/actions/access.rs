@@ -197,7 +197,10 @@ pub static ACTIONS: &[Action] = &[
     Action {
         id: "add-rule",
         title: ("Add rule", "添加规则"),
-        effect: ("The rule applies to every protocol. A denial always wins.", "规则对所有协议生效，拒绝规则总是优先。"),
+        effect: (
+            "The rule applies to every protocol, and a denial always wins. A consumer also needs “read” on its group.",
+            "规则对所有协议生效，拒绝规则总是优先。消费者还需要对其消费组的 read 权限。",
+        ),
         fields: &[
             USER.hint(("* means all users.", "* 表示所有用户。")),
             Field::new("effect", ("Effect", "效果"), Control::Choice(&EFFECTS)),
@@ -211,11 +214,14 @@ pub static ACTIONS: &[Action] = &[
         operation: "add_rule",
         names: &[],
         body: |it| {
+            if it.get("name").is_empty() && it.get("resource") != "namespace" {
+                return Err(it.fault("name", ("Give a name, or * for all names.", "请填写名称，* 表示全部。")));
+            }
             let prefix = it.get("name").strip_suffix('*').filter(|_| it.get("resource") != "mqtt");
             Ok(rule(it, it.optional("name").filter(|_| prefix.is_none()), prefix))
         },
-        command: |it| rule_line(it, "add", it.get("name")),
-        then: "access?tab=rules",
+        command: |it| rule_line(it, "add", it.optional("name").unwrap_or("NAME")),
+        then: "access?tab=rules&user",
         ..ACTION
     },
     Action {

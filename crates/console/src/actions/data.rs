@@ -125,7 +125,16 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "publish-topic",
-        command: |it| piped(it, "produce {name}"),
+        fields: &[
+            Field::text("key", ("Key", "键")),
+            Field::text("partition", ("Partition", "分区"))
+                .hint(("Without a number, the key decides.", "留空则由键决定。")),
+            PAYLOAD,
+        ],
+        operation: "append",
+        names: &["name"],
+        body: |it| Ok(json!({ "key": it.optional("key"), "partition": it.number("partition")?, "value": payload(it) })),
+        command: |it| piped(it, "produce {name} --partition={partition}").filter(|_| it.optional("key").is_none()),
         then: "topic?name&tab=records",
         ..PUBLISH
     },

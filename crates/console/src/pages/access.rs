@@ -66,7 +66,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let allowed: Vec<_> = TABS.iter().filter(|tab| view.backend.allows(tab.0)).map(|tab| (tab.0, tab.1)).collect();
     let (tabs, tab) = parts::tabs(view, &allowed);
     let (_, _, sentence, action) = TABS.into_iter().find(|known| known.0 == tab).unwrap_or(TABS[0]);
-    let create = primary(view, action, &[]);
+    let create = primary(view, action, &Vec::from_iter(view.query.find("user").map(|user| ("user", user))));
     let nothing =
         parts::nothing(view, lu::LuShieldCheck, ("Nothing here yet", "这里还是空的"), sentence, create.clone());
     let content = match tab {
@@ -116,7 +116,10 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
         }
         (rules(view, &own).card(
             ("Rules in this namespace", "当前命名空间中的规则"),
-            ("No rule names this user. Add a rule to allow a topic.", "没有针对该用户的规则，添加规则即可授权主题。"),
+            (
+                "No rule names this user. A producer needs “write” on its topic, a consumer “read” on topic and group.",
+                "没有针对该用户的规则。生产者需要主题的 write 权限，消费者需要主题和消费组的 read 权限。",
+            ),
         ))
     };
     let buttons = html! {

@@ -28,10 +28,19 @@ pub fn login_page(look: Look, given: &Fields, names_guest: bool, trouble: Option
             "此登录地址无效。登录地址只能在一分钟内使用一次。",
         ),
     });
+    let notice = match given.get("after") {
+        "form" => Some(("Your login had ended, so nothing was changed.", "登录已过期，未做任何更改。")),
+        "unstored-logout" => Some((
+            "You are logged out here. The broker could not store that, so a copied cookie works until it expires.",
+            "此浏览器已退出登录。但服务器未能保存该操作，Cookie 的副本在过期前仍然有效。",
+        )),
+        _ => None,
+    };
     let body = html! { main.gate {
         (look_buttons(look, &format!("{ROOT}/login?next={}", encoded(next))))
         form.card.form method="post" action="/console/login" {
             div.welcome { (logo()) h1 { (look.t(("Log in to Polylog", "登录 Polylog"))) } }
+            @if let Some(notice) = notice { p.notice.warn role="status" { (look.t(notice)) } }
             (hidden(&[("next", next)]))
             div.field {
                 label for="user" { (look.t(("User", "用户名"))) }

@@ -136,7 +136,7 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
     facts.extend([
         (("Offset", "位点"), text::offset(message.offset)),
         (("Time", "时间"), text::maybe(write_rfc3339(message.timestamp_ms), |time| text::code(&time))),
-        (("Key", "键"), text::maybe(message.key.as_ref(), |key| long(&key.data))),
+        (("Key", "键"), text::maybe(message.key.as_ref(), text::preview)),
         (("Message id", "消息 ID"), text::maybe(message.id.as_deref(), long)),
     ]);
     if let Some(holder) = &answer.holder {

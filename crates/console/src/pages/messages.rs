@@ -88,7 +88,7 @@ fn record(view: &View, topic: &str, partition: u64, record: &Record) -> Markup {
     let data = |payload: &Option<Payload>| payload.as_ref().map_or_else(|| "null".to_owned(), |it| it.data.clone());
     let headers = parts::pairs(record.headers.iter().map(|header| (&header.name, data(&header.value))));
     let moment = text::maybe(u64::try_from(record.timestamp_ms).ok(), |at_ms| text::moment(view, at_ms));
-    let key = text::maybe(record.key.as_ref(), |key| text::name(&key.data));
+    let key = text::maybe(record.key.as_ref(), text::preview);
     let at = [("topic", topic), ("partition", &partition.to_string()), ("offset", &record.offset.to_string())];
     let facts = html! { (open(view, &at)) @if !record.headers.is_empty() { (headers) } };
     row(view, [text::offset(record.offset), moment, key], facts, record.value.as_ref())

@@ -70,7 +70,12 @@ fn troubles(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
     if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.trouble.as_deref()).map(text::long) {
         found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
     }
-    if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
+    if storage.disk_full {
+        found.push((
+            Tone::Bad,
+            view.t(("The disk is full, so publishes are refused.", "磁盘已满，写入被拒绝。")).to_owned(),
+        ));
+    } else if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
         && free < all / 100 * DISK_FREE_PERCENT_MIN
     {
         let free = ops::text::bytes(free);

@@ -9,7 +9,7 @@
 use super::dialect::{Commits, Committed, GroupDialect};
 use super::error::optional;
 use super::listing::{Key, Row, Selector, Sort};
-use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
+use super::{Admin, AdminError, Page, Query, Result, Scope, markers, topics};
 use crate::advisor::lag_cause::LagCause;
 use crate::history::{self, Age, GroupSample, Kind, Progress};
 use kernel::auth::Principal;
@@ -245,10 +245,15 @@ impl Commit {
     }
 
     /// Estimates the age of the oldest unfinished record. Each estimate is also a sample for later estimates.
-    fn age(&self, scope: &Scope, figures: &Described) -> Age {
-        let (oldest, now_ms) = (self.offset.max(figures.start.0), scope.host.now().wall_ms);
-        let oldest = (self.lag(figures) > 0).then_some(oldest);
-        scope.host.history().lock().sample_age(self.placement.partition, figures.high.0, oldest, now_ms)
+    ///
+    /// Returns `None` if no record waits. Kafka's figure of the lag then still counts the markers of transactions.
+    async fn age(&self, scope: &Scope, figures: &Described, reads_left: &mut usize) -> Option<Age> {
+        let (offsets, now_ms) = (self.offset.max(figures.start.0)..figures.high.0, scope.host.now().wall_ms);
+        let oldest = (self.lag(figures) > 0).then_some(offsets.start);
+        let age = scope.host.history().lock().sample_age(self.placement.partition, offsets.end, oldest, now_ms);
+        let is_empty =
+            oldest.is_none() || markers::hold_no_record(scope, self.placement, offsets, age.seconds, reads_left).await;
+        (!is_empty).then_some(age)
     }
 }
 
@@ -286,20 +291,28 @@ impl Admin {
         let commits = visible_commits(&scope, dialect, name.id).await?;
         let placements: Vec<_> = commits.values().take(OFFSETS_MAX).map(|commit| commit.placement).collect();
         let figures = topics::describe(&scope, &placements).await?;
-        let offsets = commits.iter().zip(figures).map(|(((topic, partition), commit), figures)| CommittedShape {
-            topic: topic.to_string(),
-            partition: *partition,
-            committed_offset: commit.offset,
-            start_offset: figures.as_ref().map(|figures| figures.start.0),
-            end_offset: figures.as_ref().map(|figures| figures.high.0),
-            lag: figures.as_ref().map(|figures| commit.lag(figures)),
-            lag_seconds: figures.as_ref().map(|figures| commit.age(&scope, figures).seconds),
-        });
-        group.offsets = offsets.collect();
+        let (mut offsets, mut has_waiting, mut reads_left) = (Vec::new(), false, markers::READS_MAX);
+        for (((topic, partition), commit), figures) in commits.iter().zip(figures) {
+            let age = match &figures {
+                Some(figures) => Some(commit.age(&scope, figures, &mut reads_left).await),
+                None => None,
+            };
+            has_waiting |= matches!(age, Some(Some(_)));
+            offsets.push(CommittedShape {
+                topic: topic.to_string(),
+                partition: *partition,
+                committed_offset: commit.offset,
+                start_offset: figures.as_ref().map(|figures| figures.start.0),
+                end_offset: figures.as_ref().map(|figures| figures.high.0),
+                lag: figures.as_ref().map(|figures| commit.lag(figures)),
+                lag_seconds: age.map(|age| age.unwrap_or_default().seconds),
+            });
+        }
+        group.offsets = offsets;
         group.offsets_complete = commits.len() <= OFFSETS_MAX;
         group.lag_total = group.offsets.iter().filter_map(|offset| offset.lag).sum();
         group.lag_seconds = group.offsets.iter().filter_map(|offset| offset.lag_seconds).max().unwrap_or(0);
-        if group.lag_total > 0 {
+        if has_waiting {
             // Unchecked: the caller may describe the group, and the count decides only whether the trend stays hidden.
             let all = visible_commits(&scope.acting_as(Principal::System), dialect, name.id).await?;
             group.lag_cause = scope.explain_lag(&group, all.len() <= commits.len());
@@ -387,13 +400,16 @@ pub(crate) async fn count_lags(
     let by_partition: Vec<_> = found.chunk_by(|one, other| one.1.placement == other.1.placement).collect();
     let placements: Vec<_> = by_partition.iter().map(|readers| readers[0].1.placement).collect();
     let (mut records, mut ages) = (BTreeMap::new(), vec![Age::default(); groups.len()]);
+    let mut reads_left = markers::READS_MAX;
     for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
         let Some(figures) = figures else { continue };
         for (key, commit, at) in readers {
             *records.entry(key.clone()).or_default() += commit.lag(&figures);
             groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(&figures));
-            groups[*at].progress.add(commit.lag(&figures), commit.placement.partition, commit.offset);
-            ages[*at] = ages[*at].or_older(commit.age(scope, &figures));
+            let age = commit.age(scope, &figures, &mut reads_left).await;
+            let waiting_count = if age.is_some() { commit.lag(&figures) } else { 0 };
+            groups[*at].progress.add(waiting_count, commit.placement.partition, commit.offset);
+            ages[*at] = ages[*at].or_older(age.unwrap_or_default());
         }
     }
     for (group, age) in groups.iter_mut().zip(ages) {

@@ -367,11 +367,9 @@ impl Admin {
                 break;
             }
         }
-        let (object, count) = (format!("queue {queue}"), messages.len());
-        match how {
-            _ if count == 0 => {}
-            None | Some(SettleAction::Release) => self.audit_view(namespace, object),
-            Some(_) => self.trusted(namespace).requester().changed(object, format_args!("took {count} messages")),
+        // A take counts as a view, whose repeats share one entry, because consumers over HTTP would bury the log.
+        if !messages.is_empty() {
+            self.audit_view(namespace, format_args!("queue {queue}"));
         }
         if let Some(how) = how {
             // Nothing may fail or wait after this line, or the caller could lose settled messages.

@@ -38,6 +38,7 @@ pub mod limits;
 pub mod listing;
 pub mod logouts;
 pub mod looks;
+mod markers;
 pub mod messages;
 pub mod namespaces;
 mod node_state;

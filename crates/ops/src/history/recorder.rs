@@ -98,6 +98,8 @@ pub struct Recorder {
     past: Past,
     /// Has bounds of its own.
     pub(crate) watch: Watch,
+    /// By partition and committed offset: the end of the offsets without a record, or `None` if a record waits.
+    pub(crate) empty_until: std::collections::BTreeMap<(PartitionId, u64), Option<u64>>,
 }
 
 #[derive(Default, PartialEq, BorshSerialize, BorshDeserialize)]
@@ -215,7 +217,13 @@ impl Track {
 impl Recorder {
     /// At `bytes_max`, the quietest objects lose their series. The node and the protocols never do.
     pub fn new(bytes_max: usize) -> Recorder {
-        Recorder { bytes_max, bytes: 0, past: Past::default(), watch: Watch::default() }
+        Recorder {
+            bytes_max,
+            bytes: 0,
+            past: Past::default(),
+            watch: Watch::default(),
+            empty_until: Default::default(),
+        }
     }
 
     /// The memory of all series.

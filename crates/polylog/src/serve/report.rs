@@ -74,7 +74,7 @@ impl Report {
         for listening in &self.protocols {
             rows.extend(describe(listening).into_iter().map(|line| (listening.protocol.name, line)));
         }
-        rows.push(("http", format!("http://{}/ (v1/node, v1/topics, v1/groups, metrics, readyz)", self.http)));
+        rows.push(("http", format!("http://{}/ (the console; also v1/node, v1/topics, metrics, readyz)", self.http)));
         rows.extend(self.https.map(|address| ("https", format!("https://{address}/"))));
         let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         for (name, line) in rows {

@@ -113,6 +113,11 @@ fn only_a_right_password_opens_the_console() {
         assert_eq!((refused.status, refused.header("set-cookie"), refused.header("www-authenticate")), (401, "", ""));
     }
     assert!(!send(node, "/console/login", proxy, None).body.contains("guest"));
+    let as_guest = format!("Authorization: {}\r\n", rig::http::GUEST);
+    for path in ["/v1/users", "/api/users", "/metrics"] {
+        let statuses = ["", proxy].map(|header| send(node, path, &format!("{as_guest}{header}"), None).status);
+        assert_eq!(statuses, [200, 401], "{path}");
+    }
 
     for next in ["//evil.example", "https://evil.example/console", "/console/../v1", "/console/%2e%2e/v1", "/consoles"]
     {

@@ -266,6 +266,23 @@ fn join(client: &mut Client, group: &str) -> String {
 }
 
 #[test]
+fn a_lag_of_markers_alone_has_no_age_and_no_cause() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let mut client = Client::connect(node.kafka);
+    client.make_topic("t");
+    let end = client.open_transaction("pay", "t", &[b"one"]);
+    assert_eq!(client.call(5, &end).error_code, 0);
+    commit(&mut client, "done", "t", 1);
+    commit(&mut client, "late", "t", 0);
+    let group = |id: &str| good(&node, &format!("/v1/groups/{id}"));
+    until(|| group("late")["lag_seconds"].as_u64() >= Some(6));
+    let done = group("done");
+    assert_eq!(json!([done["lag_total"], done["lag_seconds"], done["lag_cause"]]), json!([1, 0, null]));
+    assert_eq!(group("late")["lag_cause"]["reason"], "no_members");
+}
+
+#[test]
 fn groups_show_members_offsets_and_lag() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]);

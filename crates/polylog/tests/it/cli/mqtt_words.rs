@@ -65,7 +65,12 @@ fn endpoint_answers(cli: &Cli, connection: &str) -> Vec<(String, String)> {
         get(cli, "/v1/openapi.json")["paths"].as_object().unwrap().iter().filter(|row| row.1["get"].is_object())
     {
         let Some((start, rest)) = path.split_once("/{") else {
-            paths.push(path.clone());
+            match path.as_str() {
+                "/v1/dead-letters/letters" | "/v1/trace" => {
+                    paths.extend(QUEUES.map(|queue| format!("{path}?queue={}", encoded(queue))));
+                }
+                _ => paths.push(path.clone()),
+            }
             continue;
         };
         let (noun, end) = (start.rsplit('/').next().unwrap(), rest.split_once('}').unwrap().1);
