@@ -2,7 +2,7 @@
 //! The reads of `/v1`: their answers follow the OpenAPI document and are true.
 
 use crate::support::kafka_client::Client;
-use crate::support::process::{AS_GUEST, LONG, Node, TestDir, serve};
+use crate::support::process::{AS_GUEST, LONG, Node, TestDir, serve, until};
 use crate::support::schema;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
