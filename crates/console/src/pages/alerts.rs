@@ -189,7 +189,8 @@ fn rules<'a>(view: &'a View, rules: &'a [AlertRule]) -> Table<'a, AlertRule> {
     let defaults = built_in_rules();
     let actions = move |it: &AlertRule| {
         let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
-        let is_whole = |unit: &(u64, &str)| it.duration_ms.is_multiple_of(unit.0);
+        let is_whole =
+            |unit: &(u64, &str)| it.duration_ms.is_multiple_of(unit.0) && unit.0 <= it.duration_ms.max(1_000);
         let (unit_ms, unit) = units.into_iter().find(is_whole).unwrap_or((1, "ms"));
         let (duration, threshold) = (format!("{}{unit}", it.duration_ms / unit_ms), it.threshold.to_string());
         let [enabled, growing] = [it.enabled, it.growing].map(|switch| switch.to_string());

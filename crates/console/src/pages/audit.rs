@@ -64,7 +64,7 @@ fn who(view: &View, entry: &AuditEntry) -> Markup {
 fn object(view: &View, entry: &AuditEntry) -> Markup {
     let node = entry.node;
     html! { div.lines {
-        span { (text::name(&entry.object)) }
+        span.wraps { (text::name(&entry.object)) }
         small.muted {
             @if let Some(namespace) = &entry.namespace { (text::name(namespace)) " · " }
             (say!(view, "node {node}", "节点 {node}"))

@@ -182,7 +182,7 @@ fn members(view: &View, group: &GroupAnswer) -> Markup {
     };
     Table::new(view, &group.members)
         .text(("Client", "客户端"), |it| text::name(&it.client_id))
-        .text(("Address", "地址"), |it| text::code(&it.client_host))
+        .text(("Address", "地址"), |it| text::code(it.client_host.trim_start_matches('/')))
         .text(("Member id", "成员 ID"), |it| text::code(it.group_instance_id.as_ref().unwrap_or(&it.member_id)))
         .text(("Partitions", "分区"), partitions)
         .number(("Lag of these partitions", "这些分区的堆积"), lag)

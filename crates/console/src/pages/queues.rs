@@ -142,7 +142,10 @@ fn consumers(view: &View, consumers: &[Consumer]) -> Markup {
         .text(("Acknowledges", "需要确认"), |it| parts::yes_no(view, it.acknowledges))
         .number(("Prefetch", "预取"), |it| text::maybe(it.prefetch, text::count))
         .number(UNACKNOWLEDGED, |it| text::count(it.unacknowledged))
-        .card(("Consumers", "消费者"), ("Nobody consumes from this queue.", "该队列没有消费者。"))
+        .card(
+            ("Consumers", "消费者"),
+            ("No consumer is subscribed. Clients may still poll.", "没有订阅的消费者，客户端仍可主动拉取。"),
+        )
 }
 
 fn settings(view: &View, queue: &Queue) -> Markup {
