@@ -164,7 +164,10 @@ impl Admin {
                         ObjectKind::Queue => Resource::Queue { namespace: ctx.namespace, name },
                         _ => Resource::Topic { namespace: ctx.namespace, name },
                     };
+                    // As in the history, a lag over a hidden topic is hidden too.
+                    let sees = |topic: &String| ctx.allows_topic(topic, Action::Describe);
                     ctx.allows(resource, Action::Describe)
+                        && state.object.topics.as_ref().is_some_and(|all| all.iter().all(sees))
                 }
             };
             if !is_visible {

@@ -166,6 +166,22 @@ fn page(state: &State) -> String {
     }
 }
 
+/// Replaces the characters from which a chat builds a mention or a link by characters that look alike.
+pub(super) fn defused(text: &str) -> String {
+    let next_letters = text.chars().skip(1).chain([' ']);
+    let harmless = |(letter, next): (char, char)| match letter {
+        '<' => '‹',
+        '>' => '›',
+        '&' => '＆',
+        '@' => '＠',
+        '[' => '［',
+        ':' if next == '/' => '：',
+        '.' if next.is_alphabetic() => '․',
+        other => other,
+    };
+    text.chars().zip(next_letters).map(harmless).collect()
+}
+
 fn text(notice: &Notice, sender: &Sender<'_>) -> String {
     let Sender { cluster_id, origin, .. } = sender;
     let resolved = notice.alerts.iter().filter(|state| state.resolved_ms.is_some()).count();
@@ -175,8 +191,7 @@ fn text(notice: &Notice, sender: &Sender<'_>) -> String {
     }];
     for state in notice.alerts.iter().take(LINES_MAX) {
         let word = if state.resolved_ms.is_some() { "resolved" } else { state.severity.word() };
-        // The three services read `<…>` as a mention or a link, and DingTalk reads `@`.
-        let sentence = state.sentence().replace('<', "‹").replace('>', "›").replace('&', "＆").replace('@', "＠");
+        let sentence = defused(&state.sentence());
         lines.push(format!("[{word}] {}: {sentence}", state.rule));
     }
     if notice.alerts.len() > LINES_MAX {

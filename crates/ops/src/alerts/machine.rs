@@ -22,8 +22,10 @@ const ALERTS_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 255;
 /// Further alerts leave with the next round.
 const NOTICE_ALERTS_MAX: usize = 200;
-/// The pause doubles from one round, so a notification is dropped after 255 rounds, or about 42 minutes.
-pub(super) const ATTEMPTS_MAX: u32 = 9;
+/// The pause after a failure doubles from one round up to 32 rounds, or about five minutes.
+const DOUBLINGS_MAX: u32 = 5;
+/// A resolution that a channel has not taken within this time is dropped.
+const RESOLUTION_MS_MAX: u64 = 3_600_000;
 
 /// The part of the rules that one watch evaluates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +65,9 @@ pub struct Object {
     pub protocol: String,
     /// `name` is only the start of the name, so no rights check can judge the object.
     pub is_cut: bool,
+    /// The topics over which a group's value is counted; `None` for too many. The topics are no part of the identity.
+    #[serde(default)]
+    pub topics: Option<Vec<String>>,
 }
 
 /// One reading of a series.
@@ -146,6 +151,8 @@ pub(super) struct Machine {
     /// Pending and firing alerts by rule and namespace.
     counts: BTreeMap<(String, String), usize>,
     deliveries: BTreeMap<String, Delivery>,
+    /// The ids of the alerts that [`Machine::adopt`] has taken.
+    adopted: BTreeSet<String>,
     /// The objects of this round that met a bound.
     pub left_out: u64,
 }
@@ -170,14 +177,29 @@ impl Object {
             true => format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX - 35)], digest(&name)),
             false => name.to_owned(),
         };
-        Object { kind, namespace: namespace.to_owned(), name, protocol: String::new(), is_cut }
+        Object {
+            kind,
+            namespace: namespace.to_owned(),
+            name,
+            protocol: String::new(),
+            is_cut,
+            topics: Some(Vec::new()),
+        }
+    }
+
+    fn identity(&self) -> Object {
+        Object { topics: None, ..self.clone() }
     }
 }
 
 impl State {
     /// The same rule and object always have the same id.
     pub fn id(&self) -> String {
-        digest(&(self.duty, &self.rule, &self.object))
+        digest(&(self.duty, self.key()))
+    }
+
+    fn key(&self) -> Key {
+        (self.rule.clone(), self.object.identity())
     }
 
     pub(crate) fn is_silenced(&self, silences: &[AlertSilence], now_ms: u64) -> bool {
@@ -194,10 +216,11 @@ impl Machine {
             now_ms: 0,
             rules: Vec::new(),
             pending: BTreeMap::new(),
-            states: own.map(|state| ((state.rule.clone(), state.object.clone()), state)).collect(),
+            states: own.map(|state| (state.key(), state)).collect(),
             kept: BTreeSet::new(),
             counts: BTreeMap::new(),
             deliveries: BTreeMap::new(),
+            adopted: BTreeSet::new(),
             left_out: 0,
         }
     }
@@ -220,10 +243,10 @@ impl Machine {
     pub fn observe(&mut self, series: AlertSeries, object: &Object, value: Value) {
         let rules = std::mem::take(&mut self.rules);
         for rule in rules.iter().filter(|rule| rule.series == series && rule.watches(&object.namespace, &object.name)) {
-            let key = || (rule.name.clone(), object.clone());
+            let key = || (rule.name.clone(), object.identity());
             match value {
-                Value::Exactly(value) if rule.is_broken_by(value) => self.confirm(rule, key(), value),
-                Value::AtLeast(value) if !rule.below && rule.is_broken_by(value) => self.confirm(rule, key(), value),
+                Value::Exactly(value) if rule.is_broken_by(value) => self.confirm(rule, object, value),
+                Value::AtLeast(value) if !rule.below && rule.is_broken_by(value) => self.confirm(rule, object, value),
                 Value::AtLeast(value) if rule.below && !rule.is_broken_by(value) => {}
                 Value::Exactly(_) => {}
                 Value::AtLeast(_) | Value::Unknown => {
@@ -236,8 +259,8 @@ impl Machine {
         self.rules = rules;
     }
 
-    fn confirm(&mut self, rule: &AlertRule, key: Key, value: f64) {
-        let now_ms = self.now_ms;
+    fn confirm(&mut self, rule: &AlertRule, object: &Object, value: f64) {
+        let (now_ms, key) = (self.now_ms, (rule.name.clone(), object.identity()));
         if self.states.get(&key).is_some_and(|state| state.resolved_ms.is_none()) {
             self.kept.insert(key);
             return;
@@ -260,7 +283,7 @@ impl Machine {
         let state = State {
             duty: self.duty,
             rule: rule.name.clone(),
-            object: key.1.clone(),
+            object: object.clone(),
             series: rule.series,
             severity: rule.severity,
             threshold: rule.threshold,
@@ -341,23 +364,49 @@ impl Machine {
         notices
     }
 
+    /// A firing alert is tried for as long as the alert fires. Only an old resolution is given up.
     pub fn settle(&mut self, channel: &str, notice: &Notice, is_delivered: bool) -> Fate {
-        let delivery = self.deliveries.entry(channel.to_owned()).or_default();
-        if !is_delivered && delivery.failure_count + 1 < ATTEMPTS_MAX {
+        let mut fate = Fate::Delivered;
+        if is_delivered {
+            self.deliveries.remove(channel);
+        } else {
+            let delivery = self.deliveries.entry(channel.to_owned()).or_default();
             delivery.wait_rounds = (1 << delivery.failure_count) - 1;
-            delivery.failure_count += 1;
-            return Fate::Failed;
+            delivery.failure_count = DOUBLINGS_MAX.min(delivery.failure_count + 1);
+            fate = Fate::Failed;
         }
-        self.deliveries.remove(channel);
         for sent in &notice.alerts {
-            let Some(state) = self.states.get_mut(&(sent.rule.clone(), sent.object.clone())) else { continue };
-            match sent.resolved_ms {
-                None => state.told.insert(channel.to_owned()),
-                Some(_) => state.told.remove(channel),
-            };
+            let Some(state) = self.states.get_mut(&sent.key()) else { continue };
+            match (sent.resolved_ms, is_delivered) {
+                (None, true) => _ = state.told.insert(channel.to_owned()),
+                (Some(_), true) => _ = state.told.remove(channel),
+                (Some(resolved_ms), false) if self.now_ms >= resolved_ms + RESOLUTION_MS_MAX => {
+                    state.told.remove(channel);
+                    fate = Fate::Dropped;
+                }
+                (_, false) => {}
+            }
         }
         self.drop_finished();
-        if is_delivered { Fate::Delivered } else { Fate::Dropped }
+        fate
+    }
+
+    /// Takes over the stored alerts of forgotten nodes, each only once. No rule of this duty keeps them firing.
+    pub fn adopt(&mut self, orphans: BTreeMap<String, State>) {
+        // A node that has returned watches its alerts again.
+        self.adopted.retain(|id| orphans.contains_key(id));
+        self.states.retain(|_, state| state.duty == self.duty || self.adopted.contains(&state.id()));
+        for (id, state) in orphans {
+            // Two nodes can have an alert for one user. The second alert waits until the first is gone.
+            if !self.states.contains_key(&state.key()) && self.adopted.insert(id) {
+                self.states.insert(state.key(), state);
+            }
+        }
+    }
+
+    /// True if this machine decides about the stored alert.
+    pub fn owns(&self, state: &State) -> bool {
+        state.duty == self.duty || self.adopted.contains(&state.id())
     }
 
     fn drop_finished(&mut self) {

@@ -21,6 +21,8 @@ use std::sync::Arc;
 const SURGE_PER_S_MIN: f64 = 10.0;
 /// A round looks at the first message of this many queues in a namespace. Further queues count no dead letters.
 const DEAD_LETTER_QUEUES_MAX: usize = 256;
+/// An alert stores the names of its group's topics up to this size. Beyond, only administrators see the alert.
+const TOPICS_BYTES_MAX: usize = 1_000;
 /// A failure after this time was a timeout.
 const SILENCE_US: u64 = 2_000_000;
 
@@ -130,7 +132,7 @@ pub(super) async fn read_objects(
 
 async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     let mut groups = visible_groups(scope, None).await?;
-    count_lags(scope, &mut groups).await?;
+    let records = count_lags(scope, &mut groups).await?;
     for group in groups {
         let age = match (group.lag_seconds, group.lag_seconds_is_minimum) {
             (Some(seconds), false) => count(seconds),
@@ -139,9 +141,14 @@ async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         };
         let object =
             Object { protocol: group.protocol, ..Object::new(ObjectKind::Group, &scope.name, &group.group_id) };
+        observe(Series::Members, &object, count(group.member_count.into()));
+        let first: (Arc<str>, Arc<str>) = (group.group_id.as_str().into(), "".into());
+        let pairs = records.range(&first..).map(|(pair, _)| pair).take_while(|(id, _)| *id == first.0);
+        let topics: Vec<String> = pairs.map(|(_, topic)| topic.to_string()).collect();
+        let fits = topics.iter().map(|topic| topic.len() + 3).sum::<usize>() <= TOPICS_BYTES_MAX;
+        let object = Object { topics: fits.then_some(topics), ..object };
         observe(Series::Lag, &object, group.lag.map_or(Value::Unknown, count));
         observe(Series::LagSeconds, &object, age);
-        observe(Series::Members, &object, count(group.member_count.into()));
     }
     Ok(())
 }

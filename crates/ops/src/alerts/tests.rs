@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The machine and the trends over virtual time. `polylog/tests/it/admin_http/alerts.rs` checks the formats.
 
-use super::machine::{ATTEMPTS_MAX, Duty, Fate, Machine, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
+use super::machine::{Duty, Fate, Machine, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules, matches};
 use super::store::text_of;
 use super::trends::{DiskTrend, TakeOvers};
@@ -134,16 +134,46 @@ fn a_silence_delays_the_firing_and_a_lost_shard_delays_both_firing_and_resolutio
 }
 
 #[test]
-fn retries_keep_their_id_double_their_pause_and_end() {
+fn retries_keep_their_id_and_a_channel_that_recovers_late_hears_of_all_that_still_fires() {
     let mut world = World { is_receiver_up: false, ..World::eager() };
-    world.rounds(600, &[("g", HIGH)]);
+    world.rounds(130, &[("g", HIGH)]);
     let seconds: Vec<_> = world.attempts.iter().map(|attempt| attempt.0).collect();
-    assert_eq!(seconds, [20, 30, 50, 90, 170, 330, 650, 1290, 2570]);
+    assert_eq!(seconds, [20, 30, 50, 90, 170, 330, 650, 970, 1290]);
     assert!(world.attempts.iter().all(|attempt| attempt.1 == world.attempts[0].1));
-    assert_eq!(world.attempts[ATTEMPTS_MAX as usize - 1].2, Fate::Dropped);
+    world.rounds(1_000, &[("g", HIGH), ("late", HIGH)]);
     world.is_receiver_up = true;
-    world.rounds(2, &[]);
-    assert_eq!(world.heard(), [(6020, "-g")]);
+    world.rounds(32, &[("g", HIGH), ("late", HIGH)]);
+    assert_eq!(world.heard().iter().map(|it| it.1).collect::<Vec<_>>(), ["+g+late"]);
+
+    // Only resolutions are given up, after an hour.
+    world.is_receiver_up = false;
+    world.rounds(360, &[]);
+    assert_eq!(world.machine.states().count(), 2);
+    world.rounds(33, &[]);
+    assert_eq!((world.machine.states().count(), world.attempts.last().unwrap().2), (0, Fate::Dropped));
+}
+
+#[test]
+fn the_alert_of_a_forgotten_node_resolves_once_even_if_its_document_stays() {
+    let mut lost = Machine::new(Duty::Node(7), []);
+    lost.begin(0, built_in_rules());
+    lost.observe(AlertSeries::DiskFull, &Object::new(ObjectKind::Node, "", "7"), Value::Exactly(1.0));
+    let mut stored = lost.states().next().unwrap().clone();
+    stored.told.insert("team".to_owned());
+    let mut world = World::new();
+    for _ in 0..6 {
+        world.machine.adopt([(stored.id(), stored.clone())].into());
+        world.round(&[]);
+    }
+    assert!(world.heard() == [(20, "-7")] && world.machine.owns(&stored));
+    world.machine.adopt(BTreeMap::new());
+    assert!(!world.machine.owns(&stored));
+}
+
+#[test]
+fn a_name_forms_no_link_and_no_mention() {
+    let text = "[renew](https://evil.example/login) <!here> @all has 1.5";
+    assert_eq!(super::formats::defused(text), "［renew](https：//evil․example/login) ‹!here› ＠all has 1.5");
 }
 
 #[test]

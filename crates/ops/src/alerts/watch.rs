@@ -64,6 +64,13 @@ impl Watch {
         let (now, documents) = (host.now(), host.catalog().access.documents.clone());
         let stored = || (Machine::new(self.duty, State::all(&documents).into_values()), now.wall_ms);
         let (mut machine, since_ms) = self.running.take().unwrap_or_else(stored);
+        let is_orphan = |duty| match duty {
+            Duty::Node(id) if self.duty == Duty::Cluster && now.wall_ms > since_ms + ORPHAN_MS => {
+                cluster.nodes.iter().all(|node| node.id != id)
+            }
+            _ => false,
+        };
+        machine.adopt(State::all(&documents).into_iter().filter(|(_, state)| is_orphan(state.duty)).collect());
         machine.begin(now.wall_ms, store::rules(&documents).into_values().collect());
         let mut readings = Readings::default();
         let mut observe = |series, object: &Object, value| {
@@ -96,14 +103,8 @@ impl Watch {
         });
         let mut changes = self.notify(&mut machine).await;
         let states: Vec<State> = machine.states().cloned().collect();
-        let is_orphan = |duty| match duty {
-            Duty::Node(id) if self.duty == Duty::Cluster && now.wall_ms > since_ms + ORPHAN_MS => {
-                cluster.nodes.iter().all(|node| node.id != id)
-            }
-            _ => false,
-        };
         let mut stored = State::all(&host.catalog().access.documents);
-        stored.retain(|_, state| state.duty == self.duty || is_orphan(state.duty));
+        stored.retain(|_, state| machine.owns(state));
         for state in &states {
             // A number may read back a little off, so only the fields that change are compared.
             let story = |it: &State| (it.fired_ms, it.resolved_ms, it.is_suppressed, it.told.clone());
@@ -140,7 +141,7 @@ impl Watch {
                 let fate = machine.settle(name, notice, is_delivered);
                 host.outlet().board().lock().fates[fate as usize] += 1;
                 if fate == Fate::Dropped {
-                    let outcome = format_args!("dropped a notification, because channel {name} keeps failing");
+                    let outcome = format_args!("dropped a resolution, because channel {name} keeps failing");
                     kernel::refusal::Requester::default().refused("a notification", "alert channel", outcome);
                 }
             }

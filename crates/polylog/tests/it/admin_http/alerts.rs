@@ -153,7 +153,8 @@ fn the_guard_refuses_until_the_setting_allows_and_each_format_carries_its_signat
 #[test]
 fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_its_object() {
     let (mut broker, receiver) = (start(), Receiver::start());
-    broker.add_user("tenant", "management", r#"{"configure":"^own$","write":"","read":"^own$"}"#);
+    broker.add_user("tenant", "management", r#"{"configure":"^own$","write":"","read":"^(own|slow)$"}"#);
+    broker.add_user("reader", "management", r#"{"configure":"","write":"","read":"^(log|slow)$"}"#);
     receiver.subscribe(&broker, "hook", "webhook", None);
     assert_eq!(cli(&broker.node, "alert rule set group-lagging --above 0 --for 0s").0, 0);
     assert_eq!(cli(&broker.node, "alert rule set queue-unattended --for 0s --growing false").0, 0);
@@ -172,6 +173,8 @@ fn an_alert_fires_once_through_a_kill_resolves_and_shows_only_to_those_who_see_i
     assert!(group["lag_seconds"].as_u64() >= Some(1) && group["lag_seconds_is_minimum"] == false, "{group}");
     assert!(broker.node.figure("polylog_group_lag_seconds") >= 1);
     until_stored(&broker, &receiver);
+    // Both users may see the group, but only one may see its topic.
+    assert_eq!(broker.ok_as("reader", "GET /v1/alerts")["alerts"][0]["name"], "slow");
     let alerts = broker.ok_as("tenant", "GET /v1/alerts");
     assert_eq!((&alerts["total"], &alerts["alerts"][0]["name"]), (&json!(1), &json!("own")));
     assert!(cli(&broker.node, "alert list").1.lines().last().unwrap().starts_with("silenced"));
