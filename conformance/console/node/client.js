@@ -286,7 +286,7 @@ async function journeys(browser) {
   await see('tr', /Published.*guest/s);
   await act('Audit');
   await see('tr', /guest.*queue demo.payments.*started a trace/s);
-  await page.goto(`${ROOT}/user?name=reader`);
+  await page.goto(`${ROOT}/access`);
 
   // The language and the theme stay chosen.
   await page.getByRole('button', { name: 'Use the dark theme' }).click();

@@ -121,11 +121,11 @@ impl Test {
         let answer = place.api.call(&format!("exchange {name:?}"), "POST", &path, Some(&body))?;
         let Destinations { queues, topics } = parse(answer.clone())?;
         let named = queues.iter().map(|name| ("queue", name)).chain(topics.iter().map(|name| ("topic", name)));
-        let mut lines: Vec<String> = named.map(|(kind, name)| format!("{kind} {}", plain(name))).collect();
+        let lines: String = named.map(|(kind, name)| format!("{kind} {}\n", plain(name))).collect();
         if lines.is_empty() {
-            lines.push("no queue and no topic would take the message".to_owned());
+            tell!("no queue and no topic would take the message");
         }
-        place.api.report(&answer, lines.into_iter())
+        Output::new(place.api.json).document_or_texts(&answer, [lines].into_iter())
     }
 }
 

@@ -7,7 +7,7 @@
 use super::mosquitto_acl;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, in_vhost, parse};
-use crate::terminal::output::{Column, plain};
+use crate::terminal::output::{Column, Output, plain};
 use clap::{ArgGroup, Args, Subcommand};
 use contract::users::ANONYMOUS;
 use ops::admin::access_checks::AccessAnswer;
@@ -198,7 +198,8 @@ impl Check {
         let path = format!("rules/check?{}", in_vhost(Some(&self.vhost)));
         let document = self.api.call(&format!("user {user:?}"), "POST", &path, Some(&body))?;
         let answer: AccessAnswer = parse(document.clone())?;
-        self.api.report(&document, [plain(&answer.sentence()).to_string()].into_iter())?;
+        let line = format!("{}\n", plain(&answer.sentence()));
+        Output::new(self.api.json).document_or_texts(&document, [line].into_iter())?;
         if answer.allowed { Ok(()) } else { Err(CommandError::failed("")) }
     }
 }

@@ -17,7 +17,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let advice: Advice = view.ask("advice").passing("unused_ms", "unused_ms").get().await?;
     let sentence = (
         "The advisor looks for skew, lag near retention, unused objects, misused clients and exposure.",
-        "顾问会检查负载倾斜、临近保留期的堆积、闲置对象、客户端误用和安全暴露。",
+        "诊断会检查负载倾斜、临近保留期的堆积、闲置对象、客户端误用和安全暴露。",
     );
     let command = parts::command(view.look, "polylog doctor");
     let body = html! {
@@ -37,11 +37,11 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             @let (tone, title) = look(severity);
             @if count > 0 { (parts::state(tone, &format!("{} · {count}", view.t(title)))) }
         }
-        (view.t(("The advisor only looks, and changes nothing.", "顾问只做检查，不做任何更改。")))
+        (view.t(("The advisor only looks, and changes nothing.", "诊断只做检查，不做任何更改。")))
     };
     let again = html! { a.button.primary href=(view.here(&[])) { (view.t(("Check again", "重新检查"))) } };
     // A run asks every partition, so the page does not refresh by itself.
-    Ok(Screen::new("advisor", view.t(("Advisor", "顾问")), body).state(state).buttons(again).live(false))
+    Ok(Screen::new("advisor", view.t(("Advisor", "诊断")), body).state(state).buttons(again).live(false))
 }
 
 fn look(severity: Severity) -> (Tone, Words) {

@@ -178,7 +178,7 @@ fn groups(view: &View, answer: &MessageAnswer) -> Markup {
             Status::Waiting => parts::state(Tone::Idle, view.t(("Waiting", "待消费"))),
             Status::Leased => parts::state(Tone::Good, view.t(("Leased", "处理中"))),
             Status::Retrying => parts::state(Tone::Warn, view.t(("Retrying", "重试中"))),
-            Status::Passed => parts::state(Tone::Good, view.t(("Passed", "已越过"))),
+            Status::Passed => parts::state(Tone::Good, view.t(("Passed", "已消费或跳过"))),
         })
         .text(("Until", "截止"), |it| text::maybe(it.until_ms, |until_ms| text::moment(view, until_ms)))
         .number(("Deliveries", "投递次数"), |it| text::maybe(it.deliveries, text::count))

@@ -31,7 +31,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("transactions", ("Transactions", "事务"), lu::LuArrowLeftRight, "transactions"),
             ("clients", ("Clients", "客户端"), lu::LuPlug, "connections"),
             ("trace", ("Traces", "消息轨迹"), lu::LuFootprints, "traces"),
-            ("advisor", ("Advisor", "顾问"), lu::LuStethoscope, "advice"),
+            ("advisor", ("Advisor", "诊断"), lu::LuStethoscope, "advice"),
             ("nodes", ("Nodes", "节点"), lu::LuServer, "nodes"),
         ],
     ),
