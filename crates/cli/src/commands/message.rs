@@ -31,6 +31,7 @@ pub enum MessageCommand {
     /// Print one message with its headers and each group's status
     Show(Show),
     /// Print new messages until Ctrl-C, at most 100 in a second
+    #[command(override_usage = "polylog message tail [OPTIONS] <--topic|--queue|--exchange|--filter>")]
     Tail(Tail),
 }
 

@@ -32,6 +32,7 @@ const RUNNING_COLUMNS: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum TraceCommand {
     /// Print the steps of one message, or the newest steps of a partition, a queue or a connection
+    #[command(override_usage = "polylog trace show [OPTIONS] <--topic|--queue|--connection>")]
     Show {
         /// A topic; every topic is traced without a start
         #[arg(long, value_name = "NAME", group = "subject")]

@@ -214,6 +214,9 @@ impl Track {
     }
 }
 
+/// The points of one series, oldest first. `None` is a gap.
+type Points = Vec<Option<f64>>;
+
 impl Recorder {
     /// At `bytes_max`, the quietest objects lose their series. The node and the protocols never do.
     pub fn new(bytes_max: usize) -> Recorder {
@@ -343,7 +346,7 @@ impl Recorder {
     }
 
     /// Returns the length of a point, the end of the last point, and each series with its oldest point first.
-    pub(crate) fn read(&self, key: &Key, now_ms: u64, range_ms: u64) -> (u64, u64, Vec<(Series, Vec<Option<f64>>)>) {
+    pub(crate) fn read(&self, key: &Key, now_ms: u64, range_ms: u64) -> (u64, u64, Vec<(Series, Points)>) {
         let tier = Tier::covering(range_ms);
         let (point_ms, last) = (tier.steps * STEP_MS, self.newest_step(now_ms) / tier.steps);
         let slots = (last + 1).saturating_sub(range_ms.min(RANGE_MS_MAX).div_ceil(point_ms))..=last;
