@@ -248,8 +248,11 @@ fn reasons(view: &View, source: &LetterSource) -> Markup {
     parts::card(view.t(("Reasons", "原因")), aside, html! { (table) })
 }
 
+/// The fields of an address that name one letter.
+type Place<'a> = &'a [(&'a str, &'a str)];
+
 fn letter_table(view: &View, kind: SourceKind, name: &str, letters: &[DeadLetter]) -> Markup {
-    let place = |letter: &DeadLetter, show: &dyn Fn(&[(&str, &str)]) -> Markup| {
+    let place = |letter: &DeadLetter, show: &dyn Fn(Place) -> Markup| {
         let (partition, offset) = (letter.partition.to_string(), letter.offset.to_string());
         let place = [("offset", offset.as_str()), ("partition", partition.as_str())];
         show(if kind == SourceKind::Topic { &place[..] } else { &place[..1] })

@@ -150,6 +150,10 @@ impl<H: MachineHead<Machine: Service>> Session for Either<H> {
         self.session().ctx()
     }
 
+    fn is_displaced(&self) -> bool {
+        self.session().is_displaced()
+    }
+
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match (&event, &mut self.undecided, &mut self.layer) {
             (Event::Certificate(name), Some(undecided), _) => undecided.certificate = Some(name.clone()),

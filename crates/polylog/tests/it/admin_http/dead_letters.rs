@@ -265,7 +265,9 @@ fn kafkas_letters_return_to_their_partition_and_wait_no_longer() {
 
 /// Appends one batch to the topic `lost`. Each record has a numbered key, a body of this size, and dies of `orders`.
 fn lose(broker: &Broker, keys: std::ops::Range<u32>, body_bytes: usize, compression: Option<Compression>) {
-    ["orders", "lost"].into_iter().for_each(|name| drop(broker.ok(&format!("PUT /v1/topics/{name} {{}}"))));
+    for name in ["orders", "lost"] {
+        assert!(matches!(broker.status("guest", &format!("PUT /v1/topics/{name} {{}}")), 204 | 409));
+    }
     let record = |key: u32| NewRecord {
         timestamp_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64,
         key: Some(key.to_string().into()),
