@@ -53,6 +53,8 @@ pub fn run(program: &Path, folder: &Path) -> Outcome<bool> {
         let data = folder.join(format!("console-{name}-{}", std::process::id()));
         let mut plan = BrokerPlan::new(program, &data).with_amqp();
         plan.environment.push(("POLYLOG_TRACE_ENABLED".to_owned(), traces.to_string()));
+        // One user gets only a share of the default limit.
+        plan.environment.push(("POLYLOG_KAFKA_GROUPS_MAX".to_owned(), (2 * OBJECT_COUNT).to_string()));
         let broker = Broker::start(&plan, TIMEOUT)?;
         let done = work(&broker);
         broker.kill()?;
@@ -99,7 +101,7 @@ fn lists(broker: &Broker, table: &mut Table) -> Outcome<()> {
     for some in names.chunks(1_000) {
         kafka.create_topics(&some.iter().map(|name| (name.as_str(), 1)).collect::<Vec<_>>())?;
     }
-    let amqp = broker.listener("amqp").ok_or("the broker has no AMQP listener")?;
+    let amqp = broker.amqp.ok_or("the broker has no AMQP listener")?;
     queue::declare_at_once(&mut AmqpConnection::open(amqp)?, "queue", OBJECT_COUNT)?;
     let (address, names) = (broker.address, &names);
     let commit = move |first: u64| -> Outcome<()> {
