@@ -76,6 +76,8 @@ pub enum ShardMessage {
     Join { name: Arc<str>, producer: Identity, partition: PartitionId, place: (model::TopicId, u32), payer: Payer },
     /// Cell to owner: the partition has not joined.
     JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
+    /// To every sibling: the sender's declared bytes for each namespace and each owner that has such a quota.
+    Declared { sums: Vec<(model::NamespaceId, Option<Arc<str>>, u64)> },
 }
 
 impl ShardMessage {
@@ -92,6 +94,7 @@ impl ShardMessage {
             | Self::Confirm { .. }
             | Self::Join { .. }
             | Self::JoinRefused { .. }
+            | Self::Declared { .. }
             | Self::Stored { .. } => None,
         }
     }

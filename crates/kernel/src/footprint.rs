@@ -73,17 +73,23 @@ impl Footprint {
     }
 }
 
+/// One sum for each owner in a namespace, and under `None` the sum of the whole namespace.
+pub(crate) type Sums<T> = BTreeMap<(NamespaceId, Option<Arc<str>>), T>;
+
 /// The summed footprints of one table of objects.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     bytes: u64,
-    /// One sum for each owner in a namespace, and under `None` the sum of the whole namespace.
-    sums: BTreeMap<(NamespaceId, Option<Arc<str>>), Footprint>,
+    sums: Sums<Footprint>,
 }
 
 impl Tally {
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(crate) fn sums(&self) -> &Sums<Footprint> {
+        &self.sums
     }
 
     /// The objects of one owner, or without an owner all objects of the namespace.

@@ -624,6 +624,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",
         ShardMessage::Stored { .. } => "stored",
+        ShardMessage::Declared { .. } => "declared",
         ShardMessage::Join { .. } => "join",
         ShardMessage::JoinRefused { .. } => "join refused",
     }

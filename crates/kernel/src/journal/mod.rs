@@ -19,6 +19,7 @@
 mod borrowed;
 mod cold;
 mod damage;
+mod declared;
 mod deliveries;
 mod demands;
 mod drops;
@@ -97,6 +98,8 @@ pub(crate) struct Journal {
     timers: Wheel<upkeep::Timer>,
     upkeep: upkeep::Upkeep,
     stored: Stored,
+    /// By shard: that shard's last report of its declared bytes.
+    declared_elsewhere: std::collections::BTreeMap<model::ShardId, crate::footprint::Sums<u64>>,
     effects: VecDeque<Effect>,
     /// Partitions that closed frames have dropped since the last `take_dropped`.
     dropped: Vec<PartitionId>,

@@ -119,6 +119,7 @@ pub(crate) fn open(
         ledger_events: Default::default(),
         dropped: Default::default(),
         stored: Default::default(),
+        declared_elsewhere: Default::default(),
         upkeep: Default::default(),
         effects: VecDeque::<Effect>::new(),
         failed: false,

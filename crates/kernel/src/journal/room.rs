@@ -139,8 +139,11 @@ impl Journal {
     }
 
     /// The memory and the queues of one owner, or without an owner of the whole namespace.
+    ///
+    /// The memory includes the other shards' last reports, which exist only under a quota.
     pub(crate) fn footprint(&self, namespace: NamespaceId, owner: Option<&Arc<str>>) -> Footprint {
-        self.all_tallies().map(|tally| tally.of(namespace, owner)).fold(Footprint::default(), Footprint::plus)
+        let elsewhere = Footprint { bytes: self.declared_bytes_elsewhere(namespace, owner), queue_count: 0 };
+        self.all_tallies().map(|tally| tally.of(namespace, owner)).fold(elsewhere, Footprint::plus)
     }
 
     /// Volatile queues have no record, so their owner keeps their part of the tally.
@@ -192,7 +195,7 @@ impl Journal {
         Bound { setting: SETTING, bytes_max, used_bytes }
     }
 
-    fn all_tallies(&self) -> impl Iterator<Item = &Tally> {
+    pub(super) fn all_tallies(&self) -> impl Iterator<Item = &Tally> {
         let holdings = self.state.holdings().into_iter().flat_map(Holdings::tallies);
         self.tallies().into_iter().chain([&self.state.ledgers.tally, &self.state.transactions.tally]).chain(holdings)
     }

@@ -124,6 +124,7 @@ impl Journal {
         if self.upkeep.retention_from.is_none() {
             self.free_space();
             self.report_stored(self.stored_here());
+            self.report_declared_sums();
         }
         let more = more_producers || self.upkeep.retention_from.is_some();
         let wait_ms = if more { 1 } else { self.config.retention_check_ms.max(1) };

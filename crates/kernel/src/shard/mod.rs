@@ -454,6 +454,7 @@ impl Shard {
                 return;
             }
             ShardMessage::Stored { sums } => return self.journal.note_stored_elsewhere(from, sums),
+            ShardMessage::Declared { sums } => return self.journal.note_declared_elsewhere(from, sums),
             _ => {}
         }
         self.placements().message(from, message);

@@ -444,6 +444,7 @@ impl PlacementOps<'_> {
             | ShardMessage::Confirm { .. }
             | ShardMessage::Join { .. }
             | ShardMessage::JoinRefused { .. }
+            | ShardMessage::Declared { .. }
             | ShardMessage::Stored { .. } => {}
             ShardMessage::Epoch { epoch } => {
                 if self.learn_epoch(from, epoch) {

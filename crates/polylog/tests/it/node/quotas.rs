@@ -202,6 +202,30 @@ fn rabbitmq_limits_hold_across_connections_and_on_every_shard() {
 }
 
 #[test]
+fn declared_bytes_count_on_all_shards_together() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2"), ("POLYLOG_RETENTION_CHECK_MS", "20ms")]);
+    let get = |path: &str| node.get(path).1.parse::<serde_json::Value>().unwrap();
+    let is_elsewhere = |name: &&'static str| {
+        assert_eq!(create_topic(&node, name, 1), 0);
+        get(&format!("/v1/topics/{name}"))["partitions"][0]["shard"] == 1
+    };
+    let topic = ["a", "b", "c", "d", "e", "f", "g", "h"].into_iter().find(is_elsewhere).unwrap();
+    quota(&node, "set --vhost / declared_bytes_max=16MiB");
+    let used_bytes = || get("/v1/quotas")["quotas"][0]["usage"]["declared_bytes_max"].as_u64().unwrap();
+    let mut client = Client::connect(node.kafka);
+    let mut abort = || {
+        let end = client.open_transaction("pay", topic, &[b"x"]).with_committed(false);
+        assert_eq!(client.call(5, &end).error_code, 0);
+    };
+    abort();
+    let before = used_bytes();
+    // Only the partition's shard remembers an aborted transaction, in over 100 bytes.
+    (0..50).for_each(|_| abort());
+    wait_until(|| used_bytes() >= before + 5_000);
+}
+
+#[test]
 fn an_ordinary_user_neither_sees_nor_lifts_quotas() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
