@@ -206,7 +206,8 @@ impl QueueOps<'_> {
             None => write!(out, "binding of {}", source.name),
         });
         self.has_memory_for(ctx, object, Footprint::of_binding(&binding))?;
-        if is_durable {
+        // A head logs its conversions in its own words.
+        if is_durable && binding.arguments.converter.is_none() {
             audit_binding(ctx, (&source.name, &target), &binding.key, "created");
         }
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
@@ -218,7 +219,8 @@ impl QueueOps<'_> {
         let Some(binding) = router.find(source.id, destination, &unbind.key, &unbind.arguments) else {
             return Ok((0, self.journal.state().routes.last_lsn));
         };
-        if self.journal.state().routes.binding_survives(source.id, destination) {
+        if self.journal.state().routes.binding_survives(source.id, destination) && binding.arguments.converter.is_none()
+        {
             audit_binding(ctx, (&source.name, &unbind.destination), &unbind.key, "deleted");
         }
         let mut changes = vec![RouteChange::Unbind(binding.clone())];

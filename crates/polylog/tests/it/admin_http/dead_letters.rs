@@ -177,7 +177,7 @@ fn another_node_finishes_the_job_of_a_killed_node() {
     let mut owner = member("a");
     let broker = Broker { node: member("b"), dir: TestDir::new() };
     let bodies = many_letters(&broker, 300);
-    assert_eq!(column(&broker.node, "shards", "node"), json!([0]));
+    until(|| column(&broker.node, "shards", "node") == json!([0]));
     let id = start(&broker, "guest", "dead-letters/redrive", &json!({ "queue": "dead", "rate": 100 }));
     until(|| ready(&broker, "tasks") > 0);
     assert_eq!([&owner, &broker.node].map(|node| node.figure("polylog_jobs_running")), [1, 0]);

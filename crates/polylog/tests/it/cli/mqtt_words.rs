@@ -74,6 +74,12 @@ fn endpoint_answers(cli: &Cli, connection: &str) -> Vec<(String, String)> {
             continue;
         };
         let (noun, end) = (start.rsplit('/').next().unwrap(), rest.split_once('}').unwrap().1);
+        // Only the queues are sure to hold a message at offset 0.
+        let (noun, end) = match (noun, end.strip_suffix("{offset}")) {
+            ("topics", Some(_)) => continue,
+            (_, Some(end)) => (noun, format!("{end}0")),
+            (_, None) => (noun, end.to_owned()),
+        };
         paths.extend(names(noun, connection).iter().map(|name| format!("{start}/{}{end}", encoded(name))));
     }
     let answer = |path: String| {
