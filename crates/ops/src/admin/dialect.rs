@@ -137,6 +137,11 @@ pub trait MessageDialect: Send + Sync {
     /// Returns `None` for a record without the head's layout.
     fn decode(&self, delivery: &Delivery) -> Option<Decoded>;
 
+    /// A header's value as the head's clients wrote it. `None` if the head stores the value unchanged.
+    fn shown_header(&self, _name: &[u8], _value: &[u8]) -> Option<String> {
+        None
+    }
+
     /// Reverses [`Decoded::key`]. `None` if the head stores keys as its clients write them.
     fn stored_key(&self, _shown: &str) -> Option<Vec<u8>> {
         None

@@ -48,6 +48,10 @@ impl MessageDialect for MqttRecords {
         Some(Decoded { key: Some(topic::of_key(key)), properties, headers: None })
     }
 
+    fn shown_header(&self, name: &[u8], value: &[u8]) -> Option<String> {
+        (name == b"reply-to").then(|| topic::of_key(value))
+    }
+
     fn stored_key(&self, shown: &str) -> Option<Vec<u8>> {
         Some(topic::key(shown))
     }

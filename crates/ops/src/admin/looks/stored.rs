@@ -96,7 +96,11 @@ impl Seen {
                 typed.map(|(name, value)| header(name.as_bytes(), Some(text_of(value).as_bytes()))).collect()
             }
             None => {
-                shared_headers(&record, origin).take(HEADERS_MAX).map(|(name, value)| header(name, value)).collect()
+                let reworded = |(name, value): (&[u8], Option<&[u8]>)| {
+                    let shown = dialect.zip(value).and_then(|(dialect, value)| dialect.shown_header(name, value));
+                    header(name, shown.as_ref().map(String::as_bytes).or(value))
+                };
+                shared_headers(&record, origin).take(HEADERS_MAX).map(reworded).collect()
             }
         };
         let id = record.headers().find(|(name, _)| *name == ID_HEADER).and_then(|(_, id)| id);
