@@ -306,7 +306,7 @@ async function journeys(browser) {
 }
 
 async function readme(browser) {
-  const page = await open(browser, { width: 1280, height: 920 });
+  const page = await open(browser, { width: 1360, height: 1100 });
   await page.screenshot({ path: given.file });
 }
 
