@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The Kafka head: speaks the client protocol of Apache Kafka 4.3.1.
 //!
-//! `ApiKey::ALL` (`wire/api_key.rs`) lists the supported APIs, each in every version that Kafka 4.3.1 announces. They
+//! `ApiKey::ALL` (`kafka-wire`) lists the supported APIs, each in every version that Kafka 4.3.1 announces. They
 //! cover producing, fetching, topics, configs, ACLs, groups and transactions. `errors.rs` maps error codes, and
 //! `docs/internals/kafka-head.md` gives an overview.
 //!
@@ -27,11 +27,11 @@ pub mod session;
 mod settings;
 mod share_session;
 mod verbs;
-pub mod wire;
 
 #[cfg(test)]
 mod tests;
 
 pub use head::Kafka;
+pub use kafka_wire as wire;
 pub use metadata_cache::MetadataCache;
 pub use settings::Settings;

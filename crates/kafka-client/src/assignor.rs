@@ -3,7 +3,7 @@
 //!
 //! Source: the range assignor of Apache Kafka's clients.
 
-use head_kafka::wire::consumer_protocol::Assigned;
+use kafka_wire::consumer_protocol::Assigned;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member as the leader sees it.

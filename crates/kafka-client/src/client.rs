@@ -9,8 +9,8 @@ use crate::error::ClientError;
 use crate::request::Request;
 use crate::sasl::Sasl;
 use crate::tls::Tls;
-use head_kafka::wire::error_names::is_retriable;
-use head_kafka::wire::messages::metadata::{MetadataBroker, MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use kafka_wire::error_names::is_retriable;
+use kafka_wire::messages::metadata::{MetadataBroker, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -28,12 +28,20 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// `None` sends no login.
     pub sasl: Option<Sasl>,
+    /// Sends every request to the bootstrap broker. Only Polylog serves partitions that another node leads.
+    pub ignores_leaders: bool,
 }
 
 impl Config {
     /// Plaintext without a login, and a timeout of 30 seconds.
     pub fn new(client_id: &str) -> Config {
-        Config { client_id: client_id.to_owned(), timeout: Duration::from_secs(30), tls: None, sasl: None }
+        Config {
+            client_id: client_id.to_owned(),
+            timeout: Duration::from_secs(30),
+            tls: None,
+            sasl: None,
+            ignores_leaders: false,
+        }
     }
 }
 
@@ -65,7 +73,7 @@ impl Client {
     /// Returns the connection to a broker, opening it on first use. A single-broker cluster reuses the bootstrap
     /// connection, so an unreachable advertised address does no harm.
     pub(crate) fn broker(&mut self, id: i32) -> Result<&mut Connection, ClientError> {
-        if self.brokers.len() < 2 {
+        if self.brokers.len() < 2 || self.config.ignores_leaders {
             return Ok(&mut self.bootstrap);
         }
         let lost = self.others.get(&id).is_some_and(Connection::is_broken);
@@ -112,7 +120,7 @@ impl Client {
         self.others.clear();
         let tries = Retries::within(self.timeout());
         let mut servers = vec![self.bootstrap.server().to_owned()];
-        if self.brokers.len() > 1 {
+        if self.brokers.len() > 1 && !self.config.ignores_leaders {
             servers.extend(self.brokers.values().cloned());
         }
         for server in servers.iter().cycle() {

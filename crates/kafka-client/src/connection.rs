@@ -14,10 +14,10 @@ use crate::request::Request;
 use crate::sasl::Sasl;
 use crate::socket::Socket;
 use bytes::Bytes;
-use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
-use head_kafka::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
-use head_kafka::wire::messages::sasl_handshake::SaslHandshakeRequest;
-use head_kafka::wire::{ApiKey, ErrorCode, Field, Format, Writer, frame};
+use kafka_wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use kafka_wire::messages::sasl_authenticate::SaslAuthenticateRequest;
+use kafka_wire::messages::sasl_handshake::SaslHandshakeRequest;
+use kafka_wire::{ApiKey, ErrorCode, Field, Format, Writer, frame};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 

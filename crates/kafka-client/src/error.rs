@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The errors of a client. Their texts state facts, and leave advice to the caller.
 
-use head_kafka::wire::error_names::name_of;
-use head_kafka::wire::{ApiKey, ErrorCode};
+use kafka_wire::error_names::name_of;
+use kafka_wire::{ApiKey, ErrorCode};
 use std::fmt;
 use std::time::Duration;
 

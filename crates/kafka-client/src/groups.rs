@@ -7,15 +7,13 @@ use crate::client::{Client, Retries};
 use crate::connection::Wait;
 use crate::error::{ClientError, is_ok};
 use crate::request::Request;
-use head_kafka::wire::error_names::is_retriable;
-use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;
-use head_kafka::wire::messages::offset_commit::{
+use kafka_wire::error_names::is_retriable;
+use kafka_wire::messages::find_coordinator::FindCoordinatorRequest;
+use kafka_wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use head_kafka::wire::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponsePartition,
-};
-use head_kafka::wire::{ErrorCode, Text};
+use kafka_wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponsePartition};
+use kafka_wire::{ErrorCode, Text};
 use std::collections::BTreeMap;
 
 /// Topic and partition.

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Pairs each request type with its response type.
 
-use head_kafka::wire::messages::{
+use kafka_wire::messages::{
     api_versions, create_topics, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
     list_offsets, metadata, offset_commit, offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
 };
-use head_kafka::wire::{ApiKey, Field};
+use kafka_wire::{ApiKey, Field};
 
 /// A Kafka request and its response type.
 pub trait Request: Field {

@@ -13,6 +13,7 @@ use ring::{digest, hmac, pbkdf2};
 use std::fmt;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// Fewer rounds would let a false broker guess the password cheaply. More rounds would stall the client.
 const SCRAM_ROUNDS: RangeInclusive<u32> = 4096..=1_000_000;
@@ -22,10 +23,25 @@ const GS2_HEADER: &str = "n,,";
 /// A mechanism with its credentials. Only SCRAM hides the secret from a broker or, without TLS, from the network.
 #[derive(Clone)]
 pub enum Sasl {
-    Plain { user: String, password: String },
-    ScramSha256 { user: String, password: String },
-    ScramSha512 { user: String, password: String },
-    OauthBearer { token: String },
+    Plain {
+        user: String,
+        password: String,
+    },
+    ScramSha256 {
+        user: String,
+        password: String,
+    },
+    ScramSha512 {
+        user: String,
+        password: String,
+    },
+    OauthBearer {
+        token: String,
+    },
+    /// OAUTHBEARER with a token that changes: each new connection asks the function.
+    RenewedOauthBearer {
+        token: Arc<dyn Fn() -> String + Send + Sync>,
+    },
 }
 
 /// Sends one message to the broker and returns the broker's answer.
@@ -38,7 +54,7 @@ impl Sasl {
             Sasl::Plain { .. } => "PLAIN",
             Sasl::ScramSha256 { .. } => "SCRAM-SHA-256",
             Sasl::ScramSha512 { .. } => "SCRAM-SHA-512",
-            Sasl::OauthBearer { .. } => "OAUTHBEARER",
+            Sasl::OauthBearer { .. } | Sasl::RenewedOauthBearer { .. } => "OAUTHBEARER",
         }
     }
 
@@ -46,8 +62,9 @@ impl Sasl {
     pub(crate) fn log_in(&self, ask: Ask<'_>) -> Result<(), ClientError> {
         match self {
             Sasl::Plain { user, password } => ask(format!("\0{user}\0{password}")).map(drop),
-            Sasl::ScramSha256 { user, password } => SHA_256.log_in(user, password, &secrets::random::secret(), ask),
-            Sasl::ScramSha512 { user, password } => SHA_512.log_in(user, password, &secrets::random::secret(), ask),
+            Sasl::ScramSha256 { user, password } => SHA_256.log_in(user, password, &nonce()?, ask),
+            Sasl::ScramSha512 { user, password } => SHA_512.log_in(user, password, &nonce()?, ask),
+            Sasl::RenewedOauthBearer { token } => Sasl::OauthBearer { token: token() }.log_in(ask),
             Sasl::OauthBearer { token } => {
                 let problem = ask(format!("{GS2_HEADER}\x01auth=Bearer {token}\x01\x01"))?;
                 if problem.is_empty() {
@@ -126,6 +143,12 @@ impl Challenge<'_> {
         let mut field = |name: &str| fields.next()?.strip_prefix(name);
         Some(Challenge { nonce: field("r=")?, salt: base64::read(field("s=")?)?, rounds: field("i=")?.parse().ok()? })
     }
+}
+
+fn nonce() -> Result<String, ClientError> {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    let bytes = random.map_err(|_| failed("the system has no random bytes for a nonce".to_owned()))?.expose();
+    Ok(format!("{:032x}", u128::from_ne_bytes(bytes)))
 }
 
 fn failed(why: impl Into<String>) -> ClientError {

@@ -3,12 +3,12 @@
 
 use crate::client::{Client, Retries};
 use crate::error::{ClientError, is_ok};
-use head_kafka::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use head_kafka::wire::messages::list_offsets::{
+use kafka_wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use kafka_wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
-use head_kafka::wire::messages::metadata::MetadataTopic;
-use head_kafka::wire::{ErrorCode, Uuid};
+use kafka_wire::messages::metadata::MetadataTopic;
+use kafka_wire::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub struct Partition {
 
 impl From<&MetadataTopic> for Topic {
     fn from(topic: &MetadataTopic) -> Topic {
-        let partition = |partition: &head_kafka::wire::messages::metadata::MetadataPartition| Partition {
+        let partition = |partition: &kafka_wire::messages::metadata::MetadataPartition| Partition {
             index: partition.partition_index,
             leader: partition.leader_id,
         };

@@ -10,7 +10,6 @@ mod consumer_groups;
 mod conversations;
 mod fetch;
 mod groups;
-mod messages;
 mod offsets;
 mod partitions;
 mod plain_kernel;

@@ -3,7 +3,7 @@
 //! work, and often much more space in the response.
 //!
 //! No real client needs more than [`ITEMS_MAX`] items. A larger request closes the connection, as does one too large to
-//! decode (`wire/reader.rs`).
+//! decode (`kafka_wire::Reader`).
 
 use super::outcome::Outcome;
 use super::request::Request;

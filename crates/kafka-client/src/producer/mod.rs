@@ -18,17 +18,16 @@ use crate::connection::{PendingRequest, Wait};
 use crate::error::{ClientError, is_ok};
 use crate::topics::{Topic, millis};
 use bytes::Bytes;
-use head_kafka::wire::messages::init_producer_id::InitProducerIdRequest;
-use head_kafka::wire::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
-};
-use head_kafka::wire::{ErrorCode, error_names};
+use kafka_wire::messages::init_producer_id::InitProducerIdRequest;
+use kafka_wire::messages::produce::{PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData};
+use kafka_wire::{ErrorCode, error_names};
 use model::batch::{self, NewRecord, Numbering, sequence_plus};
 use model::compression::Compression;
 use model::partitioner::place_of;
 use model::{ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 /// A batch closes at this size, half of a topic's default limit.
@@ -171,7 +170,7 @@ impl Producer {
     /// Creates a producer. With `acks=all`, also obtains a producer id.
     pub fn new(client: &mut Client, topic: Topic, options: ProducerOptions) -> Result<Producer, ClientError> {
         let numbering = if options.acks == Acks::All { Some(producer_id(client)?) } else { None };
-        let unkeyed = secrets::random::seed() as usize % topic.partitions.len().max(1);
+        let unkeyed = RandomState::new().hash_one(()) as usize % topic.partitions.len().max(1);
         Ok(Producer {
             topic,
             options,

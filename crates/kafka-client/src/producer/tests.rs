@@ -5,11 +5,11 @@ use super::*;
 use crate::Config;
 use crate::connection::Connection;
 use bytes::BytesMut;
-use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsResponse};
-use head_kafka::wire::messages::init_producer_id::InitProducerIdResponse;
-use head_kafka::wire::messages::metadata::{MetadataBroker, MetadataPartition, MetadataResponse, MetadataTopic};
-use head_kafka::wire::messages::produce::{ProduceResponse, TopicProduceResponse};
-use head_kafka::wire::{ApiKey, Field, Format, Reader, Writer, frame};
+use kafka_wire::messages::api_versions::{ApiVersion, ApiVersionsResponse};
+use kafka_wire::messages::init_producer_id::InitProducerIdResponse;
+use kafka_wire::messages::metadata::{MetadataBroker, MetadataPartition, MetadataResponse, MetadataTopic};
+use kafka_wire::messages::produce::{ProduceResponse, TopicProduceResponse};
+use kafka_wire::{ApiKey, Field, Format, Reader, Writer, frame};
 use model::batch::{Header, Records, inflate};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -307,7 +307,7 @@ fn retries_keep_the_order_without_idempotence() {
 
 #[test]
 fn an_answer_is_not_awaited_on_another_connection() {
-    use head_kafka::wire::messages::metadata::MetadataRequest;
+    use kafka_wire::messages::metadata::MetadataRequest;
     let broker = Broker::start(Vec::new(), usize::MAX);
     let mut first = Connection::open(&broker.address, &config()).unwrap();
     let request = MetadataRequest {

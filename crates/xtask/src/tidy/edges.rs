@@ -12,14 +12,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kernel", &["model"]),
     ("contract", &["model", "kernel"]),
     ("cluster", &["model", "storage", "kernel"]),
-    ("head", &["model", "kernel", "contract"]),
+    ("kafka-wire", &["model"]),
+    ("schemas", &[]),
+    ("sql-api", &[]),
+    ("head", &["model", "kernel", "contract", "kafka-wire"]),
     ("ops", &["model", "kernel", "contract"]),
     ("console", &["ops"]),
     ("secrets", &["model", "kernel", "contract", "ops"]),
     ("s3", &["model", "storage", "ops", "secrets"]),
     ("node", &["model", "storage", "kernel", "cluster", "contract", "ops", "secrets", "s3"]),
     ("admin-http", &["model", "kernel", "cluster", "contract", "head", "ops", "console", "secrets", "node"]),
-    ("kafka-client", &["model", "contract", "head", "secrets"]),
+    ("kafka-client", &["model", "kafka-wire"]),
     ("cli", &["model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),
     ("repair", &["model", "storage", "kernel", "cluster", "head", "ops", "secrets", "s3"]),
     (
@@ -53,7 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[("node", &["head"]), ("polylog", &["kafka-client", "rig"])];
 
 /// Crates that must be deterministic.
-const PURE: &[&str] = &["model", "kernel", "contract", "head"];
+const PURE: &[&str] = &["model", "kernel", "contract", "head", "kafka-wire"];
 
 /// Packages that bring a clock, a socket, threads or randomness.
 const UNREACHABLE: &[&str] = &[

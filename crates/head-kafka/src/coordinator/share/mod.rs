@@ -46,39 +46,21 @@ const UNASSIGNED_INTERVAL_MS: i32 = 500;
 /// Size limit of a group's description, which lists every partition for every member.
 const DESCRIBED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-impl ShareGroupHeartbeatResponse {
-    pub(crate) fn refused(Refusal { code, message, .. }: Refusal) -> ShareGroupHeartbeatResponse {
-        ShareGroupHeartbeatResponse {
-            throttle_time_ms: 0,
-            error_code: code.number(),
-            error_message: (!message.is_empty()).then(|| message.into()),
-            member_id: None,
-            member_epoch: 0,
-            heartbeat_interval_ms: 0,
-            assignment: Nullable(None),
-        }
-    }
-
-    fn of(member_id: &Text, member_epoch: i32) -> ShareGroupHeartbeatResponse {
-        let blank = ShareGroupHeartbeatResponse::refused(Refusal::new(ErrorCode::None, ""));
-        ShareGroupHeartbeatResponse { member_id: Some(member_id.clone()), member_epoch, ..blank }
+pub(crate) fn refused_heartbeat(Refusal { code, message, .. }: Refusal) -> ShareGroupHeartbeatResponse {
+    ShareGroupHeartbeatResponse {
+        throttle_time_ms: 0,
+        error_code: code.number(),
+        error_message: (!message.is_empty()).then(|| message.into()),
+        member_id: None,
+        member_epoch: 0,
+        heartbeat_interval_ms: 0,
+        assignment: Nullable(None),
     }
 }
 
-impl DescribedShareGroup {
-    pub(crate) fn refused(group_id: Text, code: ErrorCode, message: &str) -> DescribedShareGroup {
-        DescribedShareGroup {
-            error_code: code.number(),
-            error_message: (!message.is_empty()).then(|| message.into()),
-            group_id,
-            group_state: Text::EMPTY,
-            group_epoch: 0,
-            assignment_epoch: 0,
-            assignor_name: Text::EMPTY,
-            members: Vec::new(),
-            authorized_operations: i32::MIN,
-        }
-    }
+fn accepted_heartbeat(member_id: &Text, member_epoch: i32) -> ShareGroupHeartbeatResponse {
+    let blank = refused_heartbeat(Refusal::new(ErrorCode::None, ""));
+    ShareGroupHeartbeatResponse { member_id: Some(member_id.clone()), member_epoch, ..blank }
 }
 
 /// The state of a share group with these members.
@@ -117,7 +99,7 @@ impl Groups {
         out: &mut Decision,
     ) -> Answer {
         let response = self.try_share_heartbeat(now, name, beat, out);
-        Answer::ShareHeartbeatDone(response.unwrap_or_else(ShareGroupHeartbeatResponse::refused))
+        Answer::ShareHeartbeatDone(response.unwrap_or_else(refused_heartbeat))
     }
 
     fn try_share_heartbeat(
@@ -141,7 +123,7 @@ impl Groups {
             }
             Some(_) if member_epoch == LEAVE_EPOCH => {
                 self.remove_share_member(now, name, &id, out);
-                return Ok(ShareGroupHeartbeatResponse::of(&id, LEAVE_EPOCH));
+                return Ok(accepted_heartbeat(&id, LEAVE_EPOCH));
             }
             Some(&members::Member { epoch, checked: Some((ref checked, is_empty)), .. })
                 if is_plain && (epoch, checked) == (member_epoch, self.topics.catalog.edition()) =>
@@ -244,7 +226,7 @@ impl Groups {
         }
         let interval_ms = rules::number(&self.configs, name, "share.heartbeat.interval.ms");
         let heartbeat_interval_ms = if is_empty { interval_ms.min(UNASSIGNED_INTERVAL_MS) } else { interval_ms };
-        ShareGroupHeartbeatResponse { heartbeat_interval_ms, ..ShareGroupHeartbeatResponse::of(id, epoch) }
+        ShareGroupHeartbeatResponse { heartbeat_interval_ms, ..accepted_heartbeat(id, epoch) }
     }
 
     fn share_deadline_us(&self, now: Now, name: &GroupName) -> u64 {

@@ -21,7 +21,7 @@ pub async fn run(task: Task, heartbeat: ShareHeartbeat) -> Finish {
         },
         Err(refusal) => Err(refusal),
     };
-    let response = response.unwrap_or_else(ShareGroupHeartbeatResponse::refused);
+    let response = response.unwrap_or_else(crate::coordinator::share::refused_heartbeat);
     let error_code = response.error_code;
     task::answer(response, error_code)
 }
