@@ -165,7 +165,7 @@ impl<T: Field> Field for Nullable<T> {
 }
 
 /// Writes one tagged field.
-pub(crate) fn write_tag(writer: &mut Writer, format: Format, tag: u32, value: &impl Field) {
+pub fn write_tag(writer: &mut Writer, format: Format, tag: u32, value: &impl Field) {
     let mut body = Writer::body();
     value.write(&mut body, format);
     let body = body.into_bytes();
@@ -179,6 +179,7 @@ pub(crate) fn write_tag(writer: &mut Writer, format: Format, tag: u32, value: &i
 ///
 /// Each `+ tag => name: Type [versions]` after a struct declares a tagged field, as an `Option`. The tags must ascend.
 /// Reading skips tagged fields.
+#[macro_export]
 macro_rules! messages {
     ($(
         $(#[$doc:meta])*
@@ -220,12 +221,7 @@ macro_rules! messages {
             }
         }
 
-        #[cfg(test)]
-        impl $crate::sample::Sample for $name {
-            fn sample(sampler: &mut $crate::sample::Sampler) -> $name {
-                $name { $( $field: $crate::sample::Sample::sample(sampler), )* $( $tagged: None, )* }
-            }
-        }
+        $crate::sampled!($name { $( $field )* } $( $tagged )*);
     )* };
     (@read $reader:ident $format:ident $type:ty) => {
         <$type as $crate::Field>::read($reader, $format)?
@@ -250,4 +246,24 @@ macro_rules! messages {
     };
 }
 
-pub(crate) use messages;
+pub use messages;
+
+/// Lets this crate's tests generate a message. In every other build the macro yields nothing.
+#[cfg(test)]
+#[macro_export]
+macro_rules! sampled {
+    ($name:ident { $( $field:ident )* } $( $tagged:ident )*) => {
+        impl $crate::sample::Sample for $name {
+            fn sample(sampler: &mut $crate::sample::Sampler) -> $name {
+                $name { $( $field: $crate::sample::Sample::sample(sampler), )* $( $tagged: None, )* }
+            }
+        }
+    };
+}
+
+#[cfg(not(test))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! sampled {
+    ($($ignored:tt)*) => {};
+}

@@ -6,7 +6,7 @@ use crate::coordinator::messages::{Answer, Ask, ShareHeartbeat};
 use crate::coordinator::share::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::map::Refusal;
 use crate::verbs::task::{self, Finish};
-use crate::wire::messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use crate::wire::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use crate::wire::{ErrorCode, Text};
 use contract::tasks::Task;
 use kernel::Ctx;
