@@ -144,6 +144,11 @@ impl Client {
         Ok(self.brokers.keys().copied().collect())
     }
 
+    /// Fails unless the bootstrap broker has this version of a request, or a later one.
+    pub(crate) fn require(&self, what: kafka_wire::ApiKey, version: i16) -> Result<(), ClientError> {
+        self.bootstrap.require(what, version)
+    }
+
     /// Whether the latest metadata names this broker.
     pub(crate) fn knows_broker(&self, id: i32) -> bool {
         self.brokers.contains_key(&id)

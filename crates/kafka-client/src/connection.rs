@@ -151,6 +151,14 @@ impl Connection {
         })
     }
 
+    /// Fails unless the broker has this version of a request, or a later one.
+    pub fn require(&self, what: ApiKey, version: i16) -> Result<(), ClientError> {
+        if self.versions.iter().any(|theirs| theirs.api_key == what.number() && theirs.max_version >= version) {
+            return Ok(());
+        }
+        Err(ClientError::Unsupported { server: self.server().to_owned(), what })
+    }
+
     /// The newest version that both sides support.
     fn version<R: Request>(&self) -> Result<i16, ClientError> {
         let key = R::KEY;

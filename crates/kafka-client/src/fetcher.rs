@@ -70,12 +70,45 @@ pub struct Fetcher {
     positions: VecDeque<(i32, i64)>,
     /// The last fetch brought records.
     has_backlog: bool,
+    partition_bytes: i32,
+    paused: BTreeSet<i32>,
+    ends: BTreeMap<i32, End>,
+}
+
+/// The end of a partition, as the last fetch saw it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct End {
+    /// The first offset of the oldest open transaction, or else the high watermark.
+    pub stable_offset: i64,
+    pub high_watermark: i64,
 }
 
 impl Fetcher {
     /// `positions` pairs each partition to read with its first offset.
     pub fn new(topic: Topic, positions: impl IntoIterator<Item = (i32, i64)>) -> Fetcher {
-        Fetcher { topic, positions: positions.into_iter().collect(), has_backlog: false }
+        Fetcher {
+            topic,
+            positions: positions.into_iter().collect(),
+            has_backlog: false,
+            partition_bytes: PARTITION_BYTES,
+            paused: BTreeSet::new(),
+            ends: BTreeMap::new(),
+        }
+    }
+
+    /// Asks for this many bytes of each partition from now on, up to the default.
+    pub fn set_partition_bytes(&mut self, bytes: usize) {
+        self.partition_bytes = bytes.min(PARTITION_BYTES as usize) as i32;
+    }
+
+    /// Leaves exactly these partitions out of the next fetches.
+    pub fn set_paused(&mut self, partitions: BTreeSet<i32>) {
+        self.paused = partitions;
+    }
+
+    /// The end of a partition, once a fetch has asked for that partition.
+    pub fn end(&self, partition: i32) -> Option<End> {
+        self.ends.get(&partition).copied()
     }
 
     /// The next offset to read in each partition.
@@ -113,6 +146,10 @@ impl Fetcher {
             };
             for data in answer {
                 let (partition, error_code) = (data.partition_index, data.error_code);
+                if is_ok(error_code) {
+                    let end = End { stable_offset: data.last_stable_offset, high_watermark: data.high_watermark };
+                    self.ends.insert(partition, end);
+                }
                 if error_code == ErrorCode::OffsetOutOfRange.number() {
                     // If the offset is in range again, retry after a pause.
                     if !self.back_in_range(client, partition, on_reset)? {
@@ -150,14 +187,14 @@ impl Fetcher {
 
     fn ask(&mut self, client: &mut Client, wait: Duration) -> Result<Vec<PartitionData>, ClientError> {
         let mut by_leader: BTreeMap<i32, Vec<FetchPartition>> = BTreeMap::new();
-        for (partition, fetch_offset) in &self.positions {
+        for (partition, fetch_offset) in self.positions.iter().filter(|(index, _)| !self.paused.contains(index)) {
             let asked = FetchPartition {
                 partition: *partition,
                 current_leader_epoch: -1,
                 fetch_offset: *fetch_offset,
                 last_fetched_epoch: -1,
                 log_start_offset: -1,
-                partition_max_bytes: PARTITION_BYTES,
+                partition_max_bytes: self.partition_bytes,
             };
             by_leader.entry(self.topic.leader(*partition)).or_default().push(asked);
         }

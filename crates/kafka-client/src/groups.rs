@@ -36,9 +36,14 @@ impl Default for Committer {
 impl Client {
     /// The broker that coordinates a group.
     pub fn coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
+        self.coordinator_of(0, group)
+    }
+
+    /// The broker that coordinates a group (`key_type` 0) or a transactional id (1).
+    pub(crate) fn coordinator_of(&mut self, key_type: i8, key: &str) -> Result<i32, ClientError> {
         let tries = Retries::within(self.timeout());
         self.brokers_known()?;
-        let request = FindCoordinatorRequest { key: group.into(), key_type: 0, coordinator_keys: vec![group.into()] };
+        let request = FindCoordinatorRequest { key: key.into(), key_type, coordinator_keys: vec![key.into()] };
         loop {
             let answer = self.look_up(&request)?;
             let (error_code, message, node_id) = match answer.coordinators.into_iter().next() {
@@ -53,7 +58,8 @@ impl Client {
             }
             if !tries.again_after(error_code) {
                 let message = message.map(|message| message.to_string());
-                return Err(ClientError::Refused { what: format!("group {group:?}"), error_code, message });
+                let kind = if key_type == 0 { "group" } else { "transactional id" };
+                return Err(ClientError::Refused { what: format!("{kind} {key:?}"), error_code, message });
             }
         }
     }

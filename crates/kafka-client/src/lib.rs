@@ -8,7 +8,8 @@
 //! | find or create a topic | [`Client::topic`], [`Client::create_topic`] |
 //! | find offsets | [`Client::bounds`], [`Client::offsets`] |
 //! | write records | [`producer::Producer`] |
-//! | read records | [`fetcher::Fetcher`] |
+//! | write records and offsets exactly once | [`transactions::TransactionalProducer`] |
+//! | read committed records | [`fetcher::Fetcher`] |
 //! | read or commit a group's offsets | [`Client::committed`], [`Client::commit`] |
 //! | share partitions with other consumers | [`member::Member`] |
 //! | send any other request | [`Client::call`], after a row in `request.rs` |
@@ -19,7 +20,7 @@
 //! connection whose login has expired; producers, fetchers and lookups then connect and log in again.
 //!
 //! Owns: the connections to one cluster. Must not know: flags, signals, or how a caller shows results and errors.
-//! Missing: transactions, reading only committed records, and the consumer protocol of KIP-848.
+//! Missing: the consumer protocol of KIP-848.
 
 mod assignor;
 mod client;
@@ -34,6 +35,7 @@ mod sasl;
 pub mod socket;
 pub mod tls;
 pub mod topics;
+pub mod transactions;
 
 pub use client::{Client, Config};
 pub use error::ClientError;

@@ -2,8 +2,9 @@
 //! Pairs each request type with its response type.
 
 use kafka_wire::messages::{
-    api_versions, create_topics, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
-    list_offsets, metadata, offset_commit, offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
+    api_versions, create_topics, delete_topics, describe_configs, fetch, find_coordinator, heartbeat, init_producer_id,
+    join_group, leave_group, list_offsets, metadata, offset_commit, offset_fetch, produce, sasl_authenticate,
+    sasl_handshake, sync_group, transactions,
 };
 use kafka_wire::{ApiKey, Field};
 
@@ -28,6 +29,9 @@ macro_rules! requests {
 requests! {
     ApiVersions: api_versions::ApiVersionsRequest => ApiVersionsResponse,
     CreateTopics: create_topics::CreateTopicsRequest => CreateTopicsResponse,
+    DeleteTopics: delete_topics::DeleteTopicsRequest => DeleteTopicsResponse,
+    DescribeConfigs: describe_configs::DescribeConfigsRequest => DescribeConfigsResponse,
+    EndTxn: transactions::EndTxnRequest => EndTxnResponse,
     Fetch: fetch::FetchRequest => FetchResponse,
     FindCoordinator: find_coordinator::FindCoordinatorRequest => FindCoordinatorResponse,
     Heartbeat: heartbeat::HeartbeatRequest => HeartbeatResponse,
@@ -43,4 +47,5 @@ requests! {
     SaslAuthenticate: sasl_authenticate::SaslAuthenticateRequest => SaslAuthenticateResponse,
     SaslHandshake: sasl_handshake::SaslHandshakeRequest => SaslHandshakeResponse,
     SyncGroup: sync_group::SyncGroupRequest => SyncGroupResponse,
+    TxnOffsetCommit: transactions::TxnOffsetCommitRequest => PartitionCodesResponse,
 }

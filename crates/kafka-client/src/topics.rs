@@ -3,7 +3,9 @@
 
 use crate::client::{Client, Retries};
 use crate::error::{ClientError, is_ok};
-use kafka_wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use kafka_wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use kafka_wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use kafka_wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use kafka_wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
@@ -96,12 +98,24 @@ impl Client {
     /// # Errors
     /// The broker refuses the name, the count or the user.
     pub fn create_topic(&mut self, name: &str, partition_count: Option<i32>) -> Result<Topic, ClientError> {
+        self.create_topic_with(name, partition_count, &[])
+    }
+
+    /// Like [`Client::create_topic`], with settings such as `("cleanup.policy", "compact")` for a new topic.
+    pub fn create_topic_with(
+        &mut self,
+        name: &str,
+        partition_count: Option<i32>,
+        configs: &[(&str, &str)],
+    ) -> Result<Topic, ClientError> {
+        let config =
+            |(name, value): &(&str, &str)| CreatableTopicConfig { name: (*name).into(), value: Some((*value).into()) };
         let topic = CreatableTopic {
             name: name.into(),
             num_partitions: partition_count.unwrap_or(-1),
             replication_factor: -1,
             assignments: Vec::new(),
-            configs: Vec::new(),
+            configs: configs.iter().map(config).collect(),
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: millis(self.timeout()), validate_only: false };
@@ -119,6 +133,40 @@ impl Client {
                 found => return found,
             }
         }
+    }
+
+    /// Deletes a topic if the topic exists.
+    pub fn delete_topic(&mut self, name: &str) -> Result<(), ClientError> {
+        let request = DeleteTopicsRequest {
+            topics: vec![DeleteTopicState { name: Some(name.into()), topic_id: [0; 16] }],
+            topic_names: vec![name.into()],
+            timeout_ms: millis(self.timeout()),
+        };
+        for result in self.look_up(&request)?.responses {
+            let (error_code, message) = (result.error_code, result.error_message.map(|text| text.to_string()));
+            if !is_ok(error_code) && error_code != ErrorCode::UnknownTopicOrPartition.number() {
+                return Err(ClientError::Refused { what: format!("deleting topic {name:?}"), error_code, message });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns all settings of a topic that have a value.
+    pub fn topic_configs(&mut self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
+        let resource =
+            DescribeConfigsResource { resource_type: 2, resource_name: name.into(), configuration_keys: None };
+        let request =
+            DescribeConfigsRequest { resources: vec![resource], include_synonyms: false, include_documentation: false };
+        let mut configs = BTreeMap::new();
+        for result in self.look_up(&request)?.results {
+            if !is_ok(result.error_code) {
+                return Err(ClientError::refused(format!("the settings of topic {name:?}"), result.error_code));
+            }
+            configs.extend(
+                result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))),
+            );
+        }
+        Ok(configs)
     }
 
     /// Finds each partition's first offset at or after a time (milliseconds, [`EARLIEST`] or [`LATEST`]). -1 means no

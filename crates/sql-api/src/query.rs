@@ -52,6 +52,9 @@ pub struct Progress {
     pub offsets_total: u64,
     /// The size of the keys and values that the query has read.
     pub bytes_read: u64,
+    /// The records in which a column of the query is NULL because the record could not be decoded. See `_error`.
+    #[serde(default)]
+    pub bad_records: u64,
 }
 
 /// The reason that a statement failed.

@@ -1,1 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
+//! Topics as tables: finds a topic's columns, decodes its records into Arrow, and scans it for DataFusion.
+//!
+//! | to | use |
+//! |---|---|
+//! | reach the broker as one user | [`Broker`] |
+//! | find the columns of a name | [`relation`], or [`describe`] for a topic itself |
+//! | turn records into batches | [`Decoder`] |
+//! | let DataFusion query topics | [`Catalog`] |
+//!
+//! Must not know: sessions, jobs, or Iceberg. Only [`Catalog`] is asynchronous; every other call blocks.
+
+mod broker;
+mod catalog;
+mod columns;
+mod decode;
+mod names;
+mod ranges;
+mod registry;
+mod relation;
+mod sample;
+mod scan;
+mod table;
+
+pub use broker::{ApiError, Broker, Credentials, LOST, escape, failure_of};
+pub use catalog::Catalog;
+pub use columns::{Columns, Origin, SystemColumn, arrow_type, sql_type, text_of};
+pub use decode::Decoder;
+pub use relation::{Declared, EventTime, Relation, describe, relation};
+pub use table::{Archive, History};

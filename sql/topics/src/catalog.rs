@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The tables of one session: every source, sink, view and topic that its user may describe.
+//!
+//! Owns: the state of the current query, and the relations that the session has looked up.
+//! Invariant: a statement's own relations are looked up afresh. Only lists of tables see older columns.
+
+use crate::broker::{Broker, failure_of};
+use crate::names;
+use crate::relation::{Relation, relation};
+use crate::table::{History, Query, Shared, TopicTable, external, lock};
+use async_trait::async_trait;
+use datafusion::catalog::{SchemaProvider, TableProvider};
+use datafusion::common::Result;
+use datafusion::logical_expr::TableType;
+use datafusion::sql::sqlparser::ast::Statement;
+use kafka_client::Client;
+use serde::Deserialize;
+use sql_api::job::{Kind, Object};
+use sql_api::query::{Failure, Progress};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// Lists of tables reuse a relation for this long. Then the session forgets that relation.
+const KEPT: Duration = Duration::from_secs(30);
+
+pub struct Catalog {
+    shared: Arc<Shared>,
+    known: Mutex<HashMap<String, (Instant, Option<Arc<Relation>>)>>,
+}
+
+impl Catalog {
+    pub fn new(broker: Broker, history: Arc<dyn History>) -> Catalog {
+        let shared = Shared { broker, history, query: Mutex::default(), client: Mutex::default() };
+        Catalog { shared: Arc::new(shared), known: Mutex::default() }
+    }
+
+    pub fn broker(&self) -> &Broker {
+        &self.shared.broker
+    }
+
+    /// Resets the progress, and lets the next scans fix the topics' ends anew. Call this before each execution.
+    pub fn begin_query(&self) {
+        *lock(&self.shared.query) = Query::default();
+        lock(&self.known).retain(|_, (since, _)| since.elapsed() < KEPT);
+    }
+
+    pub fn progress(&self) -> Progress {
+        lock(&self.shared.query).meter.update(|progress| *progress)
+    }
+
+    /// Looks up a statement's relations, and gives its unquoted names the case of their columns.
+    /// Returns the relations under the names that the planner will ask for. Unknown names are left to the planner.
+    pub async fn resolve(&self, statement: &mut Statement) -> Result<BTreeMap<String, Arc<Relation>>, Failure> {
+        let mut relations = BTreeMap::new();
+        let tables = names::tables(statement);
+        for name in &tables.read {
+            lock(&self.known).remove(name);
+            relations.extend(self.relation(name).await?.map(|relation| (name.clone(), relation)));
+        }
+        names::match_case(statement, &tables, relations.values().map(|relation| &relation.declared.columns));
+        Ok(relations)
+    }
+
+    /// Finds a relation by its exact name, or else by the only name that differs in case alone.
+    pub async fn relation(&self, name: &str) -> Result<Option<Arc<Relation>>, Failure> {
+        if let Some((_, known)) = lock(&self.known).get(name) {
+            return Ok(known.clone());
+        }
+        let wanted = name.to_owned();
+        let found = self.shared.ask(move |shared, client| find(&shared.broker, client, &wanted)).await?.map(Arc::new);
+        lock(&self.known).insert(name.to_owned(), (Instant::now(), found.clone()));
+        Ok(found)
+    }
+
+    /// Runs blocking calls on the session's own connection, without blocking the caller's thread.
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Broker, &mut Client) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.shared.ask(|shared, client| call(&shared.broker, client)).await
+    }
+
+    /// The sources, sinks, views and Iceberg tables that the user may see, without their plans. Blocks.
+    pub fn objects(broker: &Broker) -> Result<Vec<Object>, Failure> {
+        #[derive(Deserialize)]
+        struct Page {
+            items: Vec<Object>,
+            next_after: Option<String>,
+        }
+        let (mut objects, mut after) = (Vec::new(), String::new());
+        loop {
+            let Some(page) = broker.find::<Page>(&format!("/v1/sql/objects?limit=500{after}"))? else {
+                return Ok(objects);
+            };
+            objects.extend(page.items);
+            let Some(next) = page.next_after else { return Ok(objects) };
+            after = format!("&after={}", crate::escape(&next));
+        }
+    }
+
+    /// Every table's name, with the kind of its declaration. The state topics of jobs stay out. Blocks.
+    pub fn names(broker: &Broker, client: &mut Client) -> Result<BTreeMap<String, Option<Kind>>, Failure> {
+        let topics = client.topics().map_err(failure_of)?;
+        let mut names: BTreeMap<_, _> = topics.into_iter().map(|topic| (topic.name, None)).collect();
+        for Object { name, definition, .. } in Catalog::objects(broker)? {
+            if matches!(definition.kind, Kind::Sink | Kind::View) {
+                names.remove(&format!("{name}.state"));
+            }
+            if definition.kind != Kind::Table {
+                names.insert(name, Some(definition.kind));
+            }
+        }
+        Ok(names)
+    }
+}
+
+fn find(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
+    // A user's rule may cover `Orders` and not `orders`, so a refusal is no final answer either.
+    let exact = relation(broker, client, name);
+    if matches!(&exact, Ok(Some(_))) || exact.as_ref().is_err_and(|failure| failure.code != "42501") {
+        return exact;
+    }
+    let alike: BTreeSet<String> =
+        Catalog::names(broker, client)?.into_keys().filter(|other| other.eq_ignore_ascii_case(name)).collect();
+    match alike.first() {
+        Some(only) if alike.len() == 1 && only != name => relation(broker, client, only),
+        _ => exact,
+    }
+}
+
+impl std::fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("topics")
+    }
+}
+
+#[async_trait]
+impl SchemaProvider for Catalog {
+    /// Blocks. The trait allows no error, so a broker that does not answer gives an empty list and a log line.
+    fn table_names(&self) -> Vec<String> {
+        let names = self.shared.with_client(|client| Catalog::names(&self.shared.broker, client));
+        names
+            .inspect_err(|why| tracing::warn!("cannot list the tables: {why}"))
+            .unwrap_or_default()
+            .into_keys()
+            .collect()
+    }
+
+    async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+        let Some(relation) = self.relation(name).await.map_err(external)? else { return Ok(None) };
+        let schema = relation.declared.columns.schema();
+        Ok(Some(Arc::new(TopicTable { shared: self.shared.clone(), relation, schema })))
+    }
+
+    async fn table_type(&self, _: &str) -> Result<Option<TableType>> {
+        Ok(Some(TableType::Base))
+    }
+
+    fn table_exist(&self, name: &str) -> bool {
+        self.table_names().iter().any(|known| known == name)
+    }
+}

@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns records into Arrow batches, one record at a time, so that a bad record spoils no other record.
+//!
+//! Owns: the choice of each record's format, and the system columns. Must not know: where records come from.
+//! Invariant: a field's value never depends on the other fields that a query selects. A value of the wrong type is
+//! NULL alone; a body that cannot be parsed makes every field NULL.
+
+mod cells;
+mod json;
+mod rows;
+
+use crate::broker::Broker;
+use crate::columns::{Columns, Origin, SystemColumn, text_of};
+use crate::registry::Schemas;
+use datafusion::arrow::array::{
+    ArrayRef, Int32Builder, Int64Builder, MapBuilder, MapFieldNames, RecordBatch, RecordBatchOptions, StringBuilder,
+    TimestampMicrosecondBuilder,
+};
+use datafusion::arrow::datatypes::SchemaRef;
+use model::batch::Record;
+use rows::Rows;
+use schemas::{Format, SchemaId};
+use sql_api::query::Failure;
+use std::sync::Arc;
+
+pub(crate) use cells::timestamp_of;
+
+/// A decoder is full at this many rows, or at this many bytes of records.
+const BATCH_ROWS: usize = 8192;
+const BATCH_BYTES: usize = 4 << 20;
+/// The heads' own first headers, which hold fields that only their protocol knows.
+const RESERVED_HEADERS: [&[u8]; 3] = [b"amqp", b"rocketmq", b"mqtt"];
+
+/// Collects the chosen columns of records.
+pub struct Decoder {
+    schema: SchemaRef,
+    sources: Vec<Source>,
+    /// `None` if no chosen column needs the body.
+    body: Option<Body>,
+    rows: usize,
+    bytes: usize,
+}
+
+enum Source {
+    Field(usize),
+    Partition(Int32Builder),
+    Offset(Int64Builder),
+    Timestamp(TimestampMicrosecondBuilder),
+    Text(SystemColumn, StringBuilder),
+    Headers(Box<MapBuilder<StringBuilder, StringBuilder>>),
+}
+
+struct Body {
+    rows: Rows,
+    schemas: Schemas,
+    /// The schema of bodies that name none.
+    assumed: Option<SchemaId>,
+}
+
+impl Decoder {
+    /// `projection` holds distinct positions in [`Columns::schema`]. Choosing `_error` checks every field.
+    pub fn new(broker: &Broker, columns: &Columns, projection: &[usize]) -> Decoder {
+        let all = columns.schema();
+        let schema = datafusion::arrow::datatypes::Schema::new(
+            projection.iter().map(|at| all.fields()[*at].clone()).collect::<Vec<_>>(),
+        );
+        let source = |at: &usize| match at.checked_sub(columns.fields.len()).map(|at| SystemColumn::ALL[at]) {
+            None => Source::Field(*at),
+            Some(SystemColumn::Partition) => Source::Partition(Int32Builder::new()),
+            Some(SystemColumn::Offset) => Source::Offset(Int64Builder::new()),
+            Some(SystemColumn::Timestamp) => Source::Timestamp(TimestampMicrosecondBuilder::new().with_timezone("UTC")),
+            Some(SystemColumn::Headers) => {
+                let names = MapFieldNames { entry: "entries".into(), key: "key".into(), value: "value".into() };
+                Source::Headers(Box::new(MapBuilder::new(Some(names), StringBuilder::new(), StringBuilder::new())))
+            }
+            Some(column) => Source::Text(column, StringBuilder::new()),
+        };
+        let checks_all = projection.contains(&columns.index_of(SystemColumn::Error));
+        let wanted: Vec<bool> = (0..columns.fields.len()).map(|at| checks_all || projection.contains(&at)).collect();
+        let assumed = match columns.origin {
+            Origin::Registry { schema_id } => Some(SchemaId::Number(schema_id)),
+            Origin::Declared | Origin::Sample => None,
+        };
+        let body = || Body { rows: Rows::new(columns, &wanted), schemas: Schemas::new(broker), assumed };
+        let body = wanted.contains(&true).then(body);
+        Decoder { schema: Arc::new(schema), sources: projection.iter().map(source).collect(), body, rows: 0, bytes: 0 }
+    }
+
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// Adds one row, whatever the record holds. [`Decoder::last_error`] then tells whether the record was sound.
+    ///
+    /// # Errors
+    /// The registry does not answer. The decoder has added no row then.
+    pub fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), Failure> {
+        if let Some(body) = &mut self.body {
+            body.push(record)?;
+        }
+        let error = self.body.as_ref().and_then(|body| body.rows.error());
+        for source in &mut self.sources {
+            match source {
+                Source::Field(_) => {}
+                Source::Partition(column) => column.append_value(partition),
+                Source::Offset(column) => column.append_value(offset),
+                Source::Timestamp(column) => column.append_option(cells::micros_of_millis(record.timestamp_ms)),
+                Source::Text(SystemColumn::Key, column) => column.append_option(record.key.map(text_of)),
+                Source::Text(SystemColumn::Value, column) => column.append_option(record.value.map(text_of)),
+                Source::Text(SystemColumn::Subject, column) => {
+                    column.append_option(header(record, b"subject").or(record.key).map(text_of));
+                }
+                Source::Text(_, column) => column.append_option(error),
+                Source::Headers(column) => push_headers(column, record)?,
+            }
+        }
+        self.rows += 1;
+        self.bytes += record.fields.len();
+        Ok(())
+    }
+
+    /// The reason that a chosen field of the last record is NULL against that record's will.
+    pub fn last_error(&self) -> Option<&str> {
+        self.body.as_ref()?.rows.error()
+    }
+
+    /// The rows since the last [`Decoder::finish`].
+    pub fn len(&self) -> usize {
+        self.rows
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
+    /// True if the caller must finish the batch before the next record.
+    pub fn is_full(&self) -> bool {
+        self.rows >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+    }
+
+    /// Takes the rows, with the columns in the order of the projection.
+    pub fn finish(&mut self) -> RecordBatch {
+        let mut fields = self.body.as_mut().map(|body| body.rows.finish()).unwrap_or_default();
+        let column = |source: &mut Source| -> ArrayRef {
+            match source {
+                Source::Field(at) => fields[*at].take().expect("a projection names each field once"),
+                Source::Partition(column) => Arc::new(column.finish()),
+                Source::Offset(column) => Arc::new(column.finish()),
+                Source::Timestamp(column) => Arc::new(column.finish()),
+                Source::Text(_, column) => Arc::new(column.finish()),
+                Source::Headers(column) => Arc::new(column.finish()),
+            }
+        };
+        let columns = self.sources.iter_mut().map(column).collect();
+        let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
+        (self.rows, self.bytes) = (0, 0);
+        RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).expect("every column has every row")
+    }
+}
+
+impl Body {
+    fn push(&mut self, record: &Record<'_>) -> Result<(), Failure> {
+        let Some(value) = record.value else {
+            self.rows.push_nulls(None);
+            return Ok(());
+        };
+        let (named, payload) = schemas::identify(value, header(record, schemas::VALUE_HEADER.as_ref()));
+        if named.is_none() && (self.assumed.is_none() || value.starts_with(b"{")) {
+            match json::push(&mut self.rows, value) {
+                Ok(()) => return Ok(()),
+                // One Avro body in 256 begins like a JSON object.
+                Err(_) if self.assumed.is_some() => {}
+                Err(why) => {
+                    self.rows.push_nulls(Some(why));
+                    return Ok(());
+                }
+            }
+        }
+        let id = named.or(self.assumed).expect("a body without any schema was read as JSON");
+        let pushed = match self.schemas.by_id(id)? {
+            Err(why) => Err(why.clone()),
+            Ok(schema) if schema.format() == Format::Json => json::push(&mut self.rows, payload.body()),
+            Ok(schema) => self.rows.push(|rows| schema.visit(payload, rows).map_err(|why| why.to_string())),
+        };
+        if let Err(why) = pushed {
+            self.rows.push_nulls(Some(why));
+        }
+        Ok(())
+    }
+}
+
+/// The value of the first header with this name.
+pub(crate) fn header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
+    if record.header_count == 0 {
+        return None;
+    }
+    record.headers().find(|(key, _)| *key == name)?.1
+}
+
+/// A map has each key once, so the last header of a name counts.
+fn push_headers(column: &mut MapBuilder<StringBuilder, StringBuilder>, record: &Record<'_>) -> Result<(), Failure> {
+    let shown = record.headers().enumerate().filter(|(at, (key, _))| *at > 0 || !RESERVED_HEADERS.contains(key));
+    let headers: std::collections::BTreeMap<_, _> = shown.map(|(_, (key, value))| (text_of(key), value)).collect();
+    for (key, value) in headers {
+        column.keys().append_value(key);
+        column.values().append_option(value.map(text_of));
+    }
+    column.append(true).map_err(|why| Failure::new("XX000", why.to_string()))
+}

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lets a statement name topics and fields as their producers do: `orders.errors` is one table, and `userId` needs no
+//! quotes.
+//!
+//! SQL folds an unquoted name to lower case. Where no column has the folded name, and exactly one column differs from
+//! it in case alone, this file quotes that column's name in the syntax tree.
+
+use crate::columns::Columns;
+use datafusion::sql::sqlparser::ast::{
+    ExcludeSelectItem, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, ObjectName,
+    ObjectNamePart, Query, Select, SelectItem, Statement, TableFactor, VisitMut, VisitorMut,
+};
+use schemas::{Field, Type};
+use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+/// The schemas of a session. Any other qualifier is a part of a topic's name.
+const SCHEMAS: [&str; 3] = ["public", "pg_catalog", "information_schema"];
+const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
+const GO_ON: ControlFlow<Infallible> = ControlFlow::Continue(());
+
+/// The names in a statement's `FROM` clauses, as the planner will see them.
+#[derive(Default)]
+pub(crate) struct Tables {
+    pub read: BTreeSet<String>,
+    /// Aliases and the names of `WITH`.
+    local: BTreeSet<String>,
+    common: BTreeSet<String>,
+}
+
+/// Collects the tables, and joins the parts of each topic's name.
+pub(crate) fn tables(statement: &mut Statement) -> Tables {
+    let mut tables = Tables::default();
+    let ControlFlow::Continue(()) = statement.visit(&mut tables);
+    tables
+}
+
+fn folded(ident: &Ident) -> String {
+    if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
+}
+
+impl Tables {
+    fn add(&mut self, parts: &mut Vec<Ident>) {
+        let mut names: Vec<String> = parts.iter().map(folded).collect();
+        let schema = names.len().checked_sub(2).map(|at| names[at].as_str());
+        match schema {
+            Some("public") => self.read.extend(names.pop()),
+            Some(schema) if SCHEMAS.contains(&schema) => {}
+            Some(_) => {
+                *parts = vec![Ident::with_quote('"', names.join("."))];
+                self.read.insert(names.join("."));
+            }
+            None => self.read.extend(names.pop().filter(|name| !self.common.contains(name))),
+        }
+    }
+}
+
+impl VisitorMut for Tables {
+    type Break = Infallible;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        for common in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            // The definition may read a topic of the same name, so it is visited before its name hides that topic.
+            if !self.common.contains(&folded(&common.alias.name)) {
+                common.query.visit(self)?;
+            }
+            self.common.insert(folded(&common.alias.name));
+            self.local.insert(folded(&common.alias.name));
+        }
+        GO_ON
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Infallible> {
+        if let TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } = factor
+        {
+            self.local.insert(folded(&alias.name));
+        }
+        let TableFactor::Table { name, args, .. } = factor else { return GO_ON };
+        let Some(arguments) = args else {
+            let mut parts: Vec<Ident> = name.0.iter().filter_map(ObjectNamePart::as_ident).cloned().collect();
+            self.add(&mut parts);
+            *name = ObjectName::from(parts);
+            return GO_ON;
+        };
+        if WINDOWS.contains(&name.to_string().to_lowercase().as_str())
+            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(table))) = arguments.args.first_mut()
+        {
+            let mut parts = match table {
+                Expr::Identifier(name) => vec![name.clone()],
+                Expr::CompoundIdentifier(parts) => parts.clone(),
+                _ => return GO_ON,
+            };
+            self.add(&mut parts);
+            *table = if parts.len() == 1 { Expr::Identifier(parts.remove(0)) } else { Expr::CompoundIdentifier(parts) };
+        }
+        GO_ON
+    }
+}
+
+/// The one spelling of each folded name. `None` marks a name with several spellings.
+struct Spellings<'a> {
+    of: HashMap<String, Option<&'a str>>,
+    tables: &'a Tables,
+}
+
+pub(crate) fn match_case<'a>(
+    statement: &mut Statement,
+    tables: &'a Tables,
+    columns: impl Iterator<Item = &'a Columns>,
+) {
+    let mut spellings = Spellings { of: HashMap::new(), tables };
+    let mut fields: Vec<&Field> = columns.flat_map(|columns| &columns.fields).collect();
+    while let Some(Field { name, kind, .. }) = fields.pop() {
+        let spelling = spellings.of.entry(name.to_lowercase()).or_insert(Some(name));
+        if *spelling != Some(name) {
+            *spelling = None;
+        }
+        let mut kind = kind;
+        while let Type::List(inner) | Type::Map(inner) = kind {
+            kind = inner;
+        }
+        if let Type::Struct(inner) = kind {
+            fields.extend(inner);
+        }
+    }
+    let ControlFlow::Continue(()) = statement.visit(&mut spellings);
+}
+
+impl Spellings<'_> {
+    fn respell(&self, ident: &mut Ident) {
+        let name = folded(ident);
+        match self.of.get(&name) {
+            _ if ident.quote_style.is_some() => {}
+            Some(Some(spelling)) if *spelling != name => *ident = Ident::with_quote('"', *spelling),
+            // Of several spellings, the statement's own is the best guess.
+            Some(None) => ident.quote_style = Some('"'),
+            _ => {}
+        }
+    }
+
+    fn respell_name(&self, name: &mut ObjectName) {
+        if let Some(ObjectNamePart::Identifier(last)) = name.0.last_mut() {
+            self.respell(last);
+        }
+    }
+
+    fn is_table(&self, ident: &Ident) -> bool {
+        self.tables.read.contains(&folded(ident)) || self.tables.local.contains(&folded(ident))
+    }
+}
+
+impl VisitorMut for Spellings<'_> {
+    type Break = Infallible;
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        match expr {
+            Expr::Identifier(name) => self.respell(name),
+            Expr::CompoundIdentifier(parts) => {
+                let qualifiers = usize::from(parts.first().is_some_and(|first| self.is_table(first)));
+                parts.iter_mut().skip(qualifiers).for_each(|part| self.respell(part));
+            }
+            _ => {}
+        }
+        GO_ON
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Infallible> {
+        // A window's first argument is a table, which keeps its name even if a column has that name too.
+        if let TableFactor::Table { args: Some(arguments), .. } = factor
+            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))) =
+                arguments.args.first_mut()
+            && self.is_table(table)
+        {
+            *table = Ident::with_quote('"', folded(table));
+        }
+        if let TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } = factor
+        {
+            alias.columns.iter_mut().for_each(|column| self.respell(&mut column.name));
+        }
+        GO_ON
+    }
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        let commons = query.with.iter_mut().flat_map(|with| &mut with.cte_tables);
+        commons.flat_map(|common| &mut common.alias.columns).for_each(|column| self.respell(&mut column.name));
+        GO_ON
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        for item in &mut select.projection {
+            match item {
+                SelectItem::ExprWithAlias { alias, .. } => self.respell(alias),
+                SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options) => match &mut options
+                    .opt_exclude
+                {
+                    Some(ExcludeSelectItem::Single(name)) => self.respell_name(name),
+                    Some(ExcludeSelectItem::Multiple(names)) => names.iter_mut().for_each(|it| self.respell_name(it)),
+                    None => {}
+                },
+                _ => {}
+            }
+        }
+        for join in select.from.iter_mut().flat_map(|from| &mut from.joins) {
+            use JoinOperator::*;
+            if let Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) | FullOuter(on) =
+                &mut join.join_operator
+                && let JoinConstraint::Using(names) = on
+            {
+                names.iter_mut().for_each(|name| self.respell_name(name));
+            }
+        }
+        GO_ON
+    }
+}

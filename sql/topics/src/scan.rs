@@ -1,0 +1,272 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads ranges of offsets as a node of DataFusion's physical plan.
+//!
+//! Owns: the threads that fetch and decode, and the count of their progress. Must not know: filters.
+//! Bounds: a scan has at most [`LANES_MAX`] connections. Each lane holds one fetch and two batches, then waits.
+
+use crate::broker::{Broker, failure_of};
+use crate::columns::Columns;
+use crate::decode::Decoder;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::EquivalenceProperties;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::stream::RecordBatchReceiverStreamBuilder;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
+use kafka_client::fetcher::{Fetcher, Visit};
+use kafka_client::topics::Topic;
+use kafka_client::{Client, ClientError};
+use model::batch::Record;
+use sql_api::query::{Failure, Progress};
+use std::collections::HashMap;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+const LANES_MAX: usize = 4;
+/// The first fetch is small, because a `LIMIT` may need no more. Each further fetch doubles.
+const FIRST_FETCH_BYTES: usize = 128 * 1024;
+/// A range lies below its partition's end, so a fetch waits only while the broker lacks memory or quota.
+const WAIT: Duration = Duration::from_millis(200);
+/// `EXPLAIN` counts further ranges without listing them.
+const SHOWN_RANGES_MAX: usize = 16;
+
+/// The offsets from `start` to before `end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Range {
+    pub partition: i32,
+    pub start: i64,
+    pub end: i64,
+}
+
+/// One event of [`read`].
+pub(crate) enum Step<'a> {
+    /// A committed record, with its partition and offset.
+    Record(i32, i64, &'a Record<'a>),
+    /// A fetch is used up, and has passed this many offsets.
+    Fetched(u64),
+}
+
+impl<'a> Step<'a> {
+    pub fn record(self) -> Option<(i32, i64, &'a Record<'a>)> {
+        match self {
+            Step::Record(partition, offset, record) => Some((partition, offset, record)),
+            Step::Fetched(_) => None,
+        }
+    }
+}
+
+/// Visits the committed records of the ranges. Retention may remove records meanwhile, as it might have before.
+pub(crate) fn read(
+    client: &mut Client,
+    topic: &Topic,
+    ranges: &[Range],
+    visit: &mut impl FnMut(Step<'_>) -> Result<ControlFlow<()>, Failure>,
+) -> Result<(), Failure> {
+    let mut left: HashMap<i32, Range> = ranges.iter().map(|range| (range.partition, *range)).collect();
+    let mut fetcher = Fetcher::new(topic.clone(), ranges.iter().map(|range| (range.partition, range.start)));
+    let mut fetch_bytes = FIRST_FETCH_BYTES;
+    while !left.is_empty() {
+        fetcher.set_partition_bytes(fetch_bytes);
+        fetch_bytes = fetch_bytes.saturating_mul(2);
+        for fetched in fetcher.poll(client, WAIT, &mut |_| {}).map_err(failure_of)? {
+            let Some(Range { partition, end, .. }) = left.get(&fetched.partition).copied() else { continue };
+            let mut outcome = Ok(ControlFlow::Continue(()));
+            let walked = fetcher.walk(&fetched, |offset, record| -> Result<Visit, ClientError> {
+                if offset >= end {
+                    return Ok(Visit::TakenLast);
+                }
+                outcome = visit(Step::Record(partition, offset, record));
+                Ok(if matches!(outcome, Ok(ControlFlow::Continue(()))) { Visit::Taken } else { Visit::TakenLast })
+            });
+            walked.map_err(failure_of)?;
+            if outcome?.is_break() {
+                return Ok(());
+            }
+        }
+        let mut passed = 0;
+        for (partition, position) in fetcher.positions() {
+            let Some(range) = left.get_mut(&partition) else { continue };
+            let reached = position.clamp(range.start, range.end);
+            passed += (reached - std::mem::replace(&mut range.start, reached)) as u64;
+            // A partition can only become shorter through a repair, and then the rest never comes.
+            if position >= range.end || fetcher.end(partition).is_some_and(|end| position >= end.high_watermark) {
+                left.remove(&partition);
+                fetcher.drop_partition(partition);
+            }
+        }
+        if visit(Step::Fetched(passed))?.is_break() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The progress of one query, which all its scans share.
+#[derive(Debug, Default)]
+pub(crate) struct Meter(Mutex<Progress>);
+
+impl Meter {
+    pub fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
+        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Everything that a scan reads.
+#[derive(Debug)]
+pub(crate) struct Order {
+    pub broker: Broker,
+    pub topic: Topic,
+    pub columns: Columns,
+    pub projection: Vec<usize>,
+    pub ranges: Vec<Range>,
+    /// Only the latest record of each key is a row, unless that record is a tombstone.
+    pub is_view: bool,
+    pub limit: Option<usize>,
+    pub meter: Arc<Meter>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TopicScan {
+    order: Arc<Order>,
+    properties: Arc<PlanProperties>,
+}
+
+impl TopicScan {
+    pub fn new(order: Order, schema: SchemaRef, threads: usize) -> TopicScan {
+        let offsets: i64 = order.ranges.iter().map(|range| range.end - range.start).sum();
+        order.meter.update(|progress| progress.offsets_total += offsets as u64);
+        let lanes = Partitioning::UnknownPartitioning(order.ranges.len().min(threads).clamp(1, LANES_MAX));
+        let equivalences = EquivalenceProperties::new(schema);
+        let properties = PlanProperties::new(equivalences, lanes, EmissionType::Incremental, Boundedness::Bounded);
+        TopicScan { order: Arc::new(order), properties: Arc::new(properties) }
+    }
+}
+
+/// One thread's part of a scan.
+struct Lane {
+    order: Arc<Order>,
+    decoder: Decoder,
+    batches: tokio::sync::mpsc::Sender<Result<RecordBatch>>,
+    rows_left: usize,
+    /// The progress that the meter lacks yet.
+    progress: Progress,
+}
+
+impl Lane {
+    fn run(mut self, ranges: &[Range]) -> Result<(), Failure> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let order = self.order.clone();
+        let mut latest: HashMap<(i32, Option<Vec<u8>>), (i64, i64, Vec<u8>)> = HashMap::new();
+        read(&mut order.broker.kafka()?, &order.topic, ranges, &mut |step| match step {
+            Step::Fetched(offsets) => {
+                self.progress.offsets_read += offsets;
+                Ok(self.flush())
+            }
+            Step::Record(partition, offset, record) if order.is_view => {
+                let key = (partition, record.key.map(<[u8]>::to_vec));
+                match record.value {
+                    Some(_) => latest.insert(key, (offset, record.timestamp_ms, record.fields.to_vec())),
+                    None => latest.remove(&key),
+                };
+                Ok(ControlFlow::Continue(()))
+            }
+            Step::Record(partition, offset, record) => self.push(partition, offset, record),
+        })?;
+        let mut rows: Vec<_> = latest.into_iter().map(|((partition, _), row)| (partition, row)).collect();
+        rows.sort_unstable_by_key(|(partition, (offset, ..))| (*partition, *offset));
+        for (partition, (offset, timestamp_ms, fields)) in rows {
+            let record = Record::of(&fields, timestamp_ms).expect("these fields came from a record");
+            if self.push(partition, offset, &record)?.is_break() {
+                break;
+            }
+        }
+        let _ends_anyway = self.flush();
+        Ok(())
+    }
+
+    #[inline]
+    fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<ControlFlow<()>, Failure> {
+        self.decoder.push(partition, offset, record)?;
+        self.progress.bytes_read += record.fields.len() as u64;
+        self.progress.bad_records += u64::from(self.decoder.last_error().is_some());
+        self.rows_left = self.rows_left.saturating_sub(1);
+        Ok(if self.decoder.is_full() || self.rows_left == 0 { self.flush() } else { ControlFlow::Continue(()) })
+    }
+
+    /// Breaks when the query needs no further rows.
+    fn flush(&mut self) -> ControlFlow<()> {
+        let more = std::mem::take(&mut self.progress);
+        self.order.meter.update(|progress| {
+            progress.offsets_read += more.offsets_read;
+            progress.bytes_read += more.bytes_read;
+            progress.bad_records += more.bad_records;
+        });
+        let is_refused = !self.decoder.is_empty() && self.batches.blocking_send(Ok(self.decoder.finish())).is_err();
+        let is_over = is_refused || self.rows_left == 0 || self.batches.is_closed();
+        if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+}
+
+impl DisplayAs for TopicScan {
+    fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Order { topic, ranges, limit, .. } = &*self.order;
+        let shown = |Range { partition, start, end }: &Range| format!("{partition}:{start}..{end}");
+        let mut offsets: Vec<_> = ranges.iter().take(SHOWN_RANGES_MAX).map(shown).collect();
+        if ranges.len() > SHOWN_RANGES_MAX {
+            offsets.push(format!("and {} more", ranges.len() - SHOWN_RANGES_MAX));
+        }
+        let schema = self.schema();
+        let columns: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+        let mut facts = vec![
+            format!("topic={}", topic.name),
+            format!("offsets=[{}]", offsets.join(", ")),
+            format!("columns=[{}]", columns.join(", ")),
+        ];
+        facts.extend(limit.map(|limit| format!("limit={limit}")));
+        match format {
+            DisplayFormatType::TreeRender => write!(f, "{}", facts.join("\n")),
+            DisplayFormatType::Default | DisplayFormatType::Verbose => write!(f, "TopicScan: {}", facts.join(", ")),
+        }
+    }
+}
+
+impl ExecutionPlan for TopicScan {
+    fn name(&self) -> &'static str {
+        "TopicScan"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn execute(&self, lane: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let order = self.order.clone();
+        let lane_count = self.properties.partitioning.partition_count();
+        let ranges: Vec<Range> = order.ranges.iter().skip(lane).step_by(lane_count).copied().collect();
+        let mut stream = RecordBatchReceiverStreamBuilder::new(self.schema(), 2);
+        let (decoder, batches) = (Decoder::new(&order.broker, &order.columns, &order.projection), stream.tx());
+        let lane = Lane {
+            decoder,
+            batches,
+            rows_left: order.limit.unwrap_or(usize::MAX),
+            progress: Progress::default(),
+            order,
+        };
+        stream.spawn_blocking(move || lane.run(&ranges).map_err(|why| DataFusionError::External(Box::new(why))));
+        Ok(stream.build())
+    }
+}

@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A topic as DataFusion's table: turns a query's filters into ranges, and joins the log to its archive.
+//!
+//! Invariant: within one query, every scan of a topic ends at the same offsets, and yields each record once.
+
+use crate::broker::{Broker, failure_of};
+use crate::columns::{Columns, SystemColumn};
+use crate::ranges::{Window, window};
+use crate::relation::Relation;
+use crate::scan::{Meter, Order, Range, TopicScan};
+use async_trait::async_trait;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::tree_node::TreeNode;
+use datafusion::common::{Column, DataFusionError, Result, ScalarValue};
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::utils::{conjunction, disjunction};
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown, TableType, lit};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::union::UnionExec;
+use futures::future::BoxFuture;
+use kafka_client::Client;
+use sql_api::query::Failure;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The older records of topics, in a form that is quicker to query than the log, and that outlives the log.
+#[async_trait]
+pub trait History: Send + Sync {
+    /// `None` if the topic has no archive.
+    async fn of(&self, topic: &str, columns: &Columns) -> Result<Option<Archive>>;
+}
+
+/// The archived records of one topic.
+pub struct Archive {
+    /// Has the schema of the topic's columns.
+    pub table: Arc<dyn TableProvider>,
+    /// The first offset of each partition that the archive lacks. A missing partition has no record there.
+    pub next_offsets: BTreeMap<i32, i64>,
+    /// The columns that are NULL in the archive. A query for such a column prefers the log where both have a record.
+    pub lacks: Vec<String>,
+}
+
+/// The first offset and the last stable offset of each partition.
+type Bounds = BTreeMap<i32, (i64, i64)>;
+
+/// The state of one session that its tables share.
+pub(crate) struct Shared {
+    pub broker: Broker,
+    pub history: Arc<dyn History>,
+    pub query: Mutex<Query>,
+    pub client: Mutex<Option<Client>>,
+}
+
+/// The state of the session's current query.
+#[derive(Default)]
+pub(crate) struct Query {
+    bounds: HashMap<[u8; 16], Bounds>,
+    pub meter: Arc<Meter>,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn external(failure: Failure) -> DataFusionError {
+    DataFusionError::External(Box::new(failure))
+}
+
+impl Shared {
+    /// Runs blocking calls on the session's own connection.
+    pub fn with_client<T>(&self, call: impl FnOnce(&mut Client) -> Result<T, Failure>) -> Result<T, Failure> {
+        let kept = lock(&self.client).take();
+        let mut client = kept.map_or_else(|| self.broker.kafka(), Ok)?;
+        let outcome = call(&mut client);
+        *lock(&self.client) = Some(client);
+        outcome
+    }
+
+    /// Like [`Shared::with_client`], on a thread that may block.
+    pub async fn ask<T: Send + 'static>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&Shared, &mut Client) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let shared = self.clone();
+        let asked = tokio::task::spawn_blocking(move || shared.with_client(|client| call(&shared, client)));
+        asked.await.map_err(|why| Failure::new("XX000", why.to_string()))?
+    }
+}
+
+pub(crate) struct TopicTable {
+    pub shared: Arc<Shared>,
+    pub relation: Arc<Relation>,
+    pub schema: SchemaRef,
+}
+
+impl std::fmt::Debug for TopicTable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "topic {}", self.relation.topic.name)
+    }
+}
+
+impl TopicTable {
+    async fn plan(
+        &self,
+        state: &dyn Session,
+        projection: Vec<usize>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let Relation { topic, declared, is_view, .. } = &*self.relation;
+        let schema = Arc::new(self.schema.project(&projection)?);
+        // The archive comes first, so that its offsets lie below the ends that this query fixes.
+        let mut archive = None;
+        if !self.relation.is_compacted() {
+            archive = self.shared.history.of(&topic.name, &declared.columns).await?;
+        }
+        let (relation, conditions) = (self.relation.clone(), filters.to_vec());
+        let asked = self.shared.ask(move |shared, client| ranges(shared, client, &relation, &conditions));
+        let (topic, bounds, mut ranges) = asked.await.map_err(external)?;
+        let mut archived = None;
+        if let Some(archive) = archive {
+            if schema.fields().iter().any(|field| archive.lacks.contains(field.name())) {
+                archived = below_log(&bounds).map(|older| (archive.table, Some(older)));
+            } else {
+                for range in &mut ranges {
+                    range.start = range.start.max(archive.next_offsets.get(&range.partition).copied().unwrap_or(0));
+                }
+                ranges.retain(|range| range.start < range.end);
+                archived = Some((archive.table, None));
+            }
+        }
+        let (broker, columns, meter) =
+            (self.shared.broker.clone(), declared.columns.clone(), lock(&self.shared.query).meter.clone());
+        let order = Order { broker, topic, columns, projection, ranges, is_view: *is_view, limit, meter };
+        let log = Arc::new(TopicScan::new(order, schema.clone(), state.config().target_partitions()));
+        let Some((table, older)) = archived else { return Ok(log) };
+        let plan = archive_plan(table, filters.iter().cloned().chain(older), &schema)?;
+        UnionExec::try_new(vec![state.create_physical_plan(&plan).await?, log])
+    }
+}
+
+fn column(name: &str) -> Expr {
+    Expr::Column(Column::new_unqualified(name))
+}
+
+/// The condition for records that retention has removed from the log, if there are any.
+fn below_log(bounds: &Bounds) -> Option<Expr> {
+    let below = |(partition, (start, _)): (&i32, &(i64, i64))| {
+        let is_here = column(SystemColumn::Partition.name()).eq(lit(ScalarValue::Int32(Some(*partition))));
+        is_here.and(column(SystemColumn::Offset.name()).lt(lit(*start)))
+    };
+    // A balanced tree, because DataFusion walks conditions by recursion, and a topic can have thousands of partitions.
+    let mut level: Vec<Expr> = bounds.iter().filter(|(_, (start, _))| *start > 0).map(below).collect();
+    while level.len() > 1 {
+        level = level.chunks(2).filter_map(|pair| disjunction(pair.to_vec())).collect();
+    }
+    level.pop()
+}
+
+fn archive_plan(
+    table: Arc<dyn TableProvider>,
+    filters: impl Iterator<Item = Expr>,
+    schema: &SchemaRef,
+) -> Result<LogicalPlan> {
+    let mut plan = LogicalPlanBuilder::scan("archive", provider_as_source(table), None)?;
+    if let Some(filter) = conjunction(filters) {
+        plan = plan.filter(filter)?;
+    }
+    plan.project(schema.fields().iter().map(|field| column(field.name())))?.build()
+}
+
+/// Finds the offsets that can match in each partition.
+fn ranges(
+    shared: &Shared,
+    client: &mut Client,
+    relation: &Relation,
+    filters: &[Expr],
+) -> Result<(kafka_client::topics::Topic, Bounds, Vec<Range>), Failure> {
+    // A prepared statement can outlive the partitions, and even the topic, that it was planned for.
+    let topic = client.topic(&relation.topic.name).map_err(failure_of)?;
+    let fixed = lock(&shared.query).bounds.get(&topic.id).cloned();
+    let bounds = fixed.map_or_else(|| client.bounds(&topic).map_err(failure_of), Ok)?;
+    lock(&shared.query).bounds.insert(topic.id, bounds.clone());
+    // A view's row hides the earlier records of its key, even if a filter rejects that row.
+    let filters = if relation.is_view { &[] } else { filters };
+    let windows: Vec<(i32, Window)> = bounds.keys().filter_map(|at| Some((*at, window(filters, *at)?))).collect();
+    // Producers' times are unordered, so only the broker's own times give a last offset.
+    let is_ordered = relation.configs.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
+    let mut first_at = |time_of: &dyn Fn(&Window) -> Option<i64>| {
+        let times = windows.iter().filter_map(|(partition, window)| Some((*partition, time_of(window)?)));
+        // Times below zero are special values of the request.
+        client.offsets(&topic, &times.filter(|(_, time)| *time > 0).collect::<Vec<_>>()).map_err(failure_of)
+    };
+    let firsts = first_at(&|window| Some(window.times_ms.0))?;
+    let afters = first_at(&|window| window.times_ms.1.checked_add(1).filter(|_| is_ordered))?;
+    let range = |(partition, window): &(i32, Window)| {
+        let (start, end) = bounds[partition];
+        let or_end = |offset: &i64| if *offset < 0 { end } else { *offset };
+        let start = start.max(window.offsets.0).max(firsts.get(partition).map_or(0, or_end));
+        let end = end.min(window.offsets.1.saturating_add(1)).min(afters.get(partition).map_or(end, or_end));
+        Range { partition: *partition, start, end }
+    };
+    let ranges = windows.iter().map(range).filter(|range| range.start < range.end).collect();
+    Ok((topic, bounds, ranges))
+}
+
+impl TableProvider for TopicTable {
+    fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        let is_subquery = |it: &Expr| Ok(matches!(it, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_)));
+        let support = |filter: &&Expr| match filter.exists(is_subquery)? {
+            true => Ok(TableProviderFilterPushDown::Unsupported),
+            false => Ok(TableProviderFilterPushDown::Inexact),
+        };
+        filters.iter().map(support).collect()
+    }
+
+    // The expanded form of `async_trait`, because the compiler takes seconds to prove the macro's form `Send`.
+    fn scan<'table, 'state, 'projection, 'filters, 'all>(
+        &'table self,
+        state: &'state dyn Session,
+        projection: Option<&'projection Vec<usize>>,
+        filters: &'filters [Expr],
+        limit: Option<usize>,
+    ) -> BoxFuture<'all, Result<Arc<dyn ExecutionPlan>>>
+    where
+        'table: 'all,
+        'state: 'all,
+        'projection: 'all,
+        'filters: 'all,
+    {
+        self.boxed_plan(state, projection, filters, limit)
+    }
+}
+
+impl TopicTable {
+    fn boxed_plan<'a>(
+        &'a self,
+        state: &'a dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &'a [Expr],
+        limit: Option<usize>,
+    ) -> BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>> {
+        let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        Box::pin(self.plan(state, projection, filters, limit))
+    }
+}
