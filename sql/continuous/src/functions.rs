@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The functions that lowered windows call. Lengths are literals in microseconds.
+//!
+//! Owns: the arithmetic of windows, which are half-open and aligned to 1970. Must not know: watermarks.
+//!
+//! `date_bin` and intervals would do the same, but they convert every value to a calendar date or to nanoseconds.
+
+use crate::overflow::CheckedArithmetic;
+use datafusion::arrow::array::{ArrayRef, AsArray, ListArray, TimestampMicrosecondArray};
+use datafusion::arrow::buffer::OffsetBuffer;
+use datafusion::arrow::datatypes::{DataType, Field, TimeUnit, TimestampMicrosecondType};
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::{Result, ScalarValue, exec_err, plan_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use datafusion::prelude::SessionContext;
+use std::fmt;
+use std::sync::Arc;
+
+/// Adds the functions that [`crate::lower`] needs, and makes an integer overflow in `+`, `-` and `*` an error.
+///
+/// Constants still fold, so a filter such as `_offset > 10 * 1000` reaches a table as a plain comparison.
+pub fn register(context: &SessionContext) {
+    for function in TimeFunction::ALL {
+        let signature = Signature::user_defined(Volatility::Immutable);
+        context.register_udf(ScalarUDF::new_from_impl(Registered { function, signature }));
+    }
+    context.add_analyzer_rule(Arc::new(CheckedArithmetic));
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum TimeFunction {
+    /// `(time, size)`: the start of the window.
+    Tumble,
+    /// `(time, slide, size)`: the list of the starts of all windows, earliest first.
+    Hop,
+    /// `(time, gap)`: the time itself. In a job's `GROUP BY`, the call asks for sessions.
+    Session,
+    /// `(time, length)`: the sum.
+    Shift,
+}
+
+impl TimeFunction {
+    const ALL: [TimeFunction; 4] = [Self::Tumble, Self::Hop, Self::Session, Self::Shift];
+
+    fn name(self) -> &'static str {
+        match self {
+            TimeFunction::Tumble => "tumble_window_start",
+            TimeFunction::Hop => "hop_window_starts",
+            TimeFunction::Session => "session_window",
+            TimeFunction::Shift => "add_microseconds",
+        }
+    }
+
+    /// The function, the time and the lengths, if `expr` is such a call.
+    pub fn called_by(expr: &Expr) -> Option<(TimeFunction, &Expr, Vec<i64>)> {
+        let Expr::ScalarFunction(call) = expr else { return None };
+        let function = Self::ALL.into_iter().find(|function| function.name() == call.name())?;
+        let (time, lengths) = call.args.split_first()?;
+        let length = |length: &Expr| match length {
+            Expr::Literal(ScalarValue::Int64(length), _) => *length,
+            _ => None,
+        };
+        Some((function, time, lengths.iter().map(length).collect::<Option<_>>()?))
+    }
+}
+
+impl fmt::Display for TimeFunction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Registered {
+    function: TimeFunction,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Registered {
+    fn name(&self) -> &str {
+        self.function.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        let mut coerced = vec![DataType::Int64; types.len()];
+        match types.first() {
+            Some(DataType::Timestamp(_, zone)) => coerced[0] = DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
+            _ => return plan_err!("The time of a window must be a TIMESTAMP column"),
+        }
+        Ok(coerced)
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        let time = self.coerce_types(types)?.swap_remove(0);
+        Ok(if self.function == TimeFunction::Hop { DataType::new_list(time, true) } else { time })
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let length = |argument: &ColumnarValue| match argument {
+            ColumnarValue::Scalar(ScalarValue::Int64(length)) => *length,
+            _ => None,
+        };
+        let lengths: Vec<i64> = call.args[1..].iter().map(length).collect::<Option<_>>().unwrap_or_default();
+        let column = call.args[0].to_array(call.number_rows)?;
+        let times = column.as_primitive::<TimestampMicrosecondType>();
+        let mapped = |result: Result<TimestampMicrosecondArray, ArrowError>| -> Result<ArrayRef> {
+            Ok(Arc::new(result?.with_data_type(column.data_type().clone())))
+        };
+        Ok(ColumnarValue::Array(match (self.function, lengths.as_slice()) {
+            (TimeFunction::Tumble, &[size]) if size > 0 => {
+                mapped(times.try_unary(|time| time.checked_sub(time.rem_euclid(size)).ok_or_else(out_of_range)))?
+            }
+            (TimeFunction::Shift, &[length]) => {
+                mapped(times.try_unary(|time| time.checked_add(length).ok_or_else(out_of_range)))?
+            }
+            (TimeFunction::Hop, &[slide, size]) if slide > 0 && (1..=100).contains(&(size / slide)) => {
+                let (starts, offsets) = hop_starts(times, slide, size)?;
+                let field = Arc::new(Field::new_list_field(column.data_type().clone(), true));
+                Arc::new(ListArray::try_new(field, offsets, mapped(Ok(starts.into()))?, None)?)
+            }
+            (TimeFunction::Session, &[gap]) if gap > 0 => column.clone(),
+            _ => return exec_err!("{} needs constant lengths in microseconds", self.function),
+        }))
+    }
+}
+
+fn out_of_range() -> ArrowError {
+    ArrowError::ComputeError("The window of a time lies outside the range of timestamps".to_owned())
+}
+
+fn hop_starts(times: &TimestampMicrosecondArray, slide: i64, size: i64) -> Result<(Vec<i64>, OffsetBuffer<i32>)> {
+    let mut starts = Vec::with_capacity(times.len() * (size / slide) as usize);
+    let mut counts = Vec::with_capacity(times.len());
+    for time in times {
+        let before = starts.len();
+        if let Some(time) = time {
+            let ended = time.checked_sub(size).ok_or_else(out_of_range)?;
+            let first = ended + (slide - ended.rem_euclid(slide));
+            starts.extend((first..=time).step_by(slide as usize));
+        }
+        counts.push(starts.len() - before);
+    }
+    Ok((starts, OffsetBuffer::from_lengths(counts)))
+}

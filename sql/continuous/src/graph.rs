@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The contract of an operator, and the way from one operator to its successors.
+//!
+//! Owns: the order of calls, and the rejecting of rows. Must not know: any one operator.
+//!
+//! Invariant: a node stands before all its targets. A node has therefore emitted all rows that a watermark releases
+//! before its targets see that watermark.
+
+use crate::Stop;
+use crate::checkpoint::{Chunks, Store};
+use crate::errors::cause;
+use crate::flow::{Flow, Origin, assemble, bytes_of, times_of};
+use crate::internals::Expression;
+use crate::job::{Reject, Rows};
+use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::json::LineDelimitedWriter;
+use datafusion::arrow::temporal_conversions::timestamp_us_to_datetime;
+use datafusion::error::DataFusionError;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+pub(crate) trait Operator: Send {
+    /// Takes at least one row from the input with the number `side`.
+    fn push(&mut self, side: usize, flow: Flow, next: &mut Next) -> Result<(), Stop>;
+
+    /// Emits and drops what the watermark and the clock in `next.context` release.
+    fn advance(&mut self, _next: &mut Next) -> Result<(), Stop> {
+        Ok(())
+    }
+
+    /// Emits what waits for the end of the epoch.
+    fn flush(&mut self, _next: &mut Next) -> Result<(), Stop> {
+        Ok(())
+    }
+
+    /// `None` if the operator keeps nothing in checkpoints.
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        None
+    }
+
+    fn state_bytes(&self) -> usize {
+        0
+    }
+}
+
+pub(crate) trait Durable {
+    /// The meaning and the types of the chunks. A checkpoint with another layout is refused.
+    fn layout(&self) -> String;
+
+    /// Writes the changes since the last call.
+    fn checkpoint(&mut self, store: &mut Store) -> Result<(), Stop>;
+
+    /// Loads all chunks. The operator had advanced to `watermark` before it wrote them.
+    fn restore(&mut self, chunks: Chunks, watermark: i64) -> Result<(), Stop>;
+}
+
+pub(crate) struct Node {
+    pub operator: Box<dyn Operator>,
+    /// Each successor's position, and the side on which it takes the rows.
+    pub targets: Vec<(usize, usize)>,
+}
+
+/// The times that all operators share, and the output of the current epoch.
+pub(crate) struct Context {
+    /// `i64::MIN` until every partition has a record or is idle.
+    pub watermark: i64,
+    pub now: i64,
+    pub rows: Vec<Rows>,
+    pub rejects: Vec<Reject>,
+    /// The records in `rejects`. A record that takes several paths is reported once.
+    pub rejected: BTreeSet<Origin>,
+    pub pending_bytes: usize,
+    /// The job stops here.
+    pub pending_bytes_max: u64,
+}
+
+/// Runs `action` on the node at `at`, which may emit to the nodes after it. `nodes` starts at position `first`.
+pub(crate) fn visit(
+    (nodes, first): (&mut [Node], usize),
+    at: usize,
+    context: &mut Context,
+    action: impl FnOnce(&mut dyn Operator, &mut Next) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let (head, later) = nodes.split_at_mut(at - first + 1);
+    let Node { operator, targets } = &mut head[at - first];
+    action(operator.as_mut(), &mut Next { later, first: at + 1, targets, context })
+}
+
+/// An operator's successors.
+pub(crate) struct Next<'a> {
+    later: &'a mut [Node],
+    first: usize,
+    targets: &'a [(usize, usize)],
+    pub context: &'a mut Context,
+}
+
+impl Next<'_> {
+    /// Recurses only into later nodes.
+    pub fn emit(&mut self, flow: Flow) -> Result<(), Stop> {
+        if flow.tags.is_empty() {
+            return Ok(());
+        }
+        for (&(at, side), flow) in self.targets.iter().zip(std::iter::repeat_n(flow, self.targets.len())) {
+            visit((self.later, self.first), at, self.context, |operator, next| operator.push(side, flow, next))?;
+        }
+        Ok(())
+    }
+}
+
+/// An event time among the columns of a flow. A row is in time if its value is at least its watermark plus `shift`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeColumn {
+    pub index: usize,
+    pub shift: i64,
+}
+
+impl TimeColumn {
+    /// No row that is in time has a lower value from now on.
+    pub fn bound(self, watermark: i64) -> i64 {
+        if watermark == i64::MIN { watermark } else { watermark.saturating_add(self.shift) }
+    }
+}
+
+pub(crate) fn time_text(time: i64) -> String {
+    timestamp_us_to_datetime(time).map_or_else(|| format!("{time} µs"), |time| format!("{time} UTC"))
+}
+
+impl Context {
+    pub fn add_pending(&mut self, bytes: usize) -> Result<(), Stop> {
+        self.pending_bytes += bytes;
+        if self.pending_bytes as u64 > self.pending_bytes_max {
+            return Err(Stop::OutputFull { bytes_max: self.pending_bytes_max });
+        }
+        Ok(())
+    }
+
+    pub fn output(&mut self, rows: Rows) -> Result<(), Stop> {
+        self.add_pending(bytes_of(&rows.batch) + size_of_val(rows.event_times.as_slice()))?;
+        self.rows.push(rows);
+        Ok(())
+    }
+
+    pub fn reject(&mut self, flow: &Flow, row: usize, why: Why) -> Result<(), Stop> {
+        let (origin, json) = match flow.tags[row].origin {
+            origin @ Origin::Record { input, partition, offset } if self.rejected.insert(origin) => {
+                (Some((usize::from(input), partition, offset)), None)
+            }
+            Origin::Record { .. } | Origin::Replaced => return Ok(()),
+            Origin::Derived => (None, Some(json_of(&flow.batch.slice(row, 1)))),
+        };
+        let (is_late, reason) = match why {
+            Why::Late(reason) => (true, reason),
+            Why::Bad(reason) => (false, reason),
+        };
+        self.add_pending(size_of::<Reject>() + reason.len() + json.as_ref().map_or(0, String::len))?;
+        self.rejects.push(Reject { origin, is_late, reason, row: json });
+        Ok(())
+    }
+
+    /// Rejects the rows that are late for `column`, and returns the others.
+    pub fn in_time(&mut self, flow: Flow, column: TimeColumn) -> Result<Flow, Stop> {
+        let times = times_of(flow.batch.column(column.index));
+        let mask = BooleanBuffer::collect_bool(times.len(), |row| times[row] >= column.bound(flow.tags[row].watermark));
+        for row in (!&mask).set_indices() {
+            let time = time_text(flow.tags[row].time);
+            let reason =
+                format!("The record is late: the watermark had passed its time, {time}, or closed its window.");
+            self.reject(&flow, row, Why::Late(reason))?;
+        }
+        Ok(flow.filter(&BooleanArray::new(mask, None))?)
+    }
+
+    /// Evaluates `expressions`, and rejects the rows that fail. Returns the other rows, and a column for each expression.
+    pub fn evaluate(&mut self, expressions: &[Expression], flow: Flow) -> Result<(Flow, Vec<ArrayRef>), Stop> {
+        let (flow, columns, _) = self.evaluate_rows(expressions, flow)?;
+        Ok((flow, columns))
+    }
+
+    /// Also returns which rows of `flow` remain, if any failed.
+    pub fn evaluate_rows(
+        &mut self,
+        expressions: &[Expression],
+        flow: Flow,
+    ) -> Result<(Flow, Vec<ArrayRef>, Option<Vec<u32>>), Stop> {
+        let all = |batch: &RecordBatch| -> Result<Vec<ArrayRef>, DataFusionError> {
+            expressions.iter().map(|expression| expression.evaluate(batch)).collect()
+        };
+        if let Ok(columns) = all(&flow.batch) {
+            return Ok((flow, columns, None));
+        }
+        // One bad row fails its whole batch, so halves narrow the search.
+        let mut good = Vec::new();
+        let mut ranges: Vec<Range<usize>> = std::iter::once(0..flow.tags.len()).collect();
+        while let Some(Range { start, end }) = ranges.pop() {
+            match all(&flow.batch.slice(start, end - start)) {
+                Ok(_) => good.extend(start as u32..end as u32),
+                Err(error) if end - start == 1 => self.reject(&flow, start, Why::Bad(cause(&error)))?,
+                Err(_) if end == start => {}
+                Err(_) => ranges.extend([start.midpoint(end)..end, start..start.midpoint(end)]),
+            }
+        }
+        let flow = flow.take(&good)?;
+        let columns =
+            if good.is_empty() { expressions.iter().map(Expression::no_rows).collect() } else { all(&flow.batch)? };
+        Ok((flow, columns, Some(good)))
+    }
+}
+
+pub(crate) enum Why {
+    Late(String),
+    Bad(String),
+}
+
+/// A row as a JSON object. Both sides of a join can have a column of one name, so a repeated name gets its position.
+fn json_of(row: &RecordBatch) -> String {
+    let fields = row.schema_ref().fields();
+    let name = |(at, field): (usize, &datafusion::arrow::datatypes::FieldRef)| {
+        let is_repeated = fields[..at].iter().any(|earlier| earlier.name() == field.name());
+        if is_repeated { format!("{}_{}", field.name(), at + 1) } else { field.name().clone() }
+    };
+    let names: Vec<String> = fields.iter().enumerate().map(name).collect();
+    let schema =
+        crate::flow::schema_of(names.iter().zip(fields).map(|(name, field)| (name.as_str(), field.data_type())));
+    let mut writer = LineDelimitedWriter::new(Vec::new());
+    match assemble(&schema, row.columns().to_vec(), 1).and_then(|row| writer.write(&row)) {
+        Ok(()) => String::from_utf8_lossy(writer.into_inner().trim_ascii_end()).into_owned(),
+        Err(error) => serde_json::json!({ "unprintable": error.to_string() }).to_string(),
+    }
+}
