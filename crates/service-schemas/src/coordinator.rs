@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The registry as a shard sees it: requests in, notes and replies out.
+//!
+//! Owns: the registries of the shard's namespaces, and the dispatch of requests. Must not know: what a request does.
+
+use crate::RegistryError;
+use crate::changes::Change;
+use crate::requests::{ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettings, GetSources, GetSubject};
+use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListUses, Purge, Register, Request};
+use crate::state::{self, Key, Space};
+use bytes::Bytes;
+use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::room::Room;
+use kernel::{Command, Ctx};
+use model::{NamespaceId, Now, Ticket};
+use std::collections::BTreeMap;
+
+/// This coordinator's number within a shard. Part of the on-disk format.
+pub const SCHEMAS: u8 = 150;
+
+/// The schemas of all namespaces whose cell is one shard.
+#[derive(Debug, Default)]
+pub struct Registry {
+    pub(crate) spaces: BTreeMap<NamespaceId, Space>,
+    held_bytes: u64,
+    /// The room of the latest request.
+    room: Room,
+}
+
+pub fn coordinator() -> Box<dyn Coordinator> {
+    Box::<Registry>::default()
+}
+
+/// The command that makes the registry forget the namespace of the command's context.
+pub fn purge() -> Command {
+    Purge.command()
+}
+
+fn serve<R: Request>(body: &[u8], answer: impl FnOnce(R) -> Result<R::Answer, RegistryError>) -> Answered {
+    let answer = answer(borsh::from_slice(body).map_err(|_| RegistryError::Malformed)?)?;
+    Ok(borsh::to_vec(&Ok::<_, RegistryError>(answer)).expect("a vector takes all bytes"))
+}
+
+type Answered = Result<Vec<u8>, RegistryError>;
+
+fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
+    let (space, ctx) = (change.space, change.ctx);
+    let (number, body) = input.split_first().ok_or(RegistryError::Malformed)?;
+    match *number {
+        GetSummary::NUMBER => serve(body, |GetSummary| Ok(space.summary())),
+        GetSchema::NUMBER => serve(body, |GetSchema(key)| space.resolved(ctx, key)),
+        GetSubject::NUMBER => serve(body, |GetSubject(name)| space.readable_subject(ctx, &name)),
+        GetVersion::NUMBER => serve(body, |request: GetVersion| space.picked(ctx, &request)),
+        GetSources::NUMBER => serve(body, |GetSources(references)| space.checked_sources(ctx, &references)),
+        ListSubjects::NUMBER => serve(body, |request: ListSubjects| space.list_subjects(ctx, &request)),
+        ListUses::NUMBER => serve(body, |ListUses(key)| space.list_uses(ctx, key)),
+        ListReferrers::NUMBER => serve(body, |request: ListReferrers| space.list_referrers(ctx, &request)),
+        GetSettings::NUMBER => serve(body, |GetSettings(subject)| space.readable_settings(ctx, subject.as_deref())),
+        Register::NUMBER => serve(body, |request: Register| change.register(request)),
+        Delete::NUMBER => serve(body, |request: Delete| change.delete(&request)),
+        ChangeSettings::NUMBER => serve(body, |request: ChangeSettings| change.change_settings(request)),
+        Purge::NUMBER => serve(body, |Purge| change.purge()),
+        _ => Err(RegistryError::Malformed),
+    }
+}
+
+impl Coordinator for Registry {
+    fn which(&self) -> u8 {
+        SCHEMAS
+    }
+
+    /// Each request checks its own rights, which depend on the state.
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        true
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let empty = Space::default();
+        let space = self.spaces.get(&ctx.namespace).unwrap_or(&empty);
+        let mut change = Change { space, ctx, room: &self.room, now_ms: now.wall_ms, decision: Decision::default() };
+        let (decision, answer) = match dispatch(&mut change, input) {
+            Ok(answer) => (change.decision, answer),
+            Err(error) => (Decision::default(), borsh::to_vec(&Err::<(), _>(error)).expect("a vector takes all bytes")),
+        };
+        Decision { replies: vec![(ctx.holder, ticket, answer.into())], ..decision }
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        input.first().is_some_and(|number| *number < FIRST_CHANGE)
+    }
+
+    fn is_query(&self, input: &Bytes) -> bool {
+        self.only_reads(input)
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.held_bytes
+    }
+
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        state::note_bytes(key, value)
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
+    }
+
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        Key::decode(key).is_some()
+    }
+
+    fn apply(&mut self, note: &Note) {
+        let Some((namespace, key)) = Key::decode(&note.key) else { return };
+        let space = self.spaces.entry(namespace).or_default();
+        self.held_bytes -= space.held_bytes;
+        space.apply(key, note);
+        self.held_bytes += space.held_bytes;
+        if space.notes.is_empty() {
+            self.spaces.remove(&namespace);
+        }
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (key, value) in self.spaces.values().flat_map(|space| &space.notes) {
+            emit(Note { key: key.clone(), value: Some(value.clone()) });
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.spaces.get(&Key::decode(key)?.0)?.notes.get(key).cloned()
+    }
+}
