@@ -1,1 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
+//! Topics as Iceberg tables: [`keep`] writes a topic's table, and [`Archives`] lets queries read that table.
+//!
+//! ```text
+//! job: the pace -> keeper: the steps -> records -> parts: Parquet -> draft: a snapshot -> table: versions -> folder
+//!                     |-> layout, evolution: columns       |-> upkeep: merges and the sweep
+//! archives: the files of a query -> scan: DataFusion's plan
+//! ```
+//! Invariants:
+//! - A table holds each committed record below its offsets once. Put-if-absent alone decides between two writers.
+//! - Every row keeps its whole record, so a change of columns loses nothing.
+//!
+//! Must not know: sessions, workers, or how a body is decoded.
+
+mod archives;
+mod draft;
+mod evolution;
+mod folder;
+mod job;
+mod keeper;
+mod layout;
+mod parts;
+mod records;
+mod scan;
+mod table;
+mod trouble;
+mod upkeep;
+
+pub use archives::Archives;
+pub use job::keep;
+pub use keeper::Keeper;
+pub use table::{Position, Table};
+pub use trouble::Trouble;
+pub use upkeep::Reach;

@@ -60,7 +60,7 @@ impl SystemColumn {
         SystemColumn::ALL.into_iter().find(|column| column.name() == name)
     }
 
-    pub(crate) fn kind(self) -> Type {
+    pub fn kind(self) -> Type {
         match self {
             SystemColumn::Partition => Type::Int,
             SystemColumn::Offset => Type::Long,

@@ -28,7 +28,7 @@ enum Shape {
 
 /// The bodies seen so far. Objects and other values are kept apart, so that a stray `42` spoils no columns.
 #[derive(Default)]
-pub(crate) struct Sample {
+pub struct Sample {
     objects: (usize, Shape),
     others: (usize, Shape),
     unparsed: usize,

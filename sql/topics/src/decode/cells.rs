@@ -235,7 +235,7 @@ pub(crate) fn timestamp_of(text: &str) -> Option<i64> {
 }
 
 /// Kafka's -1 means that a record has no time.
-pub(super) fn micros_of_millis(millis: i64) -> Option<i64> {
+pub fn micros_of_millis(millis: i64) -> Option<i64> {
     millis.checked_mul(1000).filter(|micros| millis != -1 && TIMES_MICROS.contains(micros))
 }
 

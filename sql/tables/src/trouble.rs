@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The one error of this crate, sorted by what the caller should do next.
+//!
+//! Must not know: how a job or a query ends.
+
+use std::fmt;
+
+pub type Result<T> = std::result::Result<T, Trouble>;
+
+/// The reason that work on a table stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// Another writer has committed first. Open the table again, and continue from its offsets.
+    Overtaken,
+    /// Another attempt may succeed.
+    Passing(String),
+    /// A person must act first.
+    Lasting(String),
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Trouble::Overtaken => f.write_str("another writer has changed the table"),
+            Trouble::Passing(why) | Trouble::Lasting(why) => f.write_str(why),
+        }
+    }
+}
+
+impl<E: std::error::Error> From<E> for Trouble {
+    fn from(error: E) -> Trouble {
+        Trouble::Passing(error.to_string())
+    }
+}
