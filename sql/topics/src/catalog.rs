@@ -55,11 +55,16 @@ impl Catalog {
         let mut relations = BTreeMap::new();
         let tables = names::tables(statement);
         for name in &tables.read {
-            lock(&self.known).remove(name);
-            relations.extend(self.relation(name).await?.map(|relation| (name.clone(), relation)));
+            relations.extend(self.look_up(name).await?.map(|relation| (name.clone(), relation)));
         }
         names::match_case(statement, &tables, relations.values().map(|relation| &relation.declared.columns));
         Ok(relations)
+    }
+
+    /// Like [`Catalog::relation`], with the newest columns.
+    pub async fn look_up(&self, name: &str) -> Result<Option<Arc<Relation>>, Failure> {
+        lock(&self.known).remove(name);
+        self.relation(name).await
     }
 
     /// Finds a relation by its exact name, or else by the only name that differs in case alone.

@@ -24,8 +24,10 @@ mod table;
 
 pub use broker::{ApiError, Broker, Credentials, LOST, escape, failure_of};
 pub use catalog::Catalog;
-pub use columns::{Columns, Origin, SystemColumn, arrow_type, sql_type, text_of};
-pub use decode::{Decoder, micros_of_millis};
+pub use columns::{Columns, Origin, SystemColumn, arrow_type, bytes_of, sql_type, text_of};
+pub use decode::{Decoder, micros_of_millis, timestamp_of};
+pub use names::respell;
+pub use scan::{first_key, latest_values};
 pub use relation::{Declared, EventTime, Relation, describe, relation};
 pub use sample::Sample;
 pub use table::{Archive, History};

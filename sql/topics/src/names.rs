@@ -104,6 +104,12 @@ struct Spellings<'a> {
     tables: &'a Tables,
 }
 
+/// Treats a statement's names as [`crate::Catalog::resolve`] did when the relations had these columns.
+pub fn respell(statement: &mut Statement, columns: Vec<&Columns>) {
+    let tables = tables(statement);
+    match_case(statement, &tables, columns.into_iter());
+}
+
 pub(crate) fn match_case<'a>(
     statement: &mut Statement,
     tables: &'a Tables,

@@ -20,7 +20,7 @@ use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
 use model::batch::Record;
 use sql_api::query::{Failure, Progress};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -103,6 +103,43 @@ pub(crate) fn read(
         }
     }
     Ok(())
+}
+
+fn read_all(
+    client: &mut Client,
+    topic: &Topic,
+    mut visit: impl FnMut(&Record<'_>) -> ControlFlow<()>,
+) -> Result<(), Failure> {
+    let range = |(partition, (start, end))| (start < end).then_some(Range { partition, start, end });
+    let ranges: Vec<Range> = client.bounds(topic).map_err(failure_of)?.into_iter().filter_map(range).collect();
+    read(client, topic, &ranges, &mut |step| Ok(step.record().map_or(ControlFlow::Continue(()), |(.., it)| visit(it))))
+}
+
+/// The latest committed value of each key of a topic. Keys with a tombstone are left out.
+pub fn latest_values(client: &mut Client, topic: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Failure> {
+    let (topic, mut latest) = (client.topic(topic).map_err(failure_of)?, BTreeMap::new());
+    read_all(client, &topic, |record| {
+        match (record.key, record.value) {
+            (Some(key), Some(value)) => _ = latest.insert(key.to_vec(), value.to_vec()),
+            (Some(key), None) => _ = latest.remove(key),
+            (None, _) => {}
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(latest)
+}
+
+/// The key of one committed record, which is empty for a record without a key. `None` for a missing or empty topic.
+pub fn first_key(client: &mut Client, topic: &str) -> Result<Option<Vec<u8>>, Failure> {
+    let (topic, mut key) = match client.topic(topic) {
+        Err(ClientError::NoTopic { .. }) => return Ok(None),
+        topic => (topic.map_err(failure_of)?, None),
+    };
+    read_all(client, &topic, |record| {
+        key = Some(record.key.unwrap_or_default().to_vec());
+        ControlFlow::Break(())
+    })?;
+    Ok(key)
 }
 
 /// The progress of one query, which all its scans share.

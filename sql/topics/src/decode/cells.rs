@@ -229,8 +229,8 @@ fn timestamp(value: Scalar<'_>) -> Option<i64> {
     TIMES_MICROS.contains(&micros).then_some(micros)
 }
 
-/// Reads RFC 3339, also with a space for the `T`. A time without a zone is UTC.
-pub(crate) fn timestamp_of(text: &str) -> Option<i64> {
+/// Reads RFC 3339 as microseconds, also with a space for the `T`. A time without a zone is UTC.
+pub fn timestamp_of(text: &str) -> Option<i64> {
     cast_utils::string_to_datetime(&chrono::Utc, text).ok().map(|time| time.timestamp_micros())
 }
 

@@ -23,8 +23,7 @@ use schemas::{Format, SchemaId};
 use sql_api::query::Failure;
 use std::sync::Arc;
 
-pub use cells::micros_of_millis;
-pub(crate) use cells::timestamp_of;
+pub use cells::{micros_of_millis, timestamp_of};
 
 /// A decoder is full at this many rows, or at this many bytes of records.
 const BATCH_ROWS: usize = 8192;

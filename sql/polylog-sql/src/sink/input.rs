@@ -1,0 +1,257 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One topic that a job reads: its positions, its decoder, and the idleness of its partitions.
+//!
+//! Invariant: the job has seen every record before the positions, or the errors topic holds that record.
+//! The job stops if retention has removed a record that the job has not read.
+
+use super::output::{Output, Rejection, quoted};
+use super::plan::PlannedInput;
+use super::state::Position;
+use super::stopped;
+use continuous::{Job, Read, Reject};
+use datafusion::arrow::array::BooleanArray;
+use datafusion::arrow::compute::filter_record_batch;
+use kafka_client::fetcher::{Fetched, Fetcher, Visit};
+use kafka_client::topics::Topic;
+use kafka_client::{Client, ClientError};
+use sql_api::query::Failure;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use topics::{Broker, Decoder, failure_of};
+
+/// A partition is idle after this long at its end.
+const IDLE: Duration = Duration::from_secs(10);
+/// One fetch of a partition. Small fetches keep the partitions' event times close together.
+const FETCH_BYTES: usize = 1 << 20;
+
+pub struct Input {
+    /// The input's number in the plan.
+    pub number: usize,
+    pub is_lookup: bool,
+    pub topic: Topic,
+    advances_when_idle: bool,
+    fetcher: Fetcher,
+    decoder: Decoder,
+    /// The offset of each row in the decoder, and the rows that could not be decoded.
+    offsets: Vec<i64>,
+    bad_rows: Vec<usize>,
+    /// The last moment at which each partition had unread offsets.
+    busy_at: BTreeMap<i32, Instant>,
+    /// The moment up to which `idle_advance` has moved the watermark.
+    advanced_to: Instant,
+    /// A lookup table's records before these offsets were checked by an earlier process of the job.
+    checked_offsets: BTreeMap<i32, i64>,
+}
+
+/// A failure inside a walk over fetched records.
+struct Broken(Failure);
+
+impl From<ClientError> for Broken {
+    fn from(error: ClientError) -> Broken {
+        Broken(failure_of(error))
+    }
+}
+
+impl Input {
+    pub fn open(
+        broker: &Broker,
+        client: &mut Client,
+        (planned, read): (&PlannedInput, &Read),
+        saved: Option<&Position>,
+    ) -> Result<Input, Failure> {
+        let topic = client.topic(&planned.topic).map_err(failure_of)?;
+        let saved = match saved {
+            Some(saved) if saved.topic_id == topic.id => Some(&saved.next_offsets),
+            Some(_) if !read.is_lookup => return Err(recreated(&topic.name)),
+            _ => None,
+        };
+        let start = |(partition, (first, end)): (i32, (i64, i64))| match saved {
+            _ if read.is_lookup => (partition, first),
+            Some(saved) => (partition, saved.get(&partition).copied().unwrap_or(0)),
+            None => (partition, planned.start_offsets.get(&partition).map_or(first, |start| (*start).clamp(first, end))),
+        };
+        let starts = client.bounds(&topic).map_err(failure_of)?.into_iter().map(start);
+        Ok(Input {
+            number: read.input,
+            is_lookup: read.is_lookup,
+            advances_when_idle: planned.declared.event_time.advances_when_idle,
+            fetcher: fetcher(&topic, starts),
+            decoder: Decoder::new(broker, &planned.declared.columns, &read.projection),
+            offsets: Vec::new(),
+            bad_rows: Vec::new(),
+            busy_at: topic.indexes().into_iter().map(|partition| (partition, Instant::now())).collect(),
+            advanced_to: Instant::now(),
+            checked_offsets: saved.filter(|_| read.is_lookup).cloned().unwrap_or_default(),
+            topic,
+        })
+    }
+
+    pub fn position(&self) -> Position {
+        Position { topic_id: self.topic.id, next_offsets: self.fetcher.positions() }
+    }
+
+    /// The committed offsets that the job has not read, for each partition with such offsets.
+    pub fn backlogs(&self) -> impl Iterator<Item = (i32, u64)> {
+        let backlog = |(partition, next): (i32, i64)| {
+            let left = self.fetcher.end(partition).map_or(1, |end| end.stable_offset - next);
+            (left > 0).then_some((partition, left as u64))
+        };
+        self.fetcher.positions().into_iter().filter_map(backlog)
+    }
+
+    /// Follows the partitions that the topic has gained.
+    pub fn refresh(&mut self, client: &mut Client, job: &mut Job) -> Result<(), Failure> {
+        let topic = client.topic(&self.topic.name).map_err(failure_of)?;
+        if topic.id != self.topic.id {
+            return Err(recreated(&topic.name));
+        }
+        if topic.partitions.len() > self.topic.partitions.len() {
+            let known = self.fetcher.positions();
+            self.fetcher = fetcher(&topic, topic.indexes().into_iter().map(|at| (at, known.get(&at).copied().unwrap_or(0))));
+            self.topic = topic;
+        }
+        job.set_partitions(self.number, self.topic.partitions.len());
+        Ok(())
+    }
+
+    /// Fetches once. Pass each result to [`Input::feed`].
+    pub fn fetch(&mut self, client: &mut Client, wait: Duration, paused: BTreeSet<i32>) -> Result<Vec<Fetched>, Failure> {
+        let mut reset = None;
+        self.fetcher.set_paused(paused);
+        let fetched = self.fetcher.poll(client, wait, &mut |jump| reset = Some(jump)).map_err(failure_of)?;
+        match reset.filter(|_| !self.is_lookup) {
+            None => Ok(fetched),
+            Some(jump) => {
+                let (topic, partition, offset) = (jump.topic, jump.partition, jump.from_offset);
+                let message = format!(
+                    "The job needs offset {offset} of {topic}-{partition}, which the topic no longer has. \
+                     A replay of the job starts again at the oldest record."
+                );
+                Err(Failure::new("22000", message))
+            }
+        }
+    }
+
+    /// Reads up to the ends that the last fetch saw. Newer records wait, so a busy topic cannot hold the job forever.
+    pub fn catch_up(&mut self, client: &mut Client, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
+        let end_of = |partition: &i32| Some((*partition, self.fetcher.end(*partition)?.stable_offset));
+        let ends: BTreeMap<i32, i64> = self.topic.indexes().iter().filter_map(end_of).collect();
+        while self.backlogs().any(|(at, _)| ends.get(&at).is_some_and(|end| self.fetcher.positions()[&at] < *end)) {
+            for fetched in self.fetch(client, Duration::from_millis(100), BTreeSet::new())? {
+                self.feed(&fetched, job, output)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives one partition's fetched records to the job.
+    pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
+        let partition = fetched.partition;
+        let checked_offset = self.checked_offsets.get(&partition).copied().unwrap_or(0);
+        let Input { number, topic, fetcher, decoder, offsets, bad_rows, .. } = self;
+        let mut push = |decoder: &mut Decoder, offsets: &mut Vec<i64>, bad_rows: &mut Vec<usize>| {
+            let mut batch = decoder.finish();
+            if !bad_rows.is_empty() {
+                let mut is_sound = vec![true; offsets.len()];
+                bad_rows.drain(..).for_each(|row| is_sound[row] = false);
+                *offsets = offsets.iter().zip(&is_sound).filter(|(_, is_sound)| **is_sound).map(|(at, _)| *at).collect();
+                batch = filter_record_batch(&batch, &BooleanArray::from(is_sound)).map_err(|why| stopped(why.into()))?;
+            }
+            job.push(*number, partition, batch, offsets).map_err(stopped)?;
+            offsets.clear();
+            Ok(())
+        };
+        let walked = fetcher.walk(fetched, |offset, record| {
+            decoder.push(partition, offset, record).map_err(Broken)?;
+            let is_new = offset >= checked_offset;
+            if let Some(reason) = decoder.last_error() {
+                bad_rows.push(offsets.len());
+                let (key, value) = (record.key.map(quoted), record.value.map(quoted));
+                let (topic, partition, offset) = (Some(topic.name.as_str()), Some(partition), Some(offset));
+                if is_new {
+                    output.reject(&Rejection { reason, is_late: false, topic, partition, offset, key, value }).map_err(Broken)?;
+                }
+            }
+            offsets.push(offset);
+            output.counts.records_in += u64::from(is_new);
+            if decoder.is_full() {
+                push(decoder, offsets, bad_rows).map_err(Broken)?;
+            }
+            Ok(Visit::Taken)
+        });
+        walked.map_err(|Broken(failure)| failure)?;
+        if !offsets.is_empty() {
+            push(decoder, offsets, bad_rows)?;
+        }
+        self.busy_at.insert(partition, Instant::now());
+        Ok(())
+    }
+
+    /// Tells the job which partitions are idle. Returns true if all are, and no clock moves the watermark.
+    pub fn mark_idle(&mut self, job: &mut Job) -> bool {
+        let (now, mut are_all_idle) = (Instant::now(), true);
+        for (partition, next) in self.fetcher.positions() {
+            let busy_at = self.busy_at.entry(partition).or_insert(now);
+            // An open transaction may yet bring old records, so its partition is not idle.
+            if self.fetcher.end(partition).is_none_or(|end| next < end.high_watermark) {
+                *busy_at = now;
+            }
+            let is_idle = now - *busy_at >= IDLE;
+            job.set_idle(self.number, partition, is_idle);
+            are_all_idle &= is_idle;
+        }
+        if !are_all_idle {
+            self.advanced_to = self.busy_at.values().copied().max().unwrap_or(now);
+        } else if self.advances_when_idle {
+            job.advance_idle(self.number, (now - std::mem::replace(&mut self.advanced_to, now)).as_millis() as u64);
+        }
+        are_all_idle && !self.advances_when_idle
+    }
+
+    /// Writes the job's rejects of this input. Rejects are rare, so the job fetches their records again.
+    pub fn write_rejects(&self, rejects: &[Reject], client: &mut Client, output: &mut Output) -> Result<(), Failure> {
+        let mut left: BTreeMap<(i32, i64), &Reject> = BTreeMap::new();
+        for reject in rejects {
+            if let Some((_, partition, offset)) = reject.origin.filter(|(input, ..)| *input == self.number) {
+                left.insert((partition, offset), reject);
+            }
+        }
+        let mut write = |(partition, offset), reject: &Reject, record: Option<&model::batch::Record<'_>>| {
+            output.reject(&Rejection {
+                reason: &reject.reason,
+                is_late: reject.is_late,
+                topic: Some(&self.topic.name),
+                partition: Some(partition),
+                offset: Some(offset),
+                key: record.and_then(|record| record.key).map(quoted),
+                value: record.and_then(|record| record.value).map(quoted),
+            })
+        };
+        while let Some(first) = left.keys().next().copied() {
+            let mut again = Fetcher::new(self.topic.clone(), [first]);
+            again.set_partition_bytes(FETCH_BYTES / 8);
+            for fetched in again.poll(client, Duration::ZERO, &mut |_| {}).map_err(failure_of)? {
+                let walked = again.walk(&fetched, |offset, record| match left.remove_entry(&(first.0, offset)) {
+                    Some((place, reject)) => write(place, reject, Some(record)).map(|()| Visit::Taken).map_err(Broken),
+                    None => Ok(Visit::Taken),
+                });
+                walked.map_err(|Broken(failure)| failure)?;
+            }
+            // Retention or compaction has removed the record meanwhile.
+            if let Some(reject) = left.remove(&first) {
+                write(first, reject, None)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn fetcher(topic: &Topic, starts: impl Iterator<Item = (i32, i64)>) -> Fetcher {
+    let mut fetcher = Fetcher::new(topic.clone(), starts);
+    fetcher.set_partition_bytes(FETCH_BYTES);
+    fetcher
+}
+
+fn recreated(topic: &str) -> Failure {
+    Failure::new("42P01", format!("The topic {topic:?} was deleted and created again. A replay of the job reads the new topic."))
+}

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The stored plan of a sink or view, and its compilation.
+//!
+//! Invariant: `CREATE` and every start of the job compile the same text against the same columns.
+
+use continuous::{Input, Job, Options, Refusal};
+use datafusion::sql::sqlparser::ast::Statement;
+use serde::{Deserialize, Serialize};
+use sql_api::query::Failure;
+use std::collections::BTreeMap;
+use topics::Declared;
+
+/// The text of `Definition::plan`. A new field needs a default, because brokers keep old plans.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// The output, as its readers see it.
+    #[serde(flatten)]
+    pub declared: Declared,
+    pub recipe: Recipe,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Recipe {
+    pub query: String,
+    pub inputs: Vec<PlannedInput>,
+    pub is_view: bool,
+    /// The output columns that the option `key` has named.
+    pub key: Vec<usize>,
+    pub encoding: Encoding,
+    pub state_ttl_ms: Option<u64>,
+    pub fails_on_error: bool,
+    pub epoch_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PlannedInput {
+    /// The name in the query.
+    pub name: String,
+    pub topic: String,
+    pub declared: Declared,
+    pub is_view: bool,
+    pub is_compacted: bool,
+    /// Partitions that are missing here start at their first record.
+    pub start_offsets: BTreeMap<i32, i64>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Encoding {
+    Json,
+    Avro { schema_id: u32 },
+}
+
+fn failure_of(refusal: Refusal) -> Failure {
+    let code = match refusal {
+        Refusal::Syntax(_) => "42601",
+        Refusal::Invalid(_) => "42000",
+        Refusal::Unsupported { .. } => "0A000",
+    };
+    Failure::new(code, refusal.to_string())
+}
+
+impl Recipe {
+    pub fn parse(query: &str) -> Result<Statement, Failure> {
+        match <[Statement; 1]>::try_from(continuous::parse(query).map_err(failure_of)?) {
+            Ok([statement @ Statement::Query(_)]) => Ok(statement),
+            _ => Err(Failure::new("42601", "a job runs exactly one SELECT")),
+        }
+    }
+
+    pub async fn compile(&self, state_bytes_max: u64) -> Result<Job, Failure> {
+        let mut statement = Recipe::parse(&self.query)?;
+        topics::respell(&mut statement, self.inputs.iter().map(|input| &input.declared.columns).collect());
+        let input = |PlannedInput { name, declared, is_view, is_compacted, .. }: &PlannedInput| Input {
+            name: name.clone(),
+            schema: declared.columns.schema(),
+            time_column: declared.event_time.column.clone(),
+            delay_ms: declared.event_time.delay_ms,
+            is_compacted: *is_compacted,
+            is_updating: *is_view,
+        };
+        let inputs: Vec<Input> = self.inputs.iter().map(input).collect();
+        let options = Options { is_view: self.is_view, state_ttl_ms: self.state_ttl_ms, state_bytes_max };
+        continuous::compile(statement, &inputs, &options).await.map_err(failure_of)
+    }
+}

@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `CREATE`: checks a source or a job, makes a job's topics, and stores the plan in the broker.
+//!
+//! Invariant: a plan freezes the columns of its inputs, so a later sample, schema or `DROP SOURCE` changes no job.
+//! A statement that is refused for its query or its options creates nothing.
+
+use super::options::{Options, invalid};
+use super::{noun, path_of};
+use crate::sink::{Encoding, Plan, PlannedInput, Recipe, avro_schema, is_state, output_columns};
+use kafka_client::Client;
+use kafka_client::topics::LATEST;
+use schemas::{Field, Type};
+use serde::de::IgnoredAny;
+use sql_api::job::{Definition, Kind, Object};
+use sql_api::query::Failure;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use topics::{Broker, Catalog, Columns, Declared, EventTime, Origin, Relation, SystemColumn, escape, failure_of};
+
+const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+/// A shorter epoch would mostly wait for its own commit, and a longer one would outlast its transaction.
+const EPOCHS_MS: std::ops::RangeInclusive<u64> = 50..=30_000;
+
+#[derive(Clone, Debug)]
+pub struct NewSource {
+    pub name: String,
+    pub if_not_exists: bool,
+    pub fields: Vec<Field>,
+    /// The source also has the topic's own columns: its list has a `*`, or no column.
+    pub keeps_inferred: bool,
+    /// The column and the delay in milliseconds.
+    pub watermark: Option<(String, u64)>,
+    pub options: Options,
+    pub statement: String,
+}
+
+#[derive(Clone, Debug)]
+pub struct NewJob {
+    pub kind: Kind,
+    pub name: String,
+    pub if_not_exists: bool,
+    pub options: Options,
+    pub query: String,
+    pub statement: String,
+}
+
+/// False if the name is taken and the statement allows that.
+fn is_free(broker: &Broker, name: &str, if_not_exists: bool) -> Result<bool, Failure> {
+    match broker.find::<Object>(&path_of(name))? {
+        None => Ok(true),
+        Some(_) if if_not_exists => Ok(false),
+        Some(object) => Err(Failure::new("42710", format!("the {} {name:?} exists", noun(object.definition.kind)))),
+    }
+}
+
+fn store(broker: &Broker, name: &str, definition: &Definition) -> Result<(), Failure> {
+    broker.send::<IgnoredAny>("PUT", &path_of(name), definition)?;
+    Ok(())
+}
+
+fn json(plan: &impl serde::Serialize) -> String {
+    serde_json::to_string(plan).expect("a plan has only texts as keys")
+}
+
+impl NewSource {
+    pub fn create(self, broker: &Broker, client: &mut Client) -> Result<(), Failure> {
+        self.options.allow_only(&["topic", "format", "idle_advance"])?;
+        let format = self.options.choice("format", &["json", "avro", "protobuf", "raw"])?;
+        if !is_free(broker, &self.name, self.if_not_exists)? {
+            return Ok(());
+        }
+        let topic = client.topic(self.options.text("topic").unwrap_or(&self.name)).map_err(failure_of)?.name;
+        if let Some(taken) = self.fields.iter().find(|field| SystemColumn::named(&field.name).is_some()) {
+            return Err(invalid(format!("every source has the column {}, so leave that column out", taken.name)));
+        }
+        let mut columns = Columns::of(Origin::Declared, Type::Struct(Vec::new()));
+        if format == "raw" && !self.fields.is_empty() {
+            return Err(invalid("a raw source has no columns of its own; read the body from _value".to_owned()));
+        } else if format != "raw" && self.keeps_inferred {
+            columns = topics::describe(broker, &topic)?;
+        }
+        for field in self.fields {
+            match columns.fields.iter_mut().find(|own| own.name.eq_ignore_ascii_case(&field.name)) {
+                Some(inferred) if self.keeps_inferred => inferred.kind = field.kind,
+                _ if columns.is_scalar => return Err(invalid(format!("the bodies of {topic:?} have only the column value"))),
+                _ => columns.fields.push(field),
+            }
+        }
+        let mut event_time = match self.watermark {
+            None => EventTime::default(),
+            Some((name, delay_ms)) => EventTime { column: time_column(&columns, &name)?, delay_ms, ..EventTime::default() },
+        };
+        event_time.advances_when_idle = self.options.choice("idle_advance", &["false", "true"])? == "true";
+        let (plan, statement) = (json(&Declared { columns, event_time }), self.statement);
+        store(broker, &self.name, &Definition { kind: Kind::Source, statement, topic, inputs: Vec::new(), plan })
+    }
+}
+
+fn time_column(columns: &Columns, name: &str) -> Result<String, Failure> {
+    match columns.fields.iter().find(|field| field.name.eq_ignore_ascii_case(name)) {
+        Some(Field { name, kind: Type::Timestamp, .. }) => Ok(name.clone()),
+        None if name.eq_ignore_ascii_case(SystemColumn::Timestamp.name()) => Ok(name.to_lowercase()),
+        _ => Err(invalid(format!("a watermark needs a time: declare the column as {name} TIMESTAMP, or use _timestamp"))),
+    }
+}
+
+impl NewJob {
+    pub async fn create(self, catalog: &Catalog) -> Result<Kind, Failure> {
+        let known = ["topic", "key", "format", "partitions", "start", "state_ttl", "on_error", "epoch"];
+        self.options.allow_only(&known)?;
+        let (kind, name, if_not_exists) = (self.kind, self.name.clone(), self.if_not_exists);
+        if !catalog.ask(move |broker, _| is_free(broker, &name, if_not_exists)).await? {
+            return Ok(kind);
+        }
+        let relations = catalog.resolve(&mut Recipe::parse(&self.query)?).await?;
+        let mut recipe = self.recipe(&relations)?;
+        let job = recipe.compile(u64::MAX).await?;
+        let schema = job.output_schema();
+        let (columns, is_updating) = (output_columns(&schema)?, job.key_columns().is_some());
+        if let Some(names) = self.options.text("key") {
+            if is_updating {
+                return Err(invalid("this result is keyed by its GROUP BY, so leave the option key out".to_owned()));
+            }
+            let position = |name: &str| {
+                let found = schema.fields().iter().position(|field| field.name().eq_ignore_ascii_case(name.trim()));
+                found.ok_or_else(|| invalid(format!("the key {:?} is no column of the query", name.trim())))
+            };
+            recipe.key = names.split(',').map(position).collect::<Result<_, _>>()?;
+        }
+        catalog.ask(move |broker, client| self.store(broker, client, recipe, columns, is_updating)).await?;
+        Ok(kind)
+    }
+
+    fn recipe(&self, relations: &BTreeMap<String, Arc<Relation>>) -> Result<Recipe, Failure> {
+        let input = |(name, relation): (&String, &Arc<Relation>)| PlannedInput {
+            name: name.clone(),
+            topic: relation.topic.name.clone(),
+            declared: relation.declared.clone(),
+            is_view: relation.is_view,
+            is_compacted: relation.is_compacted(),
+            start_offsets: BTreeMap::new(),
+        };
+        let epoch_ms = self.options.millis("epoch")?.unwrap_or(1000);
+        if !EPOCHS_MS.contains(&epoch_ms) {
+            return Err(invalid("an epoch lasts from 50 ms to 30 seconds".to_owned()));
+        }
+        Ok(Recipe {
+            query: self.query.clone(),
+            inputs: relations.iter().map(input).collect(),
+            is_view: self.kind == Kind::View,
+            key: Vec::new(),
+            encoding: Encoding::Json,
+            state_ttl_ms: self.options.millis("state_ttl")?,
+            fails_on_error: self.options.choice("on_error", &["skip", "fail"])? == "fail",
+            epoch_ms,
+        })
+    }
+
+    fn store(
+        self,
+        broker: &Broker,
+        client: &mut Client,
+        mut recipe: Recipe,
+        columns: Columns,
+        is_updating: bool,
+    ) -> Result<(), Failure> {
+        let (name, topic) = (&self.name, self.options.text("topic").unwrap_or(&self.name).to_owned());
+        let (errors, state) = (format!("{name}.errors"), format!("{name}.state"));
+        let inputs: Vec<String> = recipe.inputs.iter().map(|input| input.topic.clone()).collect();
+        if let Some(both) = inputs.iter().find(|input| [&topic, &errors, &state].contains(input)) {
+            return Err(invalid(format!("a job cannot read the topic {both:?}, which it writes; choose another name")));
+        }
+        if topic == errors || topic == state {
+            return Err(invalid(format!("the job needs {topic:?} for itself; choose another topic")));
+        }
+        let is_avro = self.options.choice("format", &["json", "avro"])? == "avro";
+        let partitions = self.options.text("partitions").map(|count| {
+            count.parse().ok().filter(|count| *count > 0).ok_or_else(|| invalid(format!("{count:?} is no count of partitions")))
+        });
+        let partitions = partitions.transpose()?;
+        self.fix_start(client, &mut recipe)?;
+        if topics::first_key(client, &state)?.is_some_and(|key| !is_state(&key)) {
+            return Err(invalid(format!("the job would keep its state in {state:?}, which holds other records")));
+        }
+        if recipe.is_view && topics::first_key(client, &topic)?.is_some() {
+            return Err(invalid(format!("a view needs a topic of its own, but {topic:?} has records; delete that topic")));
+        }
+        if is_avro {
+            let path = format!("/registry/subjects/{}/versions", escape(&format!("{topic}-value")));
+            let request = serde_json::json!({ "schema": avro_schema(&columns).to_string() });
+            let answer: BTreeMap<String, serde_json::Value> = broker.send("POST", &path, &request)?;
+            let schema_id = answer.get("id").and_then(|id| id.as_u64()?.try_into().ok());
+            let schema_id = schema_id.ok_or_else(|| Failure::new("08P01", "the registry gave the schema no id"))?;
+            recipe.encoding = Encoding::Avro { schema_id };
+        }
+        let output_configs = if is_updating { COMPACTED } else { &[] };
+        for (name, count, configs) in [(&state, Some(1), COMPACTED), (&errors, Some(1), &[]), (&topic, partitions, output_configs)] {
+            // A user who may write an existing topic need not have the right to create that topic.
+            if client.topic(name).is_err() {
+                client.create_topic_with(name, count, configs).map_err(failure_of)?;
+            }
+        }
+        let plan = json(&Plan { declared: Declared { columns, event_time: EventTime::default() }, recipe });
+        store(broker, name, &Definition { kind: self.kind, statement: self.statement.clone(), topic, inputs, plan })
+    }
+
+    /// Turns the option `start` into offsets now, so that a job that starts late misses nothing.
+    fn fix_start(&self, client: &mut Client, recipe: &mut Recipe) -> Result<(), Failure> {
+        let time = match self.options.text("start").map(str::to_lowercase).as_deref() {
+            None | Some("earliest") => return Ok(()),
+            Some("latest") => LATEST,
+            Some(text) => match topics::timestamp_of(&text.to_uppercase()) {
+                Some(micros) => (micros / 1000).max(0),
+                None => return Err(invalid(format!("start is {text:?}, but must be earliest, latest or a time"))),
+            },
+        };
+        for input in &mut recipe.inputs {
+            let topic = client.topic(&input.topic).map_err(failure_of)?;
+            let mut offsets_at = |time| {
+                let asked: Vec<_> = topic.indexes().into_iter().map(|partition| (partition, time)).collect();
+                client.offsets(&topic, &asked).map_err(failure_of)
+            };
+            input.start_offsets = offsets_at(LATEST)?;
+            input.start_offsets.extend(offsets_at(time)?.into_iter().filter(|(_, offset)| *offset >= 0));
+        }
+        Ok(())
+    }
+}
