@@ -75,17 +75,29 @@ pub fn everything(workspace: &Workspace) -> Result<Vec<TestProgram>, String> {
 }
 
 fn stage(workspace: &Workspace, name: &str, targets: &[&str]) -> Result<Vec<TestProgram>, String> {
-    let mut command = build(workspace, targets)?;
+    programs_of(workspace, name, &mut build(workspace, targets)?).map(|(programs, _)| programs)
+}
+
+/// Runs a `cargo build`, and returns its test programs and the lines of its messages for people.
+///
+/// # Errors
+/// The build failed, and this function has printed cargo's output.
+pub fn programs_of(
+    workspace: &Workspace,
+    name: &str,
+    command: &mut Command,
+) -> Result<(Vec<TestProgram>, Vec<String>), String> {
     let kept = compile(workspace, name, command.arg("--message-format=json-render-diagnostics"));
     let (messages, words): (Vec<&str>, Vec<&str>) = kept.output.lines().partition(|line| line.starts_with("{\""));
+    let words: Vec<String> =
+        words.into_iter().filter(|line| !line.starts_with("   Compiling ")).map(str::to_owned).collect();
     if !kept.ok {
-        let words: Vec<&str> = words.into_iter().filter(|line| !line.starts_with("   Compiling ")).collect();
         println!("{}", words.join("\n"));
         return Err(format!("the build failed: see {}", workspace.log(name).display()));
     }
     let mut programs: Vec<TestProgram> = messages.into_iter().filter_map(test_program).collect();
     programs.sort_by(|a, b| (&a.folder, &a.target).cmp(&(&b.folder, &b.target)));
-    Ok(programs)
+    Ok((programs, words))
 }
 
 /// Runs a cargo command that compiles, with cargo's count of crates in the progress reports.

@@ -6,10 +6,12 @@
 //!
 //! Later builds reuse the profile, so changed code is built without profile data. `--fresh` records a new one.
 //!
-//! Layout of `target/profiled/`: `counted/` (raw profiles), `counts.profdata` and the program `polylog`.
+//! Layout of `target/profiled/`: `counted/` (raw profiles), `counts.profdata` and the programs `polylog`
+//! and `polylog-sql`. The worker is an ordinary release build.
 
 use crate::process;
 use crate::programs;
+use crate::sql;
 use crate::workspace::Workspace;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -32,11 +34,12 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         [fresh] if fresh == "--fresh" => true,
         _ => return Err("cargo xtask dist [--fresh]".to_owned()),
     };
-    let built = build(workspace, is_fresh)?;
-    if let Some(program) = &built {
-        println!("{}", program.display());
+    let Some(broker) = build(workspace, is_fresh)? else { return Ok(false) };
+    let is_built = sql::build_into(workspace, "release", &[workspace.target.join("profiled")])?;
+    if is_built {
+        println!("{}\n{}", broker.display(), broker.with_file_name("polylog-sql").display());
     }
-    Ok(built.is_some())
+    Ok(is_built)
 }
 
 /// Builds the program. Returns `None` if cargo failed and printed why.

@@ -19,6 +19,7 @@ mod programs;
 mod progress;
 mod readme;
 mod report;
+mod sql;
 mod test;
 mod tidy;
 mod tools;
@@ -36,7 +37,8 @@ cargo xtask COMMAND [--install]
                                       run every check; the last line counts the results
   test --quick [PATH]...              run the checks that suit the changed files, or the named paths
   tidy                                check the repository's rules
-  dist [--fresh]                      build the profile-optimized broker: target/profiled/polylog
+  sql [--debug]                       build polylog-sql and put it beside the broker; --debug builds faster
+  dist [--fresh]                      build the profile-optimized broker, and polylog-sql, in target/profiled/
   sim [--release] [ARGS]              run the simulator (cargo xtask sim --help)
   torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check
   torture kill-rocketmq [--rounds N]  kill -9 while half messages, delays and leases are open
@@ -96,6 +98,7 @@ fn main() -> ExitCode {
         "test" => test::run(&workspace, rest),
         "tidy" => counted(policy, |report| tidy::run(&workspace, report)),
         "stores" => counted(policy, |report| test::other_stores(&workspace, report)),
+        "sql" => sql::command(&workspace, rest),
         "dist" => dist::command(&workspace, rest),
         "sim" => programs::sim(&workspace, rest),
         "torture" => programs::torture(&workspace, rest),

@@ -24,7 +24,7 @@ use crate::programs::Profile;
 use crate::report::{Report, counted};
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
-use crate::{conformance, process};
+use crate::{conformance, process, sql};
 use std::fs::File;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,7 @@ const SYSTEM_PROGRAMS: &[(&str, SystemProgram)] = &[
     ("kcat ", SystemProgram::new("kcat", "kcat")),
     ("mosquitto_", SystemProgram::new("mosquitto_pub", "mosquitto-clients")),
     ("openssl ", SystemProgram::new("openssl", "openssl")),
+    ("psql ", SystemProgram::new("psql", "postgresql-client")),
     ("pkill ", SystemProgram::new("pkill", "procps")),
     (CLUSTER_DEMO, CURL),
 ];
@@ -56,16 +57,22 @@ const NAMESPACE_PROGRAMS: [SystemProgram; 3] = [
 const ROCKETMQ_DEMO: &str = "rocketmq_demo.py";
 /// A block with one of these scripts gets a `python3` that has Kafka's clients.
 const KAFKA_DEMOS: [&str; 2] = ["share_demo.py", "consumer_demo.py"];
+/// A block with one of these texts gets a `python3` that has the clients of SQL and of tables.
+const SQL_DEMOS: [&str; 3] = ["duckdb", "pyiceberg", "psycopg"];
+/// A block with one of these texts gets a broker that has `polylog-sql` beside it.
+const WORKER_USES: [&str; 4] = ["polylog sql", "polylog-sql", "polylog topic table", "psql "];
 /// A block with this script gets `minio` in `PATH`.
 const CLUSTER_DEMO: &str = "cluster_demo.sh";
 /// Texts that name the release broker, and their replacements for the checked broker. Longer texts come first.
-const STAND_INS: [(&str, &str); 6] = [
+const STAND_INS: [(&str, &str); 7] = [
+    ("cargo xtask sql", "true"),
     ("cargo run --release --quiet --", "polylog"),
     ("cargo run --release --", "polylog"),
     ("cargo run --release", "polylog"),
     ("./target/release/polylog", "polylog"),
     ("target/release/polylog", "polylog"),
-    ("target/release", "target/checked"),
+    // No such folder exists, so `PATH` yields the broker that the page was given.
+    ("target/release", "target/stand-in"),
 ];
 const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
@@ -190,15 +197,33 @@ fn shown_after(blocks: &[Block], at: usize) -> Option<&str> {
     blocks.get(at + 1).filter(|block| !block.is_shell).map(|block| block.text.as_str())
 }
 
-/// The step of `cargo xtask test`, for the pages that `includes` accepts.
-pub fn step(workspace: &Workspace, profile: Profile, includes: &dyn Fn(&str) -> bool, report: &mut Report) {
+/// The programs that the pages get.
+#[derive(Clone, Copy)]
+pub struct Programs {
+    pub profile: Profile,
+    /// Without the worker, a page ends before its first block that needs the worker.
+    pub has_worker: bool,
+}
+
+fn is_run(block: &Block) -> bool {
+    !matches!(block.judged, None | Some(Expectation::NotRun))
+}
+
+fn first_use_of_worker(blocks: &[Block]) -> Option<usize> {
+    blocks.iter().position(|block| is_run(block) && WORKER_USES.iter().any(|text| block.text.contains(text)))
+}
+
+/// The step of `cargo xtask test`. `includes` gets each page's path, and whether that page needs the worker.
+pub fn step(workspace: &Workspace, programs: Programs, includes: &dyn Fn(&str, bool) -> bool, report: &mut Report) {
     match pages(workspace) {
         Ok(pages) => {
-            let included = pages.iter().filter(|(path, _)| includes(path));
+            let included =
+                pages.iter().filter(|(path, text)| includes(path, first_use_of_worker(&blocks(text)).is_some()));
             // The installations come first, because they need not wait for the broker's build.
-            let prepared: Vec<_> = included.filter_map(|(path, text)| prepare(workspace, path, text, report)).collect();
+            let prepared: Vec<_> =
+                included.filter_map(|(path, text)| prepare(workspace, programs, path, text, report)).collect();
             for page in prepared {
-                if let Err(why) = run_in_namespaces(workspace, profile, &page, report) {
+                if let Err(why) = run_in_namespaces(workspace, programs.profile, &page, report) {
                     report.fail(page.path, &why);
                 }
             }
@@ -210,13 +235,14 @@ pub fn step(workspace: &Workspace, profile: Profile, includes: &dyn Fn(&str) -> 
 /// `cargo xtask readme [PAGE] [--release]`; `--inside PAGE BLOCKS` is how it calls itself in the namespaces.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let (profile, arguments) = Profile::among(arguments);
+    let programs = Programs { profile, has_worker: true };
     match &arguments[..] {
         [word, page, count] if word == "--inside" => {
             inside(workspace, profile, page, count.parse().map_err(|_| "--inside needs a number of blocks")?)
         }
-        [] => counted(workspace.policy, |report| step(workspace, profile, &|_| true, report)),
+        [] => counted(workspace.policy, |report| step(workspace, programs, &|_, _| true, report)),
         [page] if pages(workspace)?.iter().any(|(path, _)| path == page) => {
-            counted(workspace.policy, |report| step(workspace, profile, &|path| path == page, report))
+            counted(workspace.policy, |report| step(workspace, programs, &|path, _| path == page, report))
         }
         _ => Err("readme takes at most one page, and that page needs a tested block".to_string()),
     }
@@ -227,6 +253,7 @@ struct Prepared<'a> {
     path: &'a str,
     /// The number of leading blocks that have all their tools.
     block_count: usize,
+    needs_worker: bool,
     /// Programs outside the system's `PATH`.
     programs: Vec<PathBuf>,
     /// Arguments of `unshare`.
@@ -234,11 +261,21 @@ struct Prepared<'a> {
 }
 
 /// Finds the tools of a page, and reports each missing tool. Returns `None` if no block can run.
-fn prepare<'a>(workspace: &Workspace, path: &'a str, text: &str, report: &mut Report) -> Option<Prepared<'a>> {
+fn prepare<'a>(
+    workspace: &Workspace,
+    given: Programs,
+    path: &'a str,
+    text: &str,
+    report: &mut Report,
+) -> Option<Prepared<'a>> {
     let blocks = blocks(text);
-    let is_run = |block: &Block| !matches!(block.judged, None | Some(Expectation::NotRun));
     let first_with = |word: &str| blocks.iter().position(|block| is_run(block) && block.text.contains(word));
     let mut block_count = blocks.len();
+    if let Some(at) = first_use_of_worker(&blocks).filter(|_| !given.has_worker) {
+        let reason = "this run builds no polylog-sql (add --only sql-pages)";
+        report.missing(&format!("{path} from line {}", blocks[at].line), Missing::optional(reason));
+        block_count = at;
+    }
     let mut need = |word: &str, find: &dyn Fn() -> Result<PathBuf, Missing>| {
         let at = first_with(word)?;
         let program = report.needs(&format!("{path} from line {}", blocks[at].line), find());
@@ -254,13 +291,22 @@ fn prepare<'a>(workspace: &Workspace, path: &'a str, text: &str, report: &mut Re
     let kafka_python = || conformance::python_environment(workspace, "kafka", "requirements");
     let kafka = KAFKA_DEMOS.into_iter().find_map(|demo| need(demo, &kafka_python));
     let minio = need(CLUSTER_DEMO, &|| MINIO.program(workspace));
-    let programs = python.into_iter().chain(kafka).chain(minio).collect();
+    let sql_python = || conformance::python_environment(workspace, "sql", "requirements");
+    let tables = SQL_DEMOS.into_iter().find_map(|demo| need(demo, &sql_python));
+    let programs = python.into_iter().chain(kafka).chain(tables).chain(minio).collect();
+    let needs_worker = first_use_of_worker(&blocks[..block_count]).is_some();
     let found = NAMESPACE_PROGRAMS.map(|program| report.needs(path, program.find(workspace)));
     if found.contains(&None) {
         return None;
     }
     let namespaces = report.needs(path, namespaces())?;
-    blocks[..block_count].iter().any(is_run).then_some(Prepared { path, block_count, programs, namespaces })
+    blocks[..block_count].iter().any(is_run).then_some(Prepared {
+        path,
+        block_count,
+        needs_worker,
+        programs,
+        namespaces,
+    })
 }
 
 /// Finds arguments with which `unshare` runs a program in new namespaces.
@@ -284,7 +330,11 @@ fn run_in_namespaces(
     report: &mut Report,
 ) -> Result<(), String> {
     // A fresh network namespace reaches no registry, so the build runs outside.
-    let broker = profile.broker(workspace)?;
+    let broker = if page.needs_worker { sql::broker(workspace, profile) } else { profile.broker(workspace) }?;
+    if page.needs_worker && profile == Profile::Release {
+        // These blocks run unchanged, so they start the broker of `cargo run --release`.
+        sql::command(workspace, &[])?;
+    }
     let own = page.programs.iter().chain([&broker]).filter_map(|program| program.parent()).map(Path::to_path_buf);
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(own.chain(std::env::split_paths(&inherited))).map_err(|why| why.to_string())?;
@@ -464,7 +514,7 @@ not run
     #[test]
     fn the_checked_broker_stands_in_for_the_release_build() {
         let block = &blocks("```sh\ncargo run --release -- ready\nPATH=$PWD/target/release\n```\n")[0];
-        assert_eq!(script(block, Profile::Checked), "polylog ready\nPATH=$PWD/target/checked\n");
+        assert_eq!(script(block, Profile::Checked), "polylog ready\nPATH=$PWD/target/stand-in\n");
         assert_eq!(script(block, Profile::Release), block.text);
     }
 

@@ -190,6 +190,7 @@ pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
 /// The bytes that [`text_of`] gave this text for.
 pub fn bytes_of(text: &str) -> Cow<'_, [u8]> {
     let byte = |digits: &[u8]| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok();
-    let bytes = text.strip_prefix("\\x").and_then(|digits| digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<_>>>());
+    let bytes =
+        text.strip_prefix("\\x").and_then(|digits| digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<_>>>());
     bytes.filter(|bytes| text_of(bytes) == text).map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
 }

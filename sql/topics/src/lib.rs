@@ -27,7 +27,7 @@ pub use catalog::Catalog;
 pub use columns::{Columns, Origin, SystemColumn, arrow_type, bytes_of, sql_type, text_of};
 pub use decode::{Decoder, micros_of_millis, timestamp_of};
 pub use names::respell;
-pub use scan::{first_key, latest_values};
 pub use relation::{Declared, EventTime, Relation, describe, relation};
 pub use sample::Sample;
+pub use scan::{first_key, latest_values};
 pub use table::{Archive, History};

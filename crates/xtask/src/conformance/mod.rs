@@ -19,7 +19,8 @@ use crate::workspace::Workspace;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use suite::{Client, Suite};
+use suite::Client;
+pub use suite::Suite;
 
 /// The source and build directories of a suite.
 pub struct SuiteDirs<'a> {
@@ -61,7 +62,7 @@ pub fn python_environment(workspace: &Workspace, suite: &str, pins: &str) -> Res
 
 /// The suites of a run of `cargo xtask test`.
 pub struct Selection<'a> {
-    pub includes: &'a dyn Fn(&str) -> bool,
+    pub includes: &'a dyn Fn(&Suite) -> bool,
     /// Each suite runs with one client, against one node.
     pub has_one_client: bool,
 }
@@ -74,7 +75,7 @@ impl Selection<'_> {
             let options = Options { quick: suite.long, one_client, only, ..Options::default() };
             (suite, options)
         };
-        Ok(suite::all(workspace)?.into_iter().filter(|suite| (self.includes)(&suite.name)).map(with_options).collect())
+        Ok(suite::all(workspace)?.into_iter().filter(|suite| (self.includes)(suite)).map(with_options).collect())
     }
 }
 
@@ -203,7 +204,12 @@ fn run_cases(workspace: &Workspace, suite: &Suite, options: &Options, report: &m
     }
     let Some(python) = python else { return };
     let profile = if suite.debug_broker { Profile::Checked } else { options.profile };
-    let broker = match if options.peer { Ok("polylog".into()) } else { profile.broker(workspace) } {
+    let broker = match suite {
+        _ if options.peer => Ok("polylog".into()),
+        Suite { needs_worker: true, .. } => crate::sql::broker(workspace, profile),
+        _ => profile.broker(workspace),
+    };
+    let broker = match broker {
         Ok(broker) => broker,
         Err(why) => return report.fail(&step, &why),
     };

@@ -15,6 +15,8 @@ pub struct Suite {
     pub one_client: Option<String>,
     /// Release builds do not serve the protocol.
     pub debug_broker: bool,
+    /// The broker must have `polylog-sql` beside it.
+    pub needs_worker: bool,
     /// Parts of the names of the cases that a quick run tries against three nodes. Empty = no run against a cluster.
     pub cluster: Vec<String>,
     pub clients: Vec<Client>,
@@ -57,6 +59,7 @@ fn parse(name: &str, json: &Value) -> Option<Suite> {
         long: json["long"] == true,
         one_client: text(&json["one_client"]),
         debug_broker: json["debug_broker"] == true,
+        needs_worker: json["needs_worker"] == true,
         cluster: json["cluster"].as_array().into_iter().flatten().map(text).collect::<Option<_>>()?,
         clients: json["clients"].as_array()?.iter().map(client).collect::<Option<_>>()?,
     })

@@ -4,10 +4,10 @@
 //! Owns: the list of steps, their lanes and their order. `plan.rs` selects among the steps, and `steps.rs` runs them.
 //!
 //! ```text
-//! build       broker | the rest, clippy, release
+//! build       broker | the rest, sql, clippy, release
 //! processor          |           unit tests without a clock, sim
-//! ports       install| conformance, it, torture, container, fuzz
-//! aside       format, tidy | readme, deploy, the other unit tests
+//! ports       install| conformance, it, torture, sql, container, fuzz
+//! aside       format, tidy | readme, deploy, the other unit tests, the pages of SQL
 //! ```
 //! Tests against a real broker mostly wait, but have deadlines. After the broker's build, the first two lanes therefore
 //! use only idle processor time. A failed step does not stop the others.
@@ -67,6 +67,7 @@ const fn step(name: &'static str, lane: Lane, about: &'static str, run: fn(&Run,
 const STEPS: &[Step] = &[
     step("broker", Lane::Broker, "builds the broker", steps::broker),
     step("build", Lane::Build, "builds the simulator, the fault rigs and the tests", steps::build),
+    step("sql-build", Lane::Build, "builds polylog-sql and its tests, without a warning", steps::sql_build),
     step("clippy", Lane::Build, "no warning in any target", steps::clippy),
     step("release", Lane::Build, "the broker compiles with the features of a user's build", steps::release),
     step("pure", Lane::Processor, "unit, property and script tests of the crates without a clock", steps::pure),
@@ -75,6 +76,7 @@ const STEPS: &[Step] = &[
     step("conformance", Lane::Ports, "real clients and bad input against the real broker", steps::conformance),
     step("it", Lane::Ports, "crates/polylog/tests/it, against the real broker", steps::it),
     step("torture", Lane::Ports, "kill -9 under load, and damage at rest", steps::torture),
+    step("sql", Lane::Ports, "sql/polylog-sql/tests/it, and real clients against the real worker", steps::sql),
     step("container", Lane::Ports, "the container image, where a builder works", |run, report| {
         deploy::container(run.workspace, report)
     }),
@@ -88,12 +90,15 @@ const STEPS: &[Step] = &[
         deploy::step(run.workspace, report)
     }),
     step("unit", Lane::Aside, "unit tests of the crates with a clock; --only unit includes `pure`", steps::unit),
+    step("sql-pages", Lane::Aside, "the pages whose blocks need polylog-sql", steps::sql_pages),
 ];
 
 /// Each step on the left brings the steps on the right.
 const IMPLIED: &[(&str, &str)] = &[
     ("conformance", "broker install"),
     ("readme", "broker"),
+    ("sql", "broker sql-build"),
+    ("sql-pages", "broker sql-build"),
     ("deploy", "broker"),
     ("unit", "broker build pure"),
     ("it", "broker build"),

@@ -22,6 +22,8 @@ const QUICK: &[(&str, &str)] = &[
     ("crates/sim crates/checker", "clippy unit:{name} sim"),
     ("crates/rig torture", "clippy unit:{name} torture"),
     ("crates/* bench specs", "clippy unit:{name} it:{name}"),
+    ("sql/*.md", ""),
+    ("sql conformance/sql", "sql sql-pages"),
     ("conformance/*.py", "conformance"),
     ("conformance/*", "conformance:{name}"),
     // The tests of `ops` check the dashboard.
@@ -125,6 +127,8 @@ mod tests {
             ("deploy/Containerfile", "deploy unit:ops"),
             ("Cargo.lock", "clippy it release unit"),
             ("fuzz/Cargo.toml", ""),
+            ("sql/topics/src/scan.rs", "sql sql-pages"),
+            ("crates/sql-api/src/lib.rs", "clippy it:sql-api unit:sql-api"),
         ] {
             assert_eq!(plan(&[path]).to_string(), checks, "{path}");
         }

@@ -3,12 +3,14 @@
 
 use super::{Run, libtest};
 use crate::checked::{self, PROFILE, TestProgram};
+use crate::conformance::{Selection, Suite};
 use crate::missing::{Missing, Remedy};
 use crate::programs::Profile;
+use crate::readme::Programs;
 use crate::report::Report;
 use crate::tools::{GARAGE, MINIO, VERSITYGW};
 use crate::workspace::Workspace;
-use crate::{conformance, process, readme};
+use crate::{conformance, process, readme, sql};
 use std::process::Command;
 
 /// A quick run divides seeds and rounds by this number.
@@ -28,6 +30,8 @@ pub fn format(Run { workspace, .. }: &Run, report: &mut Report) {
     if report.needs("format", component(workspace, "fmt", "rustup component add rustfmt")).is_some() {
         let kept = process::keep(&mut workspace.cargo(&["fmt", "--all", "--check"]), &workspace.log("format"));
         report.check("format", kept.into_check());
+        let kept = process::keep(&mut sql::cargo(workspace, &["fmt", "--check"]), &workspace.log("format sql"));
+        report.check("format sql", kept.into_check());
     }
 }
 
@@ -145,20 +149,53 @@ fn no_doctests(workspace: &Workspace) -> Result<(), String> {
 }
 
 pub fn install(run: &Run, _: &mut Report) {
-    with_suites(run, |selection| conformance::install_clients(run.workspace, selection));
+    let includes = |suite: &Suite| if suite.needs_worker { run.plan.has("sql") } else { is_plain_suite(run, suite) };
+    conformance::install_clients(run.workspace, &Selection { includes: &includes, has_one_client: run.is_quick });
 }
 
 pub fn conformance(run: &Run, report: &mut Report) {
-    with_suites(run, |selection| conformance::step(run.workspace, selection, report));
+    let selection = Selection { includes: &|suite| is_plain_suite(run, suite), has_one_client: run.is_quick };
+    conformance::step(run.workspace, &selection, report);
 }
 
-fn with_suites(run: &Run, work: impl FnOnce(&conformance::Selection)) {
-    let includes = |suite: &str| run.plan.has_part("conformance", suite) || !run.plan.has("conformance");
-    work(&conformance::Selection { includes: &includes, has_one_client: run.is_quick });
+fn is_plain_suite(run: &Run, suite: &Suite) -> bool {
+    !suite.needs_worker && run.plan.has_part("conformance", &suite.name)
 }
 
+pub fn sql_build(run: &Run, report: &mut Report) {
+    let built = sql::checked(run.workspace);
+    report.check(
+        "sql-build",
+        built.and_then(|it| if it.warnings.is_empty() { Ok(()) } else { Err(it.warnings.join("\n")) }),
+    );
+}
+
+pub fn sql(run: &Run, report: &mut Report) {
+    let (broker, built) =
+        match sql::broker(run.workspace, Profile::Checked).and_then(|it| Ok((it, sql::checked(run.workspace)?))) {
+            Ok(programs) => programs,
+            Err(why) => return report.fail("sql", &why),
+        };
+    if built.tests.is_empty() {
+        report.fail("sql", "cargo named no test program for sql/");
+    }
+    for test in &built.tests {
+        libtest::run(run.workspace, test, seeded(run, test).env("POLYLOG", &broker), report);
+    }
+    let selection = Selection { includes: &|suite| suite.needs_worker, has_one_client: run.is_quick };
+    conformance::step(run.workspace, &selection, report);
+}
+
+/// Without the step `sql-pages`, a page with SQL runs here, up to its first block that needs the worker.
 pub fn readme(run: &Run, report: &mut Report) {
-    readme::step(run.workspace, Profile::Checked, &|page| run.plan.has_part("readme", page), report);
+    let is_left = |needs_worker: bool| needs_worker && run.plan.has("sql-pages");
+    let includes = |page: &str, needs_worker| run.plan.has_part("readme", page) && !is_left(needs_worker);
+    readme::step(run.workspace, Programs { profile: Profile::Checked, has_worker: false }, &includes, report);
+}
+
+pub fn sql_pages(run: &Run, report: &mut Report) {
+    let programs = Programs { profile: Profile::Checked, has_worker: true };
+    readme::step(run.workspace, programs, &|_, needs_worker| needs_worker, report);
 }
 
 /// Seeds of a scenario with one shard and with two: some seconds each.

@@ -49,6 +49,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("bench", &["rig", "model", "checker"]),
     ("torture", &["rig", "model", "checker"]),
     ("specs", &[]),
+    // The workspace in `sql/` knows no kernel: the worker is a client of the broker.
+    ("continuous", &[]),
+    ("topics", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api"]),
+    ("tables", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api", "topics"]),
+    ("polylog-sql", &["model", "kafka-client", "schemas", "sql-api", "topics", "continuous", "tables"]),
     ("xtask", &[]),
 ];
 

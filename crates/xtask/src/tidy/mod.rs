@@ -23,14 +23,16 @@ mod unused;
 
 pub use text::{Findings, Text};
 
-use crate::readme;
 use crate::report::Report;
 use crate::workspace::Workspace;
+use crate::{process, readme, sql};
+use serde_json::Value;
+use std::sync::OnceLock;
 
 type Check = fn(&Workspace, &[Text]) -> Result<Findings, String>;
 
 const CHECKS: &[(&str, Check)] = &[
-    ("dependencies between crates", |workspace, _| edges::between_crates(&workspace.metadata)),
+    ("dependencies between crates", |workspace, _| in_both(workspace, &edges::between_crates)),
     ("transitive dependencies of kernel and heads", |workspace, _| edges::reach(&workspace.metadata)),
     ("fence around kernel and heads", |_, texts| Ok(fence::check(texts))),
     ("import circles", |_, texts| Ok(circles::check(texts))),
@@ -40,9 +42,14 @@ const CHECKS: &[(&str, Check)] = &[
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
     ("plain English", |_, texts| Ok(prose::check(texts))),
-    ("unused dependencies", |workspace, texts| unused::check(&workspace.metadata, texts)),
-    ("licences", |workspace, _| licences::check(&workspace.metadata)),
-    ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
+    ("unused dependencies", |workspace, texts| {
+        in_both(workspace, &|metadata| unused::check(metadata, &workspace.root, texts))
+    }),
+    ("licences", |workspace, _| in_both(workspace, &licences::check)),
+    ("a reason for each dependency", |workspace, texts| {
+        in_both(workspace, &|metadata| reasons::check(metadata, texts))
+    }),
+    ("one Arrow", |workspace, _| Ok(one_arrow(&workspace.read("sql/Cargo.lock")?))),
     ("links, and the index of pages", |_, texts| Ok(links::check(texts))),
     ("source paths in pages and comments", |workspace, texts| Ok(paths::check(&workspace.files()?, texts))),
     ("readme blocks are run", |_, texts| {
@@ -50,6 +57,24 @@ const CHECKS: &[(&str, Check)] = &[
     }),
     ("no machine-specific paths", |_, texts| Ok(places::check(texts))),
 ];
+
+/// Runs a check on the broker's workspace and on the workspace of SQL.
+fn in_both(workspace: &Workspace, check: &dyn Fn(&Value) -> Result<Findings, String>) -> Result<Findings, String> {
+    static SQL: OnceLock<Result<Value, String>> = OnceLock::new();
+    let read = || {
+        let text = process::answer(&mut sql::cargo(workspace, &["metadata", "--format-version", "1", "--locked"]))?;
+        serde_json::from_str(&text).map_err(|why| format!("cargo metadata: {why}"))
+    };
+    Ok([check(&workspace.metadata)?, check(SQL.get_or_init(read).as_ref()?)?].concat())
+}
+
+/// A second version of Arrow would add minutes to the build, and its batches would fit nowhere.
+fn one_arrow(lock_file: &str) -> Findings {
+    match lock_file.matches("name = \"arrow-array\"").count() {
+        1 => Findings::new(),
+        count => vec![format!("sql/Cargo.lock has {count} versions of Arrow; move DataFusion and iceberg together")],
+    }
+}
 
 /// Runs all checks.
 pub fn run(workspace: &Workspace, report: &mut Report) {

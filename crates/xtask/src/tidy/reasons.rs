@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Checks that ARCHITECTURE.md gives a reason for every external dependency.
+//! Checks that ARCHITECTURE.md, or sql/README.md for the worker, gives a reason for every external dependency.
 
 use super::edges::{list, members, text};
 use super::{Findings, Text};
@@ -16,8 +16,8 @@ pub fn check(metadata: &Value, texts: &[Text]) -> Result<Findings, String> {
             names.insert(text(dependency, "name")?);
         }
     }
-    let page = texts.iter().find(|text| text.path == PAGE).map_or("", |text| text.text.as_str());
-    Ok(without_reason(&names, page))
+    let pages = texts.iter().filter(|text| [PAGE, "sql/README.md"].contains(&text.path.as_str()));
+    Ok(without_reason(&names, &pages.map(|text| text.text.as_str()).collect::<String>()))
 }
 
 /// A line of the table reads `| `name` | why |`.

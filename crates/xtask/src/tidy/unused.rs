@@ -7,14 +7,14 @@ use super::{Findings, Text};
 use serde_json::Value;
 
 /// Reports unused dependencies.
-pub fn check(metadata: &Value, texts: &[Text]) -> Result<Findings, String> {
-    let root = text(metadata, "workspace_root")?;
+pub fn check(metadata: &Value, root: &std::path::Path, texts: &[Text]) -> Result<Findings, String> {
+    let root = root.to_string_lossy();
     let mut findings = Vec::new();
     for package in members(metadata)? {
         let name = text(package, "name")?;
         let manifest = text(package, "manifest_path")?;
         let folder =
-            manifest.trim_start_matches(&root).trim_start_matches('/').trim_end_matches("Cargo.toml").to_string();
+            manifest.trim_start_matches(&*root).trim_start_matches('/').trim_end_matches("Cargo.toml").to_string();
         let code: Vec<(&str, String)> = texts
             .iter()
             .filter(|text| text.path.starts_with(&folder) && text.path.ends_with(".rs"))

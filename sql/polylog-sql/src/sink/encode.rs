@@ -38,10 +38,16 @@ pub fn output_columns(schema: &Schema) -> Result<Columns, Failure> {
         match SystemColumn::named(name) {
             None => fields.push(Columns::field(name, kind)),
             Some(SystemColumn::Timestamp) if kind != Type::Timestamp => {
-                return Err(Failure::new("42804", "the column _timestamp sets the record's time, and must be a TIMESTAMP"));
+                return Err(Failure::new(
+                    "42804",
+                    "the column _timestamp sets the record's time, and must be a TIMESTAMP",
+                ));
             }
             Some(SystemColumn::Headers) if kind != Type::Map(Box::new(Type::Text)) => {
-                return Err(Failure::new("42804", "the column _headers sets the record's headers, and must map texts to texts"));
+                return Err(Failure::new(
+                    "42804",
+                    "the column _headers sets the record's headers, and must map texts to texts",
+                ));
             }
             Some(_) => {}
         }
@@ -82,7 +88,9 @@ fn kind_of(kind: &DataType) -> Option<Type> {
             Type::Struct(fields.iter().map(field).collect::<Option<_>>()?)
         }
         Map(entries, _) => match kind_of(entries.data_type())? {
-            Type::Struct(pair) if pair.len() == 2 && pair[0].kind == Type::Text => Type::Map(Box::new(pair[1].kind.clone())),
+            Type::Struct(pair) if pair.len() == 2 && pair[0].kind == Type::Text => {
+                Type::Map(Box::new(pair[1].kind.clone()))
+            }
             _ => return None,
         },
         Dictionary(_, value) => kind_of(value)?,
@@ -191,7 +199,8 @@ impl Encoder {
             Some([column]) if column.is_null(row) => key.extend_from_slice(br"\N"),
             Some([column]) => {
                 write_plain(key, column, row);
-                if key.strip_suffix(b"N").is_some_and(|rest| !rest.is_empty() && rest.iter().all(|byte| *byte == b'\\')) {
+                if key.strip_suffix(b"N").is_some_and(|rest| !rest.is_empty() && rest.iter().all(|byte| *byte == b'\\'))
+                {
                     key.insert(0, b'\\');
                 }
             }
@@ -240,7 +249,8 @@ impl Encoder {
             let name = map.keys().as_string::<i32>().value(at);
             let is_stale = name == schemas::VALUE_HEADER && !self.fields.is_empty();
             if !(is_stale || name == "subject" && self.system[SystemColumn::Subject as usize].is_some()) {
-                let value = map.values().is_valid(at).then(|| topics::bytes_of(map.values().as_string::<i32>().value(at)));
+                let value =
+                    map.values().is_valid(at).then(|| topics::bytes_of(map.values().as_string::<i32>().value(at)));
                 write_header(&mut parts.headers, name.as_bytes(), value.as_deref());
                 parts.header_count += 1;
             }
@@ -303,12 +313,16 @@ fn write_json(out: &mut Vec<u8>, column: &ArrayRef, row: usize) {
         DataType::Int64 => write_serde(out, &column.as_primitive::<Int64Type>().value(row)),
         DataType::Float32 => write_float(out, column.as_primitive::<Float32Type>().value(row)),
         DataType::Float64 => write_float(out, column.as_primitive::<Float64Type>().value(row)),
-        DataType::Decimal128(_, scale) => write_decimal(out, column.as_primitive::<Decimal128Type>().value(row), *scale),
+        DataType::Decimal128(_, scale) => {
+            write_decimal(out, column.as_primitive::<Decimal128Type>().value(row), *scale)
+        }
         DataType::Binary => {
             write_serde(out, &base64::engine::general_purpose::STANDARD.encode(column.as_binary::<i32>().value(row)));
         }
         DataType::Date32 => quoted(out, |out| write_date(out, column.as_primitive::<Date32Type>().value(row))),
-        DataType::Time64(_) => quoted(out, |out| write_time(out, column.as_primitive::<Time64MicrosecondType>().value(row))),
+        DataType::Time64(_) => {
+            quoted(out, |out| write_time(out, column.as_primitive::<Time64MicrosecondType>().value(row)))
+        }
         DataType::Timestamp(..) => quoted(out, |out| {
             let micros = column.as_primitive::<TimestampMicrosecondType>().value(row);
             write_date(out, micros.div_euclid(DAY_MICROS) as i32);

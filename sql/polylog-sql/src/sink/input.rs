@@ -68,7 +68,9 @@ impl Input {
         let start = |(partition, (first, end)): (i32, (i64, i64))| match saved {
             _ if read.is_lookup => (partition, first),
             Some(saved) => (partition, saved.get(&partition).copied().unwrap_or(0)),
-            None => (partition, planned.start_offsets.get(&partition).map_or(first, |start| (*start).clamp(first, end))),
+            None => {
+                (partition, planned.start_offsets.get(&partition).map_or(first, |start| (*start).clamp(first, end)))
+            }
         };
         let starts = client.bounds(&topic).map_err(failure_of)?.into_iter().map(start);
         Ok(Input {
@@ -107,7 +109,8 @@ impl Input {
         }
         if topic.partitions.len() > self.topic.partitions.len() {
             let known = self.fetcher.positions();
-            self.fetcher = fetcher(&topic, topic.indexes().into_iter().map(|at| (at, known.get(&at).copied().unwrap_or(0))));
+            self.fetcher =
+                fetcher(&topic, topic.indexes().into_iter().map(|at| (at, known.get(&at).copied().unwrap_or(0))));
             self.topic = topic;
         }
         job.set_partitions(self.number, self.topic.partitions.len());
@@ -115,7 +118,12 @@ impl Input {
     }
 
     /// Fetches once. Pass each result to [`Input::feed`].
-    pub fn fetch(&mut self, client: &mut Client, wait: Duration, paused: BTreeSet<i32>) -> Result<Vec<Fetched>, Failure> {
+    pub fn fetch(
+        &mut self,
+        client: &mut Client,
+        wait: Duration,
+        paused: BTreeSet<i32>,
+    ) -> Result<Vec<Fetched>, Failure> {
         let mut reset = None;
         self.fetcher.set_paused(paused);
         let fetched = self.fetcher.poll(client, wait, &mut |jump| reset = Some(jump)).map_err(failure_of)?;
@@ -154,8 +162,10 @@ impl Input {
             if !bad_rows.is_empty() {
                 let mut is_sound = vec![true; offsets.len()];
                 bad_rows.drain(..).for_each(|row| is_sound[row] = false);
-                *offsets = offsets.iter().zip(&is_sound).filter(|(_, is_sound)| **is_sound).map(|(at, _)| *at).collect();
-                batch = filter_record_batch(&batch, &BooleanArray::from(is_sound)).map_err(|why| stopped(why.into()))?;
+                *offsets =
+                    offsets.iter().zip(&is_sound).filter(|(_, is_sound)| **is_sound).map(|(at, _)| *at).collect();
+                batch =
+                    filter_record_batch(&batch, &BooleanArray::from(is_sound)).map_err(|why| stopped(why.into()))?;
             }
             job.push(*number, partition, batch, offsets).map_err(stopped)?;
             offsets.clear();
@@ -169,7 +179,9 @@ impl Input {
                 let (key, value) = (record.key.map(quoted), record.value.map(quoted));
                 let (topic, partition, offset) = (Some(topic.name.as_str()), Some(partition), Some(offset));
                 if is_new {
-                    output.reject(&Rejection { reason, is_late: false, topic, partition, offset, key, value }).map_err(Broken)?;
+                    output
+                        .reject(&Rejection { reason, is_late: false, topic, partition, offset, key, value })
+                        .map_err(Broken)?;
                 }
             }
             offsets.push(offset);
@@ -253,5 +265,8 @@ fn fetcher(topic: &Topic, starts: impl Iterator<Item = (i32, i64)>) -> Fetcher {
 }
 
 fn recreated(topic: &str) -> Failure {
-    Failure::new("42P01", format!("The topic {topic:?} was deleted and created again. A replay of the job reads the new topic."))
+    Failure::new(
+        "42P01",
+        format!("The topic {topic:?} was deleted and created again. A replay of the job reads the new topic."),
+    )
 }

@@ -148,11 +148,16 @@ impl Driver {
             count => wait.min(SHARED_WAIT) / count as u32,
         };
         let timed = inputs.iter().filter(|input| !input.is_lookup);
-        let watermarks = timed.flat_map(|input| backlogs(input).into_iter().map(|at| job.partition_watermark(input.number, at)));
+        let watermarks =
+            timed.flat_map(|input| backlogs(input).into_iter().map(|at| job.partition_watermark(input.number, at)));
         // A partition without a watermark gives no measure, and may never get one.
         let slowest = watermarks.flatten().min();
         for input in inputs {
-            let leads = |at: &i32| job.partition_watermark(input.number, *at).zip(slowest).is_some_and(|(own, slowest)| own - slowest > LEAD_MS_MAX);
+            let leads = |at: &i32| {
+                job.partition_watermark(input.number, *at)
+                    .zip(slowest)
+                    .is_some_and(|(own, slowest)| own - slowest > LEAD_MS_MAX)
+            };
             let paused: BTreeSet<i32> = backlogs(input).into_iter().filter(leads).collect();
             job.set_time(now_ms());
             for fetched in input.fetch(client, wait, paused)? {
@@ -170,12 +175,20 @@ impl Driver {
         let epoch = self.job.end_epoch().map_err(stopped)?;
         for reject in epoch.rejects.iter().filter(|reject| reject.origin.is_none()) {
             let value = reject.row.as_ref().map(|row| quoted(row.as_bytes()));
-            self.output.reject(&Rejection { reason: &reject.reason, is_late: reject.is_late, value, ..Rejection::default() })?;
+            self.output.reject(&Rejection {
+                reason: &reject.reason,
+                is_late: reject.is_late,
+                value,
+                ..Rejection::default()
+            })?;
         }
-        self.inputs.iter().try_for_each(|input| input.write_rejects(&epoch.rejects, &mut self.client, &mut self.output))?;
+        self.inputs
+            .iter()
+            .try_for_each(|input| input.write_rejects(&epoch.rejects, &mut self.client, &mut self.output))?;
         epoch.rows.into_iter().try_for_each(|rows| self.output.rows(&rows, self.key.as_deref()))?;
         epoch.state.into_iter().try_for_each(|(key, value)| self.output.state(&key, value.as_deref()))?;
-        let progress = Progress::new(self.inputs.iter().map(|it| (it.number, it.position())).collect(), self.output.counts);
+        let progress =
+            Progress::new(self.inputs.iter().map(|it| (it.number, it.position())).collect(), self.output.counts);
         if !self.output.is_open && self.committed.as_ref() == Some(&progress) {
             return Ok(());
         }

@@ -68,7 +68,8 @@ impl Output {
     /// Fences every earlier process of this job.
     pub fn begin(broker: &Broker, object: &Object, recipe: &Recipe) -> Result<Output, Failure> {
         let (mut client, group) = (broker.kafka()?, format!("{}.job", object.name));
-        let mut producer = TransactionalProducer::begin(&mut client, &group, TRANSACTION_TIMEOUT).map_err(failure_of)?;
+        let mut producer =
+            TransactionalProducer::begin(&mut client, &group, TRANSACTION_TIMEOUT).map_err(failure_of)?;
         let mut target = |name: &str| client.topic(name).map(|topic| producer.target(topic)).map_err(failure_of);
         let results = target(&object.definition.topic)?;
         let (errors, state) = (target(&format!("{}.errors", object.name))?, target(&format!("{}.state", object.name))?);
@@ -136,7 +137,10 @@ impl Output {
                 _ => "a computed row".to_owned(),
             };
             let reason = rejection.reason;
-            return Err(Failure::new("22000", format!("The job has on_error = 'fail', and stopped at {place}: {reason}")));
+            return Err(Failure::new(
+                "22000",
+                format!("The job has on_error = 'fail', and stopped at {place}: {reason}"),
+            ));
         }
         *if rejection.is_late { &mut self.counts.late_records } else { &mut self.counts.bad_records } += 1;
         let reason = &quoted(rejection.reason.as_bytes());

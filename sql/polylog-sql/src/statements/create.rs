@@ -82,13 +82,17 @@ impl NewSource {
         for field in self.fields {
             match columns.fields.iter_mut().find(|own| own.name.eq_ignore_ascii_case(&field.name)) {
                 Some(inferred) if self.keeps_inferred => inferred.kind = field.kind,
-                _ if columns.is_scalar => return Err(invalid(format!("the bodies of {topic:?} have only the column value"))),
+                _ if columns.is_scalar => {
+                    return Err(invalid(format!("the bodies of {topic:?} have only the column value")));
+                }
                 _ => columns.fields.push(field),
             }
         }
         let mut event_time = match self.watermark {
             None => EventTime::default(),
-            Some((name, delay_ms)) => EventTime { column: time_column(&columns, &name)?, delay_ms, ..EventTime::default() },
+            Some((name, delay_ms)) => {
+                EventTime { column: time_column(&columns, &name)?, delay_ms, ..EventTime::default() }
+            }
         };
         event_time.advances_when_idle = self.options.choice("idle_advance", &["false", "true"])? == "true";
         let (plan, statement) = (json(&Declared { columns, event_time }), self.statement);
@@ -100,7 +104,9 @@ fn time_column(columns: &Columns, name: &str) -> Result<String, Failure> {
     match columns.fields.iter().find(|field| field.name.eq_ignore_ascii_case(name)) {
         Some(Field { name, kind: Type::Timestamp, .. }) => Ok(name.clone()),
         None if name.eq_ignore_ascii_case(SystemColumn::Timestamp.name()) => Ok(name.to_lowercase()),
-        _ => Err(invalid(format!("a watermark needs a time: declare the column as {name} TIMESTAMP, or use _timestamp"))),
+        _ => {
+            Err(invalid(format!("a watermark needs a time: declare the column as {name} TIMESTAMP, or use _timestamp")))
+        }
     }
 }
 
@@ -175,7 +181,11 @@ impl NewJob {
         }
         let is_avro = self.options.choice("format", &["json", "avro"])? == "avro";
         let partitions = self.options.text("partitions").map(|count| {
-            count.parse().ok().filter(|count| *count > 0).ok_or_else(|| invalid(format!("{count:?} is no count of partitions")))
+            count
+                .parse()
+                .ok()
+                .filter(|count| *count > 0)
+                .ok_or_else(|| invalid(format!("{count:?} is no count of partitions")))
         });
         let partitions = partitions.transpose()?;
         self.fix_start(client, &mut recipe)?;
@@ -183,7 +193,9 @@ impl NewJob {
             return Err(invalid(format!("the job would keep its state in {state:?}, which holds other records")));
         }
         if recipe.is_view && topics::first_key(client, &topic)?.is_some() {
-            return Err(invalid(format!("a view needs a topic of its own, but {topic:?} has records; delete that topic")));
+            return Err(invalid(format!(
+                "a view needs a topic of its own, but {topic:?} has records; delete that topic"
+            )));
         }
         if is_avro {
             let path = format!("/registry/subjects/{}/versions", escape(&format!("{topic}-value")));
@@ -194,7 +206,9 @@ impl NewJob {
             recipe.encoding = Encoding::Avro { schema_id };
         }
         let output_configs = if is_updating { COMPACTED } else { &[] };
-        for (name, count, configs) in [(&state, Some(1), COMPACTED), (&errors, Some(1), &[]), (&topic, partitions, output_configs)] {
+        for (name, count, configs) in
+            [(&state, Some(1), COMPACTED), (&errors, Some(1), &[]), (&topic, partitions, output_configs)]
+        {
             // A user who may write an existing topic need not have the right to create that topic.
             if client.topic(name).is_err() {
                 client.create_topic_with(name, count, configs).map_err(failure_of)?;

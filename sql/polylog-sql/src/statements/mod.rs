@@ -24,9 +24,17 @@ pub use syntax::parse;
 pub enum Command {
     CreateSource(create::NewSource),
     CreateJob(create::NewJob),
-    Drop { kind: Kind, name: String, if_exists: bool },
+    Drop {
+        kind: Kind,
+        name: String,
+        if_exists: bool,
+    },
     /// `verb` is `pause`, `resume` or `replay`.
-    Alter { kind: Kind, name: String, verb: &'static str },
+    Alter {
+        kind: Kind,
+        name: String,
+        verb: &'static str,
+    },
     Show(Listing),
 }
 

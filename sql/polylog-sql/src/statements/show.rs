@@ -26,13 +26,25 @@ impl Listing {
             Listing::Tables => &["name", "kind"],
             Listing::Columns(_) => &["column", "type", "origin"],
             Listing::Sources => &["name", "topic", "owner"],
-            Listing::Jobs(_) => {
-                &["name", "kind", "state", "lag", "watermark", "state_bytes", "rows_out", "late", "bad", "restarts", "note"]
-            }
+            Listing::Jobs(_) => &[
+                "name",
+                "kind",
+                "state",
+                "lag",
+                "watermark",
+                "state_bytes",
+                "rows_out",
+                "late",
+                "bad",
+                "restarts",
+                "note",
+            ],
             Listing::Statement(..) => &["statement"],
         };
         let field = |name: &&str| match *name {
-            "lag" | "state_bytes" | "rows_out" | "late" | "bad" | "restarts" => Field::new(*name, DataType::Int64, true),
+            "lag" | "state_bytes" | "rows_out" | "late" | "bad" | "restarts" => {
+                Field::new(*name, DataType::Int64, true)
+            }
             "watermark" => Field::new(*name, DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into())), true),
             _ => Field::new(*name, DataType::Utf8, true),
         };
@@ -42,7 +54,8 @@ impl Listing {
     pub async fn rows(&self, catalog: &Catalog) -> Result<RecordBatch, Failure> {
         let rows: Vec<Vec<ScalarValue>> = match self.clone() {
             Listing::Tables => {
-                let row = |(name, kind): (String, Option<Kind>)| vec![name.into(), kind.map_or("topic".into(), noun).into()];
+                let row =
+                    |(name, kind): (String, Option<Kind>)| vec![name.into(), kind.map_or("topic".into(), noun).into()];
                 catalog.ask(Catalog::names).await?.into_iter().map(row).collect()
             }
             Listing::Columns(name) => columns(catalog, &name).await?,
@@ -57,7 +70,8 @@ impl Listing {
                 objects.into_iter().filter(|object| is_wanted(object.definition.kind)).map(job).collect()
             }
             Listing::Statement(kind, name) => {
-                let found = catalog.ask(move |broker, _| find(broker, kind, &name)?.ok_or_else(|| missing(kind, &name)));
+                let found =
+                    catalog.ask(move |broker, _| find(broker, kind, &name)?.ok_or_else(|| missing(kind, &name)));
                 vec![vec![found.await?.definition.statement.into()]]
             }
         };
@@ -102,6 +116,8 @@ fn job(Object { name, definition, state, reason, restarts, status, .. }: Object)
         count(status.map(|status| status.late_records)),
         count(status.map(|status| status.bad_records)),
         count(Some(restarts)),
-        ScalarValue::Utf8(status.and_then(|status| status.note.clone()).into_iter().chain(reason).reduce(|a, b| format!("{a} {b}"))),
+        ScalarValue::Utf8(
+            status.and_then(|status| status.note.clone()).into_iter().chain(reason).reduce(|a, b| format!("{a} {b}")),
+        ),
     ]
 }

@@ -34,7 +34,9 @@ pub fn parse(text: &str) -> Parsed<Option<Command>> {
         match token.token {
             Token::Whitespace(_) | Token::SemiColon => {}
             // Two nested types end here.
-            Token::ShiftRight => tokens.tokens.extend([Token::Gt, Token::Gt].map(|it| TokenWithSpan::new(it, token.span))),
+            Token::ShiftRight => {
+                tokens.tokens.extend([Token::Gt, Token::Gt].map(|it| TokenWithSpan::new(it, token.span)))
+            }
             _ => tokens.tokens.push(token),
         }
     }
@@ -60,7 +62,9 @@ impl Tokens<'_> {
         if self.words(&["SHOW"]) {
             return Ok(self.listing()?.map(Command::Show));
         }
-        let Some(verb) = ["CREATE", "DROP", "ALTER"].into_iter().find(|verb| self.words(&[verb])) else { return Ok(None) };
+        let Some(verb) = ["CREATE", "DROP", "ALTER"].into_iter().find(|verb| self.words(&[verb])) else {
+            return Ok(None);
+        };
         let Some(kind) = self.kind() else { return Ok(None) };
         Ok(Some(match verb {
             "CREATE" if kind == Kind::Source => Command::CreateSource(self.source()?),
@@ -167,7 +171,8 @@ impl Tokens<'_> {
     }
 
     fn nested_type(&mut self, name: &str, depth: usize) -> Parsed<Type> {
-        let end = if self.take(&Token::LParen) { Token::RParen } else { self.expect(&Token::Lt).map(|()| Token::Gt)? };
+        let end =
+            if self.take(&Token::LParen) { Token::RParen } else { self.expect(&Token::Lt).map(|()| Token::Gt)? };
         if matches!(name, "STRUCT" | "ROW") {
             let mut fields = Vec::new();
             self.list(&end, |tokens| tokens.field(&mut fields, depth))?;
@@ -206,12 +211,19 @@ impl Tokens<'_> {
             "DECIMAL" | "NUMERIC" => match sizes[..] {
                 [] => Type::Decimal { precision: 38, scale: 10 },
                 [precision @ 1..=38] => Type::Decimal { precision: precision as u8, scale: 0 },
-                [precision @ 1..=38, scale] if scale <= precision => Type::Decimal { precision: precision as u8, scale: scale as i8 },
-                _ => return Err(Failure::new("22023", "a DECIMAL has 1 to 38 digits, and no more decimals than digits")),
+                [precision @ 1..=38, scale] if scale <= precision => {
+                    Type::Decimal { precision: precision as u8, scale: scale as i8 }
+                }
+                _ => {
+                    return Err(Failure::new("22023", "a DECIMAL has 1 to 38 digits, and no more decimals than digits"));
+                }
             },
             _ => {
                 let known = "BOOLEAN, INT, BIGINT, REAL, DOUBLE, DECIMAL, TEXT, BYTEA, JSON, DATE, TIME, TIMESTAMP";
-                return Err(Failure::new("42704", format!("there is no type {name}; use {known}, STRUCT, MAP or ARRAY")));
+                return Err(Failure::new(
+                    "42704",
+                    format!("there is no type {name}; use {known}, STRUCT, MAP or ARRAY"),
+                ));
             }
         })
     }
@@ -319,7 +331,8 @@ impl Tokens<'_> {
     }
 
     fn expected(&self, what: &str) -> Failure {
-        let found = self.tokens.get(self.at).map_or("the end".to_owned(), |it| format!("{}{}", it.token, it.span.start));
+        let found =
+            self.tokens.get(self.at).map_or("the end".to_owned(), |it| format!("{}{}", it.token, it.span.start));
         Failure::new("42601", format!("expected {what}, but found {found}"))
     }
 }
