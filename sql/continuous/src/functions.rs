@@ -18,6 +18,9 @@ use datafusion::prelude::SessionContext;
 use std::fmt;
 use std::sync::Arc;
 
+/// `window_time` and the event time of a window's result lie this long before the window's end, as in Flink.
+pub(crate) const LAST_MILLISECOND_US: i64 = 1000;
+
 /// Adds the functions that [`crate::lower`] needs, and makes an integer overflow in `+`, `-` and `*` an error.
 ///
 /// Constants still fold, so a filter such as `_offset > 10 * 1000` reaches a table as a plain comparison.

@@ -9,16 +9,17 @@
 use crate::Stop;
 use crate::checkpoint::{Chunks, Store};
 use crate::errors::cause;
-use crate::flow::{Flow, Origin, assemble, bytes_of, times_of};
+use crate::flow::{Flow, Origin, assemble, bytes_of, times_of, true_rows};
 use crate::internals::Expression;
 use crate::job::{Reject, Rows};
-use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use datafusion::arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::arrow::temporal_conversions::timestamp_us_to_datetime;
 use datafusion::error::DataFusionError;
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 pub(crate) trait Operator: Send {
     /// Takes at least one row from the input with the number `side`.
@@ -171,40 +172,56 @@ impl Context {
         Ok(flow.filter(&BooleanArray::new(mask, None))?)
     }
 
-    /// Evaluates `expressions`, and rejects the rows that fail. Returns the other rows, and a column for each expression.
+    /// Evaluates `expressions`, and rejects the rows that fail. Returns the other rows, and each expression's column.
     pub fn evaluate(&mut self, expressions: &[Expression], flow: Flow) -> Result<(Flow, Vec<ArrayRef>), Stop> {
-        let (flow, columns, _) = self.evaluate_rows(expressions, flow)?;
+        if let Ok(columns) = evaluate_all(expressions, &flow.batch) {
+            return Ok((flow, columns));
+        }
+        let flow = flow.take(&self.good_rows(expressions, &flow)?)?;
+        let columns = evaluate_all(expressions, &flow.batch)?;
         Ok((flow, columns))
     }
 
-    /// Also returns which rows of `flow` remain, if any failed.
-    pub fn evaluate_rows(
-        &mut self,
-        expressions: &[Expression],
-        flow: Flow,
-    ) -> Result<(Flow, Vec<ArrayRef>, Option<Vec<u32>>), Stop> {
-        let all = |batch: &RecordBatch| -> Result<Vec<ArrayRef>, DataFusionError> {
-            expressions.iter().map(|expression| expression.evaluate(batch)).collect()
-        };
-        if let Ok(columns) = all(&flow.batch) {
-            return Ok((flow, columns, None));
+    /// Evaluates `condition`, and rejects the rows that fail.
+    pub fn test(&mut self, condition: &Expression, flow: &Flow) -> Result<Verdicts, Stop> {
+        let mask = |column: ArrayRef| Ok::<_, Stop>(cast(&column, &DataType::Boolean)?.as_boolean().clone());
+        if let Ok(column) = condition.evaluate(&flow.batch) {
+            return Ok(Verdicts { is_true: mask(column)?, failed: Vec::new() });
         }
-        // One bad row fails its whole batch, so halves narrow the search.
+        let good = self.good_rows(std::slice::from_ref(condition), flow)?;
+        let mut is_true = vec![false; flow.tags.len()];
+        for at in true_rows(&mask(condition.evaluate(&flow.take(&good)?.batch)?)?) {
+            is_true[good[at] as usize] = true;
+        }
+        let failed = (0..flow.tags.len()).filter(|row| good.binary_search(&(*row as u32)).is_err()).collect();
+        Ok(Verdicts { is_true: is_true.into(), failed })
+    }
+
+    /// Rejects the rows that fail, and returns the others. One bad row fails its whole batch, so halves find the row.
+    fn good_rows(&mut self, expressions: &[Expression], flow: &Flow) -> Result<Vec<u32>, Stop> {
         let mut good = Vec::new();
-        let mut ranges: Vec<Range<usize>> = std::iter::once(0..flow.tags.len()).collect();
-        while let Some(Range { start, end }) = ranges.pop() {
-            match all(&flow.batch.slice(start, end - start)) {
+        let mut ranges = vec![(0, flow.tags.len())];
+        while let Some((start, end)) = ranges.pop() {
+            match evaluate_all(expressions, &flow.batch.slice(start, end - start)) {
                 Ok(_) => good.extend(start as u32..end as u32),
-                Err(error) if end - start == 1 => self.reject(&flow, start, Why::Bad(cause(&error)))?,
-                Err(_) if end == start => {}
-                Err(_) => ranges.extend([start.midpoint(end)..end, start..start.midpoint(end)]),
+                Err(error) if end - start == 1 => self.reject(flow, start, Why::Bad(cause(&error)))?,
+                Err(_) => ranges.extend([(start.midpoint(end), end), (start, start.midpoint(end))]),
             }
         }
-        let flow = flow.take(&good)?;
-        let columns =
-            if good.is_empty() { expressions.iter().map(Expression::no_rows).collect() } else { all(&flow.batch)? };
-        Ok((flow, columns, Some(good)))
+        Ok(good)
     }
+}
+
+/// Succeeds on a batch without rows.
+fn evaluate_all(expressions: &[Expression], batch: &RecordBatch) -> Result<Vec<ArrayRef>, DataFusionError> {
+    expressions.iter().map(|expression| expression.evaluate(batch)).collect()
+}
+
+pub(crate) struct Verdicts {
+    /// Null counts as false.
+    pub is_true: BooleanArray,
+    /// The rejected rows.
+    pub failed: Vec<usize>,
 }
 
 pub(crate) enum Why {

@@ -73,14 +73,13 @@ impl Expression {
 
     /// A function that panics on a value fails like one that returns an error, so one record cannot stop a job forever.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef> {
+        if batch.num_rows() == 0 {
+            return Ok(new_empty_array(&self.kind));
+        }
         let result = catch_unwind(AssertUnwindSafe(|| self.physical.evaluate(batch)));
         let value = result.unwrap_or_else(|_| exec_err!("{} cannot handle a value of the row", self.name))?;
         let column = value.into_array(batch.num_rows())?;
         Ok(if *column.data_type() == self.kind { column } else { cast(&column, &self.kind)? })
-    }
-
-    pub fn no_rows(&self) -> ArrayRef {
-        new_empty_array(&self.kind)
     }
 }
 
@@ -279,29 +278,26 @@ pub(crate) struct Rolling<'a> {
 }
 
 impl<'a> Rolling<'a> {
-    /// For a frame that loses rows. The frame starts empty, at the row `start` of `inputs`.
-    pub fn sliding(call: &'a Aggregate, inputs: &'a [ArrayRef], start: usize) -> Result<Rolling<'a>> {
+    /// For a frame that loses rows.
+    pub fn sliding(call: &'a Aggregate, inputs: &'a [ArrayRef]) -> Result<Rolling<'a>> {
         let accumulator = call.function.create_sliding_accumulator().or_else(|_| call.function.create_accumulator())?;
-        Ok(Rolling { call, inputs, accumulator, frame: start..start })
+        Ok(Rolling { call, inputs, accumulator, frame: 0..0 })
     }
 
-    /// For a frame that only grows. `state` holds the earlier rows.
-    pub fn growing(
-        call: &'a Aggregate,
-        inputs: &'a [ArrayRef],
-        start: usize,
-        state: Option<&[ArrayRef]>,
-    ) -> Result<Rolling<'a>> {
+    /// For a frame that only grows. `state` holds the rows before `inputs`.
+    pub fn growing(call: &'a Aggregate, inputs: &'a [ArrayRef], state: Option<&[ArrayRef]>) -> Result<Rolling<'a>> {
         let mut accumulator = call.function.create_accumulator()?;
         if let Some(state) = state {
             accumulator.merge_batch(state)?;
         }
-        Ok(Rolling { call, inputs, accumulator, frame: start..start })
+        Ok(Rolling { call, inputs, accumulator, frame: 0..0 })
     }
 
     /// Moves to `frame`, and returns the result.
     pub fn value(&mut self, frame: Range<usize>) -> Result<ScalarValue> {
-        if frame.start > self.frame.start && !self.accumulator.supports_retract_batch() {
+        if self.frame.is_empty() {
+            self.frame = frame.start..frame.start;
+        } else if frame.start > self.frame.start && !self.accumulator.supports_retract_batch() {
             self.accumulator = self.call.function.create_accumulator()?;
             self.frame = frame.start..frame.start;
         }

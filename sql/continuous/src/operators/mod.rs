@@ -3,5 +3,12 @@
 //!
 //! Owns: what each part of a query emits and keeps. Must not know: plans or syntax.
 
+pub(crate) mod grouping;
+pub(crate) mod join;
+pub(crate) mod lookup;
 pub(crate) mod output;
+pub(crate) mod over;
+pub(crate) mod sessions;
 pub(crate) mod stateless;
+pub(crate) mod updating;
+pub(crate) mod windows;

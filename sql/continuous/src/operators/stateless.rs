@@ -25,8 +25,8 @@ pub(crate) struct Filter(pub Expression);
 
 impl Operator for Filter {
     fn push(&mut self, _: usize, flow: Flow, next: &mut Next) -> Result<(), Stop> {
-        let (flow, mask) = next.context.evaluate(std::slice::from_ref(&self.0), flow)?;
-        next.emit(flow.filter(cast(&mask[0], &DataType::Boolean)?.as_boolean())?)
+        let verdicts = next.context.test(&self.0, &flow)?;
+        next.emit(flow.filter(&verdicts.is_true)?)
     }
 }
 

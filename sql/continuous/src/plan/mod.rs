@@ -3,10 +3,13 @@
 //!
 //! Owns: which plans a job can run. Must not know: how an operator works.
 
+mod aggregate;
+mod join;
 mod time;
 
 use crate::Refusal;
 use crate::flow::{fields_of, schema_of};
+use crate::functions::TimeFunction;
 use crate::graph::{Node, Operator};
 use crate::internals::{Expression, Planner};
 use crate::job::{Entry, Job, Parts, Read};
@@ -82,6 +85,9 @@ fn build(planner: &Planner, plan: LogicalPlan, inputs: &[Input], options: &Optio
     };
     compiler.add_entries(&plan)?;
     let stream = compiler.stream(&plan)?;
+    if stream.table.is_some() {
+        return Err(stray_table("the output"));
+    }
     let output_schema = plain_schema(plan.schema());
     let key_columns = key_columns(&stream, options)?;
     let key = match &key_columns {
@@ -95,6 +101,18 @@ fn build(planner: &Planner, plan: LogicalPlan, inputs: &[Input], options: &Optio
     let Compiler { nodes, reads, entries, timed, .. } = compiler;
     let watermarks = Watermarks::new(timed.into_iter().map(|input| (input, inputs[input].name.clone())));
     Ok(Job::new(Parts { nodes, reads, entries, watermarks, output_schema, key_columns }, options.state_bytes_max))
+}
+
+fn no_event_time() -> Refusal {
+    let reason = "A window needs an event time, which the watermark follows, and this column is none";
+    let alternative =
+        "Use the column of the source's WATERMARK, or _timestamp without one, or window_time of a window's result";
+    Refusal::unsupported(reason, alternative)
+}
+
+fn stray_table(consumer: &str) -> Refusal {
+    let reason = format!("A table with FOR SYSTEM_TIME cannot feed {consumer}");
+    Refusal::unsupported(reason, "Put that table on the right side of a join with a stream")
 }
 
 fn microseconds(milliseconds: u64) -> i64 {
@@ -264,7 +282,9 @@ impl<'a> Compiler<'a> {
             LogicalPlan::Projection(projection) => self.projection(projection)?,
             LogicalPlan::Unnest(unnest) => self.unnest(unnest)?,
             LogicalPlan::Union(union) => self.union(union)?,
-            //STATEFUL
+            LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate)?,
+            LogicalPlan::Window(window) => self.over(window)?,
+            LogicalPlan::Join(join) => self.join(join)?,
             LogicalPlan::Sort(_) | LogicalPlan::Limit(_) => {
                 let reason = "A stream has no end, so a job cannot run ORDER BY or LIMIT";
                 return Err(Refusal::unsupported(reason, "Sort and limit when you query the job's result"));
@@ -289,8 +309,7 @@ impl<'a> Compiler<'a> {
     fn appending(&mut self, plan: &'a LogicalPlan, consumer: &str) -> Result<Stream, Refusal> {
         let stream = self.stream(plan)?;
         if stream.table.is_some() {
-            let reason = format!("A table with FOR SYSTEM_TIME cannot feed {consumer}");
-            return Err(Refusal::unsupported(reason, "Put that table on the right side of a join with a stream"));
+            return Err(stray_table(consumer));
         }
         if stream.is_updating {
             let reason =
@@ -321,6 +340,16 @@ impl<'a> Compiler<'a> {
     fn projection(&mut self, projection: &'a logical::Projection) -> Result<Stream, Refusal> {
         let mut stream = self.stream(&projection.input)?;
         let schema = projection.input.schema();
+        let is_stray_window = |expr: &Expr| {
+            let is_window =
+                matches!(TimeFunction::called_by(expr), Some((TimeFunction::Tumble | TimeFunction::Hop, ..)));
+            Ok(is_window && time_of(expr, schema, &stream.times).is_none())
+        };
+        for expr in &projection.expr {
+            if expr.exists(is_stray_window)? {
+                return Err(no_event_time());
+            }
+        }
         let expressions = projection.expr.iter().map(|expr| Expression::new(expr, schema));
         stream.node = self.add_projection(expressions.collect::<Result<_, _>>()?, stream.node);
         stream.times = projection.expr.iter().map(|expr| time_of(expr, schema, &stream.times)).collect();

@@ -45,7 +45,12 @@ impl Time {
         TimeColumn { index, shift: self.shift }
     }
 
-    fn plus(self, length: i64) -> Option<Time> {
+    /// The same values, arriving `length` later.
+    pub fn delayed(self, length: i64) -> Option<Time> {
+        Some(Time { kind: self.kind, ..self.plus(-length)? })
+    }
+
+    pub fn plus(self, length: i64) -> Option<Time> {
         let kind = match self.kind {
             Kind::Window { to_end } => Kind::Window { to_end: to_end.checked_sub(length)? },
             other => other,

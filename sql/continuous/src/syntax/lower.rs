@@ -10,6 +10,7 @@ use super::parse::{expression, table};
 use super::window::{Shape, Window};
 use super::{arguments_of, column_of, listed};
 use crate::Refusal;
+use crate::functions::LAST_MILLISECOND_US;
 use crate::functions::TimeFunction::{Hop, Session, Shift, Tumble};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinConstraint,
@@ -20,9 +21,6 @@ use std::ops::ControlFlow;
 
 /// A job's plan scans a lookup table under the table's name with this ending. No topic's name has a space.
 pub(crate) const LOOKUP_SUFFIX: &str = " FOR SYSTEM_TIME";
-
-/// `window_time` is the last millisecond of its window, as in Flink.
-const LAST_MILLISECOND_US: i64 = 1000;
 
 /// Rewrites a parsed statement to plain SQL, which runs as a batch query in a context after [`crate::register`].
 ///

@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Aggregates over session windows.
+//!
+//! Owns: the open sessions, and their merging. Must not know: that a session's bounds are two of its aggregates.
+//!
+//! An entry's key is the group's key and the session's first time. Its value is the states and the last time. A record
+//! exactly one gap after another still joins the session, as in Flink, so the watermark must pass the session's end.
+
+use super::grouping::Grouping;
+use crate::checkpoint::{Chunks, Store};
+use crate::flow::{Flow, Tag, times_of};
+use crate::functions::LAST_MILLISECOND_US;
+use crate::graph::{Durable, Next, Operator, TimeColumn};
+use crate::internals::Accumulators;
+use crate::state::{Codec, Keyed, split_time, with_time};
+use crate::{Refusal, Stop};
+use std::collections::BTreeMap;
+
+pub(crate) struct Sessions {
+    grouping: Grouping,
+    time: TimeColumn,
+    gap: i64,
+    keys: Codec,
+    states: Codec,
+    open: Keyed,
+}
+
+/// A new row, or an open session.
+struct Span {
+    first: i64,
+    last: i64,
+    row: Option<usize>,
+}
+
+impl Sessions {
+    pub fn new(grouping: Grouping, time: TimeColumn, gap: i64) -> Result<Sessions, Refusal> {
+        let (keys, states) = (Codec::new(grouping.keys.clone())?, Codec::new(grouping.aggregates.state.clone())?);
+        Ok(Sessions { grouping, time, gap, keys, states, open: Keyed::default() })
+    }
+}
+
+impl Operator for Sessions {
+    fn push(&mut self, _: usize, flow: Flow, next: &mut Next) -> Result<(), Stop> {
+        let flow = next.context.in_time(flow, self.time)?;
+        if flow.tags.is_empty() {
+            return Ok(());
+        }
+        let times = times_of(flow.batch.column(0));
+        let (keys, inputs) = flow.batch.columns()[1..].split_at(self.grouping.keys.fields().len());
+        let keys = self.keys.encode(keys, times.len())?;
+        let mut spans: BTreeMap<&[u8], Vec<Span>> = BTreeMap::new();
+        for (row, (key, &time)) in keys.iter().zip(times).enumerate() {
+            spans.entry(key).or_default().push(Span { first: time, last: time, row: Some(row) });
+        }
+        // The sessions that this batch changes, and the session of each row and of each old state.
+        let mut sessions: Vec<(&[u8], i64, i64)> = Vec::new();
+        let mut of_row = vec![0; times.len()];
+        let (mut old_states, mut of_old) = (Vec::new(), Vec::new());
+        for (key, mut spans) in spans {
+            let span = |(key, value): (&std::sync::Arc<[u8]>, &[u8])| Span {
+                first: split_time(key).1,
+                last: split_time(value).1,
+                row: None,
+            };
+            spans.extend(self.open.with_prefix(key).map(span));
+            spans.sort_by_key(|span| span.first);
+            let mut rest = spans.as_slice();
+            while let Some(&Span { first, mut last, .. }) = rest.first() {
+                let mut count = 0;
+                while let Some(span) = rest.get(count).filter(|span| span.first <= last + self.gap) {
+                    (last, count) = (last.max(span.last), count + 1);
+                }
+                let members;
+                (members, rest) = rest.split_at(count);
+                if members.iter().all(|span| span.row.is_none()) {
+                    continue;
+                }
+                for span in members {
+                    if let Some(row) = span.row {
+                        of_row[row] = sessions.len();
+                    } else if let Some(value) = self.open.remove(&with_time(key, span.first)) {
+                        old_states.push(value);
+                        of_old.push(sessions.len());
+                    }
+                }
+                sessions.push((key, first, last));
+            }
+        }
+        let mut accumulators = Accumulators::new(&self.grouping.aggregates)?;
+        if !of_old.is_empty() {
+            let states = self.states.decode(old_states.iter().map(|value| split_time(value).0))?;
+            accumulators.merge(&states, &of_old, sessions.len())?;
+        }
+        accumulators.update(inputs, &of_row, sessions.len())?;
+        let states = self.states.encode(&accumulators.into_states()?, sessions.len())?;
+        for ((key, first, last), state) in sessions.into_iter().zip(states.iter()) {
+            self.open.put(&with_time(key, first), &with_time(state, last), last + self.gap);
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, next: &mut Next) -> Result<(), Stop> {
+        let ended = self.open.take_due(self.time.bound(next.context.watermark));
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let keys = self.keys.decode(ended.iter().map(|(key, _)| split_time(key).0))?;
+        let states = self.states.decode(ended.iter().map(|(_, value)| split_time(value).0))?;
+        let results = Accumulators::results_of(&self.grouping.aggregates, &states, ended.len())?;
+        let tags = ended.iter().map(|(_, value)| Tag::derived(split_time(value).1 + self.gap - LAST_MILLISECOND_US));
+        next.emit(self.grouping.results(&keys, 0, results, tags.collect())?)
+    }
+
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        Some(self)
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.open.bytes()
+    }
+}
+
+impl Durable for Sessions {
+    fn layout(&self) -> String {
+        format!("sessions with gap {} {}", self.gap, self.grouping.layout())
+    }
+
+    fn checkpoint(&mut self, store: &mut Store) -> Result<(), Stop> {
+        self.open.checkpoint(store, 0)
+    }
+
+    fn restore(&mut self, chunks: Chunks, _: i64) -> Result<(), Stop> {
+        self.open.restore(&chunks, 0)
+    }
+}
