@@ -115,6 +115,10 @@ class Broker(Served):
     def __init__(self, settings=None, data_dir=None, arguments=()):
         # RabbitMQ's management port stays off unless a case needs it.
         usual = {"amqp.management_bind": "off", **(cluster.SETTINGS if cluster.IS_ON else {})}
+        # Only a case that names a setting of SQL gets the worker.
+        asks_for_sql = any(name.startswith("sql.") for name in settings or {})
+        if not asks_for_sql and os.path.exists(f"{Broker.program}-sql"):
+            usual["sql.enabled"] = "false"
         super().__init__({**usual, **(settings or {})}, data_dir)
         place = [Broker.program, "serve", *arguments], self.data_dir, self.log_path
         self.nodes = list(cluster.nodes(*place)) if cluster.IS_ON else [Node(*place)]

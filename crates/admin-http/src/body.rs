@@ -39,6 +39,12 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     parsed.map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
 }
 
+/// The memory that a JSON text takes together with its parsed form.
+pub fn price(text: &[u8]) -> usize {
+    let mut place = Place::Outside;
+    text.iter().map(|byte| place.price(*byte)).sum()
+}
+
 fn incomplete() -> AdminError {
     AdminError::invalid(format!("the body is incomplete or exceeds {BYTES_MAX} bytes"))
 }

@@ -15,7 +15,7 @@ use model::base64;
 use node::Node;
 use node::access::failures::LoginFailure;
 use node::access::login_queue::Overloaded;
-use node::access::password_check;
+use node::access::{grants, password_check};
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind};
 use secrets::passwords;
@@ -35,6 +35,7 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
             return Ok(Admin::operator(host, peer(head)));
         }
         _ if let Err(reason) = node.check_logins(peer(head), "http") => return Err(AdminError::unavailable(reason)),
+        ("bearer", token) if let Some(admin) = of_sql(node, &host, token, peer(head)) => return Ok(admin),
         ("bearer", token) => Ok(bearer(node, head, token)),
         ("basic", encoded) => {
             let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
@@ -58,6 +59,15 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
             Err(AdminError::unavailable("too many logins are waiting; try again later"))
         }
     }
+}
+
+/// Returns the holder of a SQL grant or of the worker's token.
+pub fn of_sql(node: &Node, host: &Arc<dyn Host>, token: &str, peer: IpAddr) -> Option<Admin> {
+    if passwords::is_same(token.as_bytes(), node.logins.worker_token.as_bytes()) {
+        return Some(Admin::own_worker(host.clone(), peer));
+    }
+    let claim = grants::verify(&node.logins, &node.catalog.load().access, token, node.clock.now().wall_ms)?;
+    Some(Admin::of_grant(host.clone(), claim))
 }
 
 /// The client's address. An unknown address counts as remote.

@@ -28,6 +28,8 @@ use std::time::{Duration, Instant};
 
 /// The requests that walk through records.
 const SCAN_PATHS: [&str; 3] = ["/v1/search", "/v1/tail", "/console/messages"];
+/// The requests that mostly wait, for a SQL worker or for a password check.
+const WAITING_PATHS: [&str; 3] = ["/v1/sql/queries", "/v1/sql/logins", "/console/sql"];
 
 /// Facts that are fixed at startup.
 pub struct About {
@@ -67,6 +69,7 @@ pub struct Pages {
     pub plain_http: Mutex<Vec<SocketAddr>>,
     turns: Turns,
     scan_turns: Turns,
+    waiting_turns: Turns,
 }
 
 impl Pages {
@@ -91,6 +94,7 @@ impl Pages {
             plain_http: Mutex::default(),
             turns: Turns::new(),
             scan_turns: Turns::for_scans(),
+            waiting_turns: Turns::for_waits(),
         }
     }
 
@@ -116,8 +120,13 @@ impl Pages {
 
     /// Waits until an operation of this caller may run. The operation holds the turn.
     pub async fn turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
-        let turns =
-            if SCAN_PATHS.contains(&head.uri.path().trim_end_matches('/')) { &self.scan_turns } else { &self.turns };
+        let turns = match head.uri.path().trim_end_matches('/') {
+            path if SCAN_PATHS.contains(&path) => &self.scan_turns,
+            path if WAITING_PATHS.iter().any(|it| path == *it || path.starts_with(&format!("{it}/"))) => {
+                &self.waiting_turns
+            }
+            _ => &self.turns,
+        };
         turns.take(caller).await.ok_or_else(|| {
             let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
             client.refused("a request", "HTTP turns", "refused: too many requests are running");

@@ -12,7 +12,7 @@ use crate::https::HttpsListener;
 use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
-use crate::{body, console, guard, turns, v1};
+use crate::{body, console, guard, login, turns, v1};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
@@ -30,7 +30,7 @@ use node::settings::Proxies;
 use ops::api::shapes::ListenerShape;
 use ops::{Health, Metrics};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 
@@ -93,6 +93,15 @@ impl Server {
         self.serve(address, proxies, Some(offer))
     }
 
+    /// Serves the SQL worker on a free port of loopback, where only grants and the worker's token count.
+    ///
+    /// # Errors
+    /// No port can be bound.
+    pub fn listen_for_worker(&self) -> Result<SocketAddr, String> {
+        let routes = self.routes.clone().layer(middleware::from_fn_with_state(self.pages.clone(), admit_only_sql));
+        self.serve_routes(routes, (Ipv4Addr::LOCALHOST, 0).into(), &Proxies::default(), None)
+    }
+
     /// Opens administration after recovery, and finishes interrupted policy changes in the background.
     ///
     /// # Errors
@@ -140,12 +149,24 @@ impl Server {
     }
 
     fn serve(&self, address: SocketAddr, proxies: &Proxies, tls: Option<Offer>) -> Result<SocketAddr, String> {
+        let is_plain = tls.is_none();
+        let bound = self.serve_routes(self.routes.clone(), address, proxies, tls)?;
+        if is_plain {
+            self.pages.plain_http.lock().push(bound);
+        }
+        Ok(bound)
+    }
+
+    fn serve_routes(
+        &self,
+        routes: Router,
+        address: SocketAddr,
+        proxies: &Proxies,
+        tls: Option<Offer>,
+    ) -> Result<SocketAddr, String> {
         let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
         let listener = listen(address).map_err(wrong)?;
         let bound = listener.local_addr().map_err(wrong)?;
-        if tls.is_none() {
-            self.pages.plain_http.lock().push(bound);
-        }
         let is_loopback = bound.ip().to_canonical().is_loopback();
         if !is_loopback && tls.is_none() {
             tracing::warn!(
@@ -163,7 +184,7 @@ impl Server {
             Ok::<_, Refused>(next.run(request).await)
         };
         let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
-        let router = self.routes.clone().layer(middleware::from_fn_with_state(self.pages.clone(), guard)).layer(admit);
+        let router = routes.layer(middleware::from_fn_with_state(self.pages.clone(), guard)).layer(admit);
         let service = router.into_make_service_with_connect_info::<Client>();
         tokio::spawn(async move {
             let served = match tls {
@@ -212,6 +233,18 @@ async fn admit(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+async fn admit_only_sql(State(pages): State<Arc<Pages>>, request: Request, next: Next) -> Response {
+    let token = request.headers().get(header::AUTHORIZATION).and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+    let is_sql =
+        pages.node.get().zip(pages.host.get()).zip(token).is_some_and(|((node, host), token)| {
+            login::of_sql(node, host, token, Ipv4Addr::LOCALHOST.into()).is_some()
+        });
+    if !is_sql {
+        return Refused::new(StatusCode::UNAUTHORIZED, "the token is wrong or has ended").into_response();
+    }
+    next.run(request).await
 }
 
 /// Leads a browser to the console. Other clients get the paths that take no parameter.

@@ -21,6 +21,8 @@ const USER_TURNS_MAX: usize = TURNS_MAX - 1;
 const USER_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const SCAN_TURNS_MAX: usize = 2;
 const USER_SCAN_REQUESTS_MAX: usize = 16;
+const WAITING_TURNS_MAX: usize = 64;
+const USER_WAITING_TURNS_MAX: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub struct Turns {
@@ -59,6 +61,11 @@ impl Turns {
     pub fn for_scans() -> Turns {
         let (user_turns_max, user_requests_max) = (SCAN_TURNS_MAX - 1, USER_SCAN_REQUESTS_MAX);
         Turns { node: Semaphore::new(SCAN_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
+    }
+
+    pub fn for_waits() -> Turns {
+        let (user_turns_max, user_requests_max) = (USER_WAITING_TURNS_MAX, 4 * USER_WAITING_TURNS_MAX);
+        Turns { node: Semaphore::new(WAITING_TURNS_MAX), user_turns_max, user_requests_max, users: Mutex::default() }
     }
 
     /// Waits for a turn. Returns `None` after `WAIT_MAX`, or if the user's line is full.

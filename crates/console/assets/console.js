@@ -172,6 +172,66 @@ on('click', '#more', (link, event) => {
 
 planFeed();
 
+// The SQL workspace. An unfinished result holds the form `#next`, which leads to the query's next step.
+let sqlRound = 0;
+
+async function askSql(form, step, more = {}) {
+  const body = new URLSearchParams({ ...Object.fromEntries(new FormData(form)), step, script: 'yes', ...more });
+  const { answer, page } = await load(form.getAttribute('action'), { method: 'POST', body }).catch(() => ({}));
+  if (answer?.redirected) location.reload();
+  const part = page && ($('#result, .described', page) ?? $('.failure', page));
+  return part ?? make('p', 'notice bad', $('#stale').textContent);
+}
+
+async function runSql(form) {
+  const mine = ++sqlRound, outcome = $('#outcome');
+  outcome.ariaBusy = 'true';
+  for (let step = 'run'; form; step = 'fetch') {
+    const result = await askSql(form, step), old = step === 'fetch' && $('#result');
+    form = $('#next', result);
+    if (mine !== sqlRound) return form && askSql(form, 'cancel');
+    outcome.ariaBusy = null;
+    $('[value=fetch]', result)?.remove();
+    if (old && form && $('#next', old)) {
+      // The button stays in place, so it keeps the focus and a click in the making.
+      $('.actor', old).replaceWith($('.actor', result));
+      if ($('tbody', old)) $('tbody', old).append(...all('tbody tr', result)); else old.append(...all('.scroll', result));
+    } else {
+      if (old) $('tbody', result)?.prepend(...all('tbody tr', old));
+      outcome.replaceChildren(result);
+    }
+  }
+}
+
+on('submit', '#editor', (form, event) => {
+  event.preventDefault();
+  runSql(form);
+});
+
+on('keydown', '#editor', (form, event) => {
+  if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();
+});
+
+on('submit', '#next', async (form, event) => {
+  event.preventDefault();
+  const mine = ++sqlRound, result = await askSql(form, 'cancel');
+  if (mine === sqlRound) $('#outcome').replaceChildren(result);
+});
+
+on('click', 'a[data-statement]', (link, event) => {
+  event.preventDefault();
+  $('#editor textarea').value = link.dataset.statement;
+  $('#editor textarea').focus();
+  runSql($('#editor'));
+});
+
+on('click', '.tables summary', async ({ parentNode: table }) => {
+  if (table.open) return;
+  const described = await askSql($('#editor'), 'describe', { table: table.dataset.table, statement: '' });
+  described.classList.add('described');
+  $('.described', table).replaceWith(described);
+});
+
 // The jump list.
 on('input', '#jump', debounced(async (form, isLatest) => {
   const query = new URLSearchParams(new FormData(form));

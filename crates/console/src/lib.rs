@@ -59,6 +59,7 @@ async fn answer(view: &View<'_>) -> Result<Outcome> {
     match (view.page(), view.page().strip_prefix("do/")) {
         (_, Some(action)) => actions::run(view, action).await,
         ("download", _) => pages::message::download(view).await,
+        ("sql/csv", _) => pages::workspace::download(view).await,
         ("definitions", _) => pages::access::download_definitions(view).await,
         _ => Ok(Outcome::Page { html: parts::frame::page(view, pages::show(view).await?), error: None }),
     }

@@ -521,6 +521,10 @@ impl Session {
         let State::Waiting(request, client_id) = std::mem::replace(&mut self.queue[at].state, State::Moving) else {
             return;
         };
+        let key = self.queue[at].key;
+        if !is_open_to_sql(key) && self.ctx.principal.requester().protocol == Some("sql") {
+            return self.finish(now, at, Outcome::Close(format!("a token of SQL does not open {}", key.name())));
+        }
         self.led.observe(Brokers::new(&self.settings, catalog));
         let mut cx = self.cx(now, catalog, at);
         match verbs::start(&mut cx, &client_id, request) {
@@ -619,4 +623,16 @@ fn arrival_deadline_us(settings: &Settings, now: Now, before: Option<PartialRequ
     let earned_us = (fresh_bytes as u64).saturating_mul(1_000_000) / pace;
     let from_us = before.map_or_else(|| now.mono_us.saturating_add(grace_us), |before| before.arrival_deadline_us);
     from_us.saturating_add(earned_us).min(now.mono_us.saturating_add(2 * grace_us))
+}
+
+/// Whether a SQL session or job may send this request. A grant administers nothing, even for an administrator.
+fn is_open_to_sql(key: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(key, Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | DeleteRecords)
+        || matches!(key, ApiVersions | SaslHandshake | SaslAuthenticate | Metadata | DescribeConfigs)
+        || matches!(
+            key,
+            CreateTopics | DeleteTopics | FindCoordinator | OffsetCommit | OffsetFetch | OffsetDelete | DeleteGroups
+        )
+        || matches!(key, InitProducerId | AddPartitionsToTxn | AddOffsetsToTxn | TxnOffsetCommit | EndTxn)
 }

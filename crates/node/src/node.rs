@@ -16,6 +16,7 @@ use crate::peers::questions::Questions;
 use crate::peers::{Peers, STRANDED};
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
+use crate::process::supervisor::Supervisor;
 use crate::quotas::Usage;
 use crate::settings::Loaded;
 use crate::settings::central::{Current, Effective};
@@ -65,6 +66,7 @@ pub struct Node {
     pub questions: Arc<Questions>,
     pub loops: Loops,
     pub logins: Logins,
+    pub sql_worker: Arc<Supervisor>,
     pub connection_limits: Arc<ConnectionLimits>,
 }
 
@@ -86,6 +88,7 @@ impl Node {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         let questions = Arc::new(Questions::new(parts.metrics.clone()));
         Arc::new(Node {
+            sql_worker: Arc::new(Supervisor::new(&parts.loaded.settings, parts.metrics.clone())),
             heads: parts.loaded.heads,
             settings: Effective::new(parts.loaded),
             clock: parts.clock,

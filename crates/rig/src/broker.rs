@@ -175,6 +175,8 @@ impl Broker {
         // Not close-on-exec: the child is to inherit the writing end.
         let (reader, writer) = rustix::pipe::pipe().map_err(|error| io_failed(error.into()))?;
         let started = Instant::now();
+        // A test gets a SQL worker only by asking. A program without a worker may be too old to know the setting.
+        let has_worker = plan.program.with_file_name("polylog-sql").exists();
         let child = program(plan)
             .arg("serve")
             .arg("--data-dir")
@@ -182,6 +184,7 @@ impl Broker {
             .args(["--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--ready-json"])
             .arg(writer.as_raw_fd().to_string())
             .args(&plan.arguments)
+            .envs(has_worker.then_some(("POLYLOG_SQL_ENABLED", "false")))
             .envs(plan.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(io_failed)?)

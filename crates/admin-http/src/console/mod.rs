@@ -44,8 +44,6 @@ const LOOK_LIFETIME_S: u64 = 365 * 24 * 3600;
 /// Nobody pays for a form before the login, so such a form is small and must arrive soon.
 const OPEN_FORM_BYTES_MAX: usize = 8 * 1024;
 const OPEN_FORM_WAIT_MAX: Duration = Duration::from_secs(10);
-/// A login looks this often, 50 ms apart, whether its imported password hash has been upgraded.
-const UPGRADE_LOOKS_MAX: usize = 40;
 
 const HEADERS: [(&str, &str); 3] = [
     (
@@ -189,12 +187,7 @@ impl Exchange<'_> {
         if !self.may_enter(node, host, &user) {
             return Ok(self.login_page(node, form, Some(LoginTrouble::NoTag)).await);
         }
-        // The first login replaces an imported hash in the background, and the cookie must cover the new hash.
-        for _ in 0..UPGRADE_LOOKS_MAX {
-            if account().is_some_and(|account| node.logins.must_upgrade(&account)) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
+        node::access::grants::await_upgrade(node, &user).await;
         self.begin_login(node, Proof::Password, &user, form.get("next"))
     }
 

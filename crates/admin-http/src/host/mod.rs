@@ -9,6 +9,7 @@ pub mod dialects;
 pub mod history;
 pub mod jobs;
 mod nodes;
+mod queries;
 
 use crate::about;
 use crate::pages::Pages;
@@ -20,24 +21,30 @@ use dialects::Dialects;
 use kernel::auth::Principal;
 use kernel::auth::facts::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
+use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
-use node::access::changes;
+use node::access::failures::LoginFailure;
+use node::access::{changes, grants};
 use node::net::views;
 use node::shards::asker::{NoReply, ShardClient};
-use ops::admin::Result;
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
+use ops::admin::grants::{self as sql, Basis, Claim};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
+use ops::admin::queries::Queries;
 use ops::admin::settings::NodeSettings;
+use ops::admin::{AdminError, Result};
 use ops::alerts::Outlet;
 use ops::api::shapes::NodeAnswer;
 use ops::history::Recorder;
 use ops::metrics::departures::Departures;
+use queries::OpenQueries;
 use secrets::{passwords, random};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -52,6 +59,7 @@ pub struct NodeHost {
     pages: Weak<Pages>,
     dialects: Dialects,
     outlet: NodeOutlet,
+    queries: OpenQueries,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
     pub(crate) jobs_are_due: Arc<tokio::sync::Notify>,
@@ -61,12 +69,14 @@ pub struct NodeHost {
 impl NodeHost {
     pub fn new(node: Arc<Node>, dialects: Dialects, history_bytes_max: usize, pages: &Arc<Pages>) -> NodeHost {
         let outlet = NodeOutlet::new(&node, pages);
+        let queries = OpenQueries::new(node.clone(), pages.about.memory.clone());
         let (history, pages) = (Recorder::new(history_bytes_max).into(), Arc::downgrade(pages));
         NodeHost {
             node,
             pages,
             dialects,
             outlet,
+            queries,
             policies_lock: Mutex::new(()),
             registry_lock: Mutex::new(()),
             jobs_are_due: Arc::default(),
@@ -121,6 +131,37 @@ impl Host for NodeHost {
 
     fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String {
         crate::console::login_path(&self.node, user, account, expires_at_ms)
+    }
+
+    fn sign_grant(&self, claim: &Claim, account: &Account) -> String {
+        grants::sign(&self.node.logins, claim, account)
+    }
+
+    fn admits(&self, user: &str, address: IpAddr) -> bool {
+        self.node.logins.admits(user, address)
+    }
+
+    fn check_secret<'a>(
+        &'a self,
+        user: &'a str,
+        secret: &'a str,
+        address: IpAddr,
+    ) -> Pending<'a, Result<Option<Basis>>> {
+        Box::pin(async move {
+            let checked = grants::check_secret(&self.node, user, secret, address).await;
+            let who =
+                Requester { user: Some(user), vhost: None, address: Some(address), protocol: Some(sql::PROTOCOL) };
+            match checked {
+                Ok(Some(_)) => {}
+                Ok(None) => LoginFailure::Wrong.report(who),
+                Err(_) => LoginFailure::Overloaded.report(who),
+            }
+            checked.map_err(|_| AdminError::unavailable("too many logins are waiting; try again later"))
+        })
+    }
+
+    fn queries(&self) -> &dyn Queries {
+        &self.queries
     }
 
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {

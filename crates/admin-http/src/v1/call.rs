@@ -210,7 +210,7 @@ impl<'a> Call<'a> {
     }
 
     pub fn namespace(&self) -> &str {
-        self.any_namespace().unwrap_or(DEFAULT_NAMESPACE)
+        self.any_namespace().or_else(|| self.admin.as_ref()?.granted_namespace()).unwrap_or(DEFAULT_NAMESPACE)
     }
 
     pub fn any_namespace(&self) -> Option<&str> {

@@ -27,6 +27,7 @@ use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::offsets::{Moves, Reset, Trim};
 use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
 use ops::admin::policies::{NewPolicy, Policy};
+use ops::admin::queries::{NewSqlQuery, SqlFetch, SqlPage};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
@@ -39,6 +40,7 @@ use ops::advisor::Advice;
 use ops::alerts::{Alert, AlertRule, AlertSilence};
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
+use sql_api::worker::{Grant, Login};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
@@ -64,6 +66,19 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the topics and queues with the most traffic.
     busiest: GET "/v1/busiest", Manage, [ANY_NAMESPACE, TOP] -> Busiest =
         call.admin()?.busiest(call.any_namespace(), call.limit()?);
+
+    /// Starts a SQL statement, and returns the first page of its result.
+    start_sql_query: POST "/v1/sql/queries", Connect, [NAMESPACE] (new: NewSqlQuery) -> SqlPage =
+        call.admin()?.start_query(call.namespace(), new).await;
+    /// Returns the next page of a result.
+    fetch_sql_query: POST "/v1/sql/queries/{id}/fetch", Connect, [] (fetch: SqlFetch) -> SqlPage =
+        call.admin()?.fetch_query(call.name(), fetch).await;
+    /// Cancels a query.
+    cancel_sql_query: DELETE "/v1/sql/queries/{id}", Connect, [] = call.admin()?.cancel_query(call.name()).await;
+    /// Exchanges the credentials of a SQL worker's client for a short-lived token.
+    sql_login: POST "/v1/sql/logins", Work, [] (login: Login) -> Grant = call.admin()?.sql_login(login).await;
+    /// Renews the token of a SQL session.
+    renew_sql_token: POST "/v1/sql/token", Connect, [] -> Grant = call.admin()?.renew_grant();
 
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);

@@ -29,6 +29,7 @@ mod record_text;
 mod rocketmq_acl;
 mod rule;
 pub mod settings;
+mod sql;
 mod status;
 mod topic;
 mod trace;
@@ -50,6 +51,8 @@ pub enum Command {
     /// Find, show and follow messages without consuming them
     #[command(subcommand)]
     Message(message::MessageCommand),
+    /// Query topics with SQL; without a statement, open a prompt
+    Sql(sql::Sql),
     /// Create, list, describe, alter, trim and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -128,7 +131,7 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["message"], "Find, show and follow messages of any protocol"),
+    Row::new(Task::Messages, &["message", "sql"], "Find and follow messages; query them with SQL"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
@@ -149,6 +152,7 @@ impl Command {
             Command::Produce(command) => command.run(),
             Command::Consume(command) => command.run(),
             Command::Message(command) => command.run(),
+            Command::Sql(command) => command.run(),
             Command::Topic(command) => command.run(),
             Command::Group(command) => command.run(),
             Command::Transaction(command) => command.run(),

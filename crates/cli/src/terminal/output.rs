@@ -72,11 +72,15 @@ impl Output {
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        let moves_text =
-            matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if letter.is_control() || moves_text { out.extend(letter.escape_default()) } else { out.push(letter) }
+        if steers(letter) { out.extend(letter.escape_default()) } else { out.push(letter) }
     }
     out
+}
+
+/// Whether a terminal acts on the character instead of showing it.
+pub fn steers(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// A column heading. Text aligns left, numbers align right.
@@ -88,13 +92,23 @@ pub enum Column {
 
 /// A text table with a heading row. Widths count the terminal's cells, of which a Chinese character takes two.
 pub struct Table {
-    columns: Vec<Column>,
+    /// Each heading, and whether its column aligns right.
+    columns: Vec<(String, bool)>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     pub fn new(columns: &[Column]) -> Table {
-        Table { columns: columns.to_vec(), rows: Vec::new() }
+        let heading = |column: &Column| match *column {
+            Column::Text(name) => (name.to_owned(), false),
+            Column::Number(name) => (name.to_owned(), true),
+        };
+        Table::headed(columns.iter().map(heading).collect())
+    }
+
+    /// Takes each heading, and whether its column holds numbers.
+    pub fn headed(columns: Vec<(String, bool)>) -> Table {
+        Table { columns, rows: Vec::new() }
     }
 
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
@@ -106,12 +120,7 @@ impl Table {
     }
 
     pub fn to_text(&self) -> String {
-        let names = || {
-            self.columns.iter().map(|column| match column {
-                Column::Text(name) | Column::Number(name) => (*name).to_owned(),
-            })
-        };
-        let heading: Vec<String> = names().collect();
+        let heading: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
         let width = |at: usize| {
             let rows = self.rows.iter().chain(std::iter::once(&heading));
             rows.filter_map(|row| row.get(at)).map(|cell| cell.width()).max().unwrap_or(0)
@@ -120,11 +129,11 @@ impl Table {
         let mut out = String::new();
         for row in std::iter::once(&heading).chain(&self.rows) {
             let mut line = String::new();
-            for ((cell, column), width) in row.iter().zip(&self.columns).zip(&widths) {
+            for ((cell, (_, is_number)), width) in row.iter().zip(&self.columns).zip(&widths) {
                 let padding = " ".repeat(width - cell.width());
-                match column {
-                    Column::Text(_) => line.extend([cell, &padding, "  "]),
-                    Column::Number(_) => line.extend([&padding, cell, "  "]),
+                match is_number {
+                    false => line.extend([cell, &padding, "  "]),
+                    true => line.extend([&padding, cell, "  "]),
                 }
             }
             out.push_str(line.trim_end());

@@ -24,6 +24,7 @@ mod start;
 mod topics;
 mod trace;
 mod transactions;
+pub mod workspace;
 
 use crate::parts::frame::Screen;
 use crate::view::View;
@@ -45,6 +46,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         },
         "messages" => Ok(finder::show(view).await),
         "message" => message::show(view).await,
+        "sql" => Ok(workspace::show(view).await),
         "routing" => routing::list(view).await,
         "exchange" => routing::one(view).await,
         "groups" => groups::list(view).await,

@@ -77,6 +77,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let buttons = html! {
         (button(view, "delete-topic", &this)) (button(view, "configure-topic", &this))
+        (super::workspace::button(view, name))
         (super::finder::button(view, "topic", name)) (primary(view, "publish-topic", &this))
     };
     let body = html! { (tiles) (tabs) (content) };

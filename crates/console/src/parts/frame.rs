@@ -20,6 +20,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("queues", ("Queues", "队列"), lu::LuInbox, "queues"),
             ("routing", ("Routing", "路由"), lu::LuRoute, "exchanges"),
             ("messages", ("Messages", "消息"), lu::LuMailSearch, "search"),
+            ("sql", ("SQL", "SQL"), lu::LuDatabase, "start_sql_query"),
         ],
     ),
     (

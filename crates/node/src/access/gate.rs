@@ -13,10 +13,11 @@
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
-use super::{edits, password_check};
+use super::{edits, grants, password_check};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
+use crate::settings::Grants;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
 use contract::memory::{self, ClientMemory, Owner};
 use contract::users::NAMESPACE_SETTING;
@@ -70,6 +71,8 @@ struct Identity {
     expires_at_ms: Option<u64>,
     /// The name comes from a certificate that the listener admits although no such user exists.
     lacks_account: bool,
+    /// The proof is a SQL grant, which names this address of the worker's client.
+    granted_address: Option<IpAddr>,
 }
 
 enum Purpose {
@@ -85,7 +88,7 @@ struct Entered {
 
 impl Identity {
     fn of(user: Arc<str>) -> Identity {
-        Identity { user, namespace: None, expires_at_ms: None, lacks_account: false }
+        Identity { user, namespace: None, expires_at_ms: None, lacks_account: false, granted_address: None }
     }
 
     /// A user whose own name contains a colon takes precedence over `NAMESPACE:USER`.
@@ -223,6 +226,10 @@ impl Gate {
                 };
                 Identity::of(user.into())
             }
+            Proof::Sasl { mechanism: Mechanism::OauthBearer, message } => {
+                bearer(node, access, &message, self.endpoint.login.grants)?
+            }
+            _ if self.endpoint.login.grants == Grants::Required => return None,
             Proof::Absent | Proof::Certificate => {
                 let name = self.certificate.clone()?;
                 let lacks_account = access.user(&name).is_none();
@@ -247,7 +254,6 @@ impl Gate {
                 let Purpose::Login = purpose else { return None };
                 return self.start_scram(node, access, mechanism, &message).map(Step::Done);
             }
-            Proof::Sasl { mechanism: Mechanism::OauthBearer, message } => bearer(node, access, &message)?,
         };
         self.accept(node, access, self.admitted(node, identity)?, purpose, Secret::default()).map(Step::Done)
     }
@@ -313,7 +319,7 @@ impl Gate {
     }
 
     fn admitted(&self, node: &Node, identity: Identity) -> Option<Identity> {
-        node.logins.admits(&identity.user, self.peer).then_some(identity)
+        node.logins.admits(&identity.user, identity.granted_address.unwrap_or(self.peer)).then_some(identity)
     }
 
     /// Every verified proof ends here.
@@ -364,7 +370,13 @@ impl Gate {
         let id =
             access.namespace(namespace).ok_or_else(|| refuse(LoginFailure::NoSuchVhost, Refusal::NoSuchNamespace))?.id;
         let principal = admit(access, id, user).ok_or_else(|| refuse(LoginFailure::NoAccess, Refusal::NoAccess))?;
-        let principal = principal.with_address(self.peer).with_labels(self.endpoint.protocol.name, namespace);
+        let principal = match who.granted_address {
+            None => principal.with_address(self.peer).with_labels(self.endpoint.protocol.name, namespace),
+            Some(_) if who.namespace.as_deref() != Some(namespace) => {
+                return Err(refuse(LoginFailure::NoAccess, Refusal::NoAccess));
+            }
+            Some(address) => principal.with_address(address).with_labels(ops::admin::grants::PROTOCOL, namespace),
+        };
         Ok(Arc::new(Ctx { principal, namespace: id, holder: self.holder }))
     }
 
@@ -468,8 +480,21 @@ fn namespace_of<'a>(identity: &'a Identity, endpoint: &'a Endpoint, access: &'a 
 }
 
 /// Verifies an OAUTHBEARER message. Its authorization id may pick a namespace, but no other user.
-fn bearer(node: &Node, access: &Access, message: &Secret) -> Option<Identity> {
+/// A grant fixes both.
+fn bearer(node: &Node, access: &Access, message: &Secret, treatment: Grants) -> Option<Identity> {
     let (authzid, token) = sasl::bearer(&message.0)?;
+    match (grants::verify(&node.logins, access, token, node.clock.now().wall_ms), treatment) {
+        (Some(claim), Grants::Admitted | Grants::Required) => {
+            return Some(Identity {
+                namespace: Some(claim.namespace.into()),
+                expires_at_ms: Some(claim.expires_at_ms),
+                granted_address: Some(claim.address),
+                ..Identity::of(claim.user.into())
+            });
+        }
+        (Some(_), Grants::Refused) | (None, Grants::Required) => return None,
+        (None, Grants::Refused | Grants::Admitted) => {}
+    }
     let (user, expires_at_ms) = node.logins.check_token(access, token, node.clock.now().wall_ms)?;
     let claimed = if authzid.is_empty() { Identity::of(user.clone()) } else { Identity::parse(access, authzid.into()) };
     (claimed.user == user).then_some(Identity { expires_at_ms: Some(expires_at_ms), ..claimed })

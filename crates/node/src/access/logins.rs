@@ -29,6 +29,8 @@ pub struct Logins {
     pub keyring: Keyring,
     pub issuer: Option<Issuer>,
     pub operator_token: String,
+    /// The bearer token of the node's own SQL worker.
+    pub worker_token: String,
     requires_login: bool,
     admits_remote_guest: bool,
     admits_remote_anonymous: bool,
@@ -57,6 +59,7 @@ impl Logins {
             keyring,
             issuer: Issuer::open(settings)?,
             operator_token: random::secret(),
+            worker_token: random::secret(),
             requires_login: settings.auth_require_login,
             admits_remote_guest: settings.insecure_allow_remote_guest,
             admits_remote_anonymous: settings.insecure_allow_anonymous,

@@ -9,6 +9,7 @@ mod edits;
 pub mod failures;
 pub mod first_users;
 pub mod gate;
+pub mod grants;
 pub mod jwks;
 mod jwt;
 pub mod login_queue;

@@ -9,3 +9,4 @@ pub mod logging;
 pub mod machine;
 pub mod notify;
 pub mod spare_memory;
+pub mod supervisor;

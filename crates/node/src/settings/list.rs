@@ -110,6 +110,29 @@ contract::declare_settings! {
     console_clusters: String = "console.clusters", Kind::Text, "", None,
         "Consoles of other clusters for the sidebar's switcher, as NAME=URL with commas between them.";
 
+    sql_enabled: bool = "sql.enabled", Kind::Switch, "true", None,
+        "Run the SQL worker, if its program exists. Workers on other machines need no worker here.";
+    sql_program: String = "sql.program", Kind::Text, "", None,
+        "Path of the SQL worker's program. Empty = polylog-sql beside the broker's binary.";
+    sql_bind: Option<SocketAddr> = "sql.bind", Kind::AddressOrOff, "127.0.0.1:5439", Some(("sql", "ADDR")),
+        "Address for PostgreSQL clients, such as psql. With port 0 in http.bind, the default is a free port too.";
+    sql_tls_certificate: String = "sql.tls_certificate", Kind::Text, "", None,
+        "PEM file of the certificate for sql.bind. With a certificate, clients on other machines must use TLS.";
+    sql_tls_key: String = "sql.tls_key", Kind::Text, "", None, "PEM file of the key of sql.tls_certificate.";
+    sql_memory_bytes_max: u64 = "sql.memory_bytes_max", Kind::Size { min: 64 * MIB, max: TIB }, "4GiB", None,
+        "Memory of all SQL sessions and jobs, beside memory.bytes_max. At the limit, the largest session ends.";
+    sql_child_memory_bytes_max: u64 = "sql.child_memory_bytes_max",
+        Kind::Size { min: 64 * MIB, max: TIB }, "1GiB", None,
+        "Memory of one SQL session or job, which ends at the limit. Sorts and joins spill to disk at half the limit.";
+    sql_spill_bytes_max: u64 = "sql.spill_bytes_max", Kind::Size { min: 0, max: 1024 * TIB }, "10GiB", None,
+        "Disk space for the spill files of one SQL session. At the limit, the query fails.";
+    sql_query_ms_max: u64 = "sql.query_ms_max", Kind::Time { min_ms: 100, max_ms: 7 * DAY }, "5m", None,
+        "The worker cancels a query that runs for this long.";
+    sql_sessions_max: u64 = "sql.sessions_max", Kind::Count { min: 1, max: 10_000 }, "16", None,
+        "Open SQL sessions on this node. Each query over HTTP is one session. Further sessions are refused.";
+    sql_jobs_max: u64 = "sql.jobs_max", Kind::Count { min: 0, max: 10_000 }, "64", None,
+        "SQL jobs on this node. Further jobs wait for another worker.";
+
     node_id: Option<u64> = "node.id", Kind::CountOrAuto { min: 0, max: 65_535 }, "auto", Some(("node-id", "N")),
         "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";
     node_zone: String = "node.zone", Kind::Text, "", Some(("zone", "NAME")),

@@ -140,6 +140,18 @@ pub struct ListenerLogin {
     pub admits_unknown_users: bool,
     /// A verified certificate needs no user of its name.
     pub admits_any_certificate: bool,
+    pub grants: Grants,
+}
+
+/// A listener's treatment of the grants of SQL sessions and jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Grants {
+    #[default]
+    Refused,
+    /// The listener's head keeps the holder of a grant from administration.
+    Admitted,
+    /// The listener refuses every other proof.
+    Required,
 }
 
 /// Paths of PEM files.

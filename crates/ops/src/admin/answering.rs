@@ -7,6 +7,7 @@ use super::connections::{Close, CloseNamespace, FindConnection, ListConnections,
 use super::habits::JudgeClients;
 use super::history::ReadClients;
 use super::host::Host;
+use super::queries::{CancelQuery, FetchPage};
 use super::questions::{Envelope, Question, unreadable};
 use super::quota_use::ReadUses;
 use super::settings::ReadSettings;
@@ -30,6 +31,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
         )+ };
     }
     one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
+    one_of!(FetchPage, CancelQuery);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

@@ -6,8 +6,10 @@
 use super::Result;
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
+use super::grants::{Basis, Claim};
 use super::labels::Label;
 use super::limits::Reading;
+use super::queries::Queries;
 use super::settings::report::NodeSettings;
 use crate::alerts::Outlet;
 use crate::api::shapes::NodeAnswer;
@@ -22,6 +24,7 @@ use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -67,6 +70,22 @@ pub trait Host: Send + Sync {
 
     /// Returns the path of the console's page that logs `user` in once.
     fn login_path(&self, user: &str, account: &Account, expires_at_ms: u64) -> String;
+
+    /// Returns the token of a SQL grant.
+    fn sign_grant(&self, claim: &Claim, account: &Account) -> String;
+
+    /// Whether `user` may log in from `address`, given a right secret.
+    fn admits(&self, user: &str, address: IpAddr) -> bool;
+
+    /// Verifies a password, an access key or a token of a SQL client. `None` means that the secret is wrong.
+    fn check_secret<'a>(
+        &'a self,
+        user: &'a str,
+        secret: &'a str,
+        address: IpAddr,
+    ) -> Pending<'a, Result<Option<Basis>>>;
+
+    fn queries(&self) -> &dyn Queries;
 
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;

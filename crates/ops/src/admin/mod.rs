@@ -27,6 +27,7 @@ pub mod dead_letters;
 pub mod dialect;
 mod error;
 pub mod exchanges;
+pub mod grants;
 pub mod groups;
 mod habits;
 pub mod history;
@@ -46,6 +47,7 @@ pub mod offsets;
 mod own_records;
 pub mod permissions;
 pub mod policies;
+pub mod queries;
 pub mod questions;
 pub mod queues;
 mod quota_use;
@@ -67,6 +69,7 @@ pub use scope::Scope;
 use contract::memory::Charge;
 use contract::tasks::Shared;
 use host::Host;
+use rights::Proof;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -80,6 +83,7 @@ pub struct Admin {
     host: Arc<dyn Host>,
     /// Empty for the operator. No user has that name.
     user: Arc<str>,
+    proof: Proof,
     /// Only [`Admin::unrestricted`] and [`Admin::operator`] set this flag.
     skips_permissions: bool,
     /// Only [`Admin::observing`] sets this field.
@@ -93,12 +97,37 @@ pub struct Admin {
 impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified.
     pub fn new(host: Arc<dyn Host>, user: Arc<str>, address: IpAddr) -> Admin {
-        Admin { host, user, skips_permissions: false, observes: None, address, answer_memory: None }
+        let proof = Proof::Login;
+        Admin { host, user, proof, skips_permissions: false, observes: None, address, answer_memory: None }
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
     pub fn operator(host: Arc<dyn Host>, address: IpAddr) -> Admin {
-        Admin { host, user: "".into(), skips_permissions: true, observes: None, address, answer_memory: None }
+        Admin { skips_permissions: true, ..Admin::new(host, "".into(), address) }
+    }
+
+    /// Acts as the holder of a SQL grant, which the HTTP layer has verified.
+    pub fn of_grant(host: Arc<dyn Host>, claim: grants::Claim) -> Admin {
+        let admin = Admin::new(host, claim.user.as_str().into(), claim.address);
+        Admin { proof: Proof::Grant(Arc::new(claim)), ..admin }
+    }
+
+    /// Acts as the node's own SQL worker, which has only [`Right::Work`].
+    pub fn own_worker(host: Arc<dyn Host>, address: IpAddr) -> Admin {
+        Admin { proof: Proof::OwnWorker, ..Admin::new(host, "".into(), address) }
+    }
+
+    /// The only namespace that the caller's grant opens. `None` for any other login.
+    pub fn granted_namespace(&self) -> Option<&str> {
+        match &self.proof {
+            Proof::Grant(claim) => Some(&claim.namespace),
+            Proof::Login | Proof::OwnWorker => None,
+        }
+    }
+
+    /// The address that rules compare. Behind a grant, this is the address of the worker's client.
+    pub fn address(&self) -> IpAddr {
+        self.address
     }
 
     /// Grows `charge` to the size of the answer before this caller takes a message.

@@ -5,8 +5,9 @@
 //! the kernel then checks each command against the user's permissions, exactly as for a client.
 //!
 //! Owns: the meaning of tags, and the only way for a caller to obtain a [`Scope`].
-//! Must not know: how a user logged in.
+//! Must not know: how a secret is verified.
 
+use super::grants::{self, Claim};
 use super::{Admin, AdminError, Result, Scope};
 use kernel::auth::Principal;
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER, is_disabled};
@@ -15,10 +16,16 @@ use std::sync::Arc;
 
 /// The log's name for the holder of the operator's token.
 const OPERATOR: &str = "<operator>";
+/// The log's name for the node's own SQL worker.
+const WORKER: &str = "<worker>";
 const PROTOCOL: &str = "http";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
+    /// Act as a client, with the user's permissions. This right needs no tag, and is the only right of a SQL grant.
+    Connect,
+    /// Act as a SQL worker. This right needs no tag, and is the only right of the node's own worker.
+    Work,
     /// Work inside the permitted namespaces, and see or close the user's own connections.
     Manage,
     /// See all namespaces, connections, nodes and shards.
@@ -27,6 +34,15 @@ pub enum Right {
     SetPolicies,
     /// Change users, namespaces, permissions, rules, limits and operator policies; close connections; move shards.
     Administer,
+}
+
+/// The kind of the caller's credentials.
+#[derive(Clone)]
+pub(super) enum Proof {
+    /// A secret of the user, or the operator's token.
+    Login,
+    Grant(Arc<Claim>),
+    OwnWorker,
 }
 
 /// The namespaces in which a monitoring user sees every object. An administrator always observes all namespaces.
@@ -38,9 +54,10 @@ pub enum Observed {
 }
 
 impl Right {
-    /// Each of these tags gives the right. The weakest tag comes first.
+    /// Each of these tags gives the right. The weakest tag comes first. A right without tags needs none.
     fn tags(self) -> &'static [&'static str] {
         match self {
+            Right::Connect | Right::Work => &[],
             Right::Manage => &["management", "monitoring", "policymaker", ADMINISTRATOR],
             Right::Monitor => &["monitoring", ADMINISTRATOR],
             Right::SetPolicies => &["policymaker", ADMINISTRATOR],
@@ -55,10 +72,19 @@ impl Admin {
     /// # Errors
     /// `Forbidden` without a fitting tag.
     pub fn require(&self, right: Right) -> Result<&Arc<str>> {
-        let (user, tag) = (&self.user, right.tags()[0]);
+        let user = &self.user;
         if self.has(right) {
             return Ok(user);
         }
+        let (Proof::Login, Some(tag)) = (&self.proof, right.tags().first()) else {
+            let cause = match self.proof {
+                Proof::Login => "the user is disabled",
+                Proof::Grant(_) | Proof::OwnWorker => "a token of SQL does not open this operation",
+            };
+            let outcome = format_args!("access denied: {cause}");
+            self.trusted("").requester().refused(format_args!("the right {right:?}"), "tag", outcome);
+            return Err(AdminError::forbidden(cause));
+        };
         let outcome = format_args!("access denied: the user lacks the tag {tag}");
         self.trusted("").requester().refused(format_args!("the right {right:?}"), "tag", outcome);
         Err(AdminError::forbidden(format!("user {user:?} needs the tag {tag}")))
@@ -85,7 +111,8 @@ impl Admin {
     }
 
     fn copy(&self) -> Admin {
-        Admin { host: self.host.clone(), user: self.user.clone(), answer_memory: self.answer_memory.clone(), ..*self }
+        let (host, user, proof) = (self.host.clone(), self.user.clone(), self.proof.clone());
+        Admin { host, user, proof, answer_memory: self.answer_memory.clone(), ..*self }
     }
 
     /// True if the caller has `right`, for an answer that shows less without the right.
@@ -93,13 +120,27 @@ impl Admin {
         let catalog = self.host.catalog();
         let account = catalog.access.user(&self.user).filter(|account| !is_disabled(account));
         let mut tags = account.into_iter().flat_map(|account| &account.tags);
-        self.is_operator() || tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag))
+        match self.proof {
+            Proof::OwnWorker => right == Right::Work,
+            Proof::Grant(_) => right == Right::Connect && account.is_some(),
+            Proof::Login if self.is_operator() => true,
+            Proof::Login if right.tags().is_empty() => account.is_some(),
+            Proof::Login => tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag)),
+        }
     }
 
     /// The caller as the log names it, with every right. Use this principal only after the checks of this file.
     pub(super) fn trusted(&self, namespace: &str) -> Principal {
-        let name = if self.is_operator() { OPERATOR } else { &self.user };
-        Principal::trusted(name).with_address(self.address).with_labels(PROTOCOL, namespace)
+        let name = match self.proof {
+            Proof::OwnWorker => WORKER,
+            _ if self.is_operator() => OPERATOR,
+            _ => &self.user,
+        };
+        Principal::trusted(name).with_address(self.address).with_labels(self.protocol(), namespace)
+    }
+
+    fn protocol(&self) -> &'static str {
+        if matches!(self.proof, Proof::Login) { PROTOCOL } else { grants::PROTOCOL }
     }
 
     /// Like [`Admin::enter`], but the audit line also names a caller who otherwise acts as the broker itself.
@@ -127,7 +168,19 @@ impl Admin {
     /// # Errors
     /// The namespace does not exist, or the caller lacks a tag or a permission.
     pub fn enter(&self, namespace: &str) -> Result<Scope> {
-        let user = self.require(Right::Manage)?;
+        self.require(Right::Manage)?;
+        self.enter_as_client(namespace)
+    }
+
+    /// Like [`Admin::enter`], for a caller who needs no tag. A SQL grant enters only its own namespace.
+    ///
+    /// # Errors
+    /// The namespace does not exist, or the caller lacks a permission.
+    pub fn enter_as_client(&self, namespace: &str) -> Result<Scope> {
+        let user = self.require(Right::Connect)?;
+        if let Some(granted) = self.granted_namespace().filter(|granted| *granted != namespace) {
+            return Err(AdminError::forbidden(format!("this token opens only the namespace {granted:?}")));
+        }
         self.admitted(Scope::system(&self.host, namespace)?).ok_or_else(|| {
             let outcome = "access denied: the user has no permission in the vhost";
             self.trusted(namespace).requester().refused("the vhost", "permission", outcome);
@@ -147,7 +200,7 @@ impl Admin {
             }
             (_, principal) => principal,
         }?;
-        Some(scope.acting_as(principal.with_address(self.address).with_labels(PROTOCOL, &scope.name)))
+        Some(scope.acting_as(principal.with_address(self.address).with_labels(self.protocol(), &scope.name)))
     }
 
     /// Enters the named namespace, or else every namespace in which the caller has a permission.

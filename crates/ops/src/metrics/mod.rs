@@ -11,6 +11,7 @@ pub mod bucket;
 pub mod departures;
 pub mod page;
 mod protocol;
+pub mod sql;
 mod text;
 pub mod tier;
 
@@ -161,6 +162,7 @@ pub struct BackgroundMetrics {
 /// All of the node's counters, gauges and histograms.
 #[derive(Debug, Default)]
 pub struct Metrics {
+    pub sql: sql::SqlMetrics,
     pub connections_accepted: Counter,
     /// Connections rejected at a connection limit or for lack of file descriptors.
     pub connections_refused: Counter,

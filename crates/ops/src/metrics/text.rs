@@ -44,6 +44,7 @@ impl Scrape {
         self.bucket(page)?;
         self.background(page)?;
         self.tier(page)?;
+        self.metrics.sql.write(page)?;
         self.levels.alerts.write(page)?;
         self.shards(page)
     }

@@ -8,6 +8,7 @@ pub mod moment;
 pub mod nearest;
 pub mod query;
 pub mod shell;
+pub mod sql;
 
 /// `90 s`, `5 min` or `7 days`.
 pub fn span(ms: u64) -> String {

@@ -13,7 +13,7 @@ use node::net::linger;
 use node::net::listener::{Bound, Endpoint};
 use node::net::proxy;
 use node::net::request_memory::RequestMemory;
-use node::settings::{Loaded, Settings};
+use node::settings::{Grants, Loaded, Settings};
 use node::{Node, budget};
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
@@ -118,7 +118,11 @@ pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) -
 fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<Bound>), String> {
     let (mut sockets, mut skipped) = (Vec::new(), None);
     for listener in loaded.listeners_of(protocol.name) {
-        match Bound::bind(protocol, listener) {
+        let mut listener = listener.clone();
+        if protocol.name == super::sql::LINK_PROTOCOL {
+            listener.login.grants = Grants::Admitted;
+        }
+        match Bound::bind(protocol, &listener) {
             Ok(bound) => sockets.push(bound),
             Err(why) if listener.is_wanted => return Err(why),
             Err(why) => {

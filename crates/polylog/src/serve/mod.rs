@@ -10,6 +10,7 @@ mod listeners;
 mod live;
 mod member;
 mod report;
+mod sql;
 mod stop;
 mod threads;
 
@@ -81,6 +82,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         public_url: settings.http_public_url.clone(),
     };
     let server = Server::new(heads::plugs(), &loaded.values, parts.health.clone(), parts.metrics.clone(), about);
+    let server = Arc::new(server);
     let http = server.listen(settings.http_bind, &loaded.http_proxies, &loaded.values)?;
     let (https, https_offer) = listen_with_tls(&server, loaded)?.unzip();
 
@@ -128,6 +130,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     server.start_alerts(offers.iter().map(|offered| offered.offer.clone()).collect());
     runtime.spawn(renewal::run(hangups, offers));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
+    let sql = sql::start(loaded, server.clone(), shared.clone())?;
     node.health.ready();
     let report = Report {
         node_id,
@@ -137,6 +140,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         protocols,
         http,
         https,
+        sql,
         start_ms: started.elapsed().as_millis() as u64,
     };
     report.announce(settings, ready_fd, &notify)?;

@@ -20,6 +20,7 @@ pub struct Report {
     pub protocols: Vec<Listening>,
     pub http: SocketAddr,
     pub https: Option<SocketAddr>,
+    pub sql: super::sql::Started,
     pub start_ms: u64,
 }
 
@@ -74,6 +75,7 @@ impl Report {
         for listening in &self.protocols {
             rows.extend(describe(listening).into_iter().map(|line| (listening.protocol.name, line)));
         }
+        rows.push(("sql", self.sql.line.clone()));
         rows.push(("http", format!("http://{}/ (the console; also v1/node, v1/topics, metrics, readyz)", self.http)));
         rows.extend(self.https.map(|address| ("https", format!("https://{address}/"))));
         let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
@@ -133,6 +135,7 @@ impl Report {
             "storage": self.storage.name(),
             "http": self.http,
             "https": self.https,
+            "sql": self.sql.postgres,
             "start_ms": self.start_ms,
         });
         for listening in &self.protocols {

@@ -47,6 +47,7 @@ pub fn wait(
             tracing::info!(signal, "stopping");
             notify.stopping(&format!("stopping after {signal}"));
             node.health.stopping();
+            node.sql_worker.stop();
             if let Some(member) = &member {
                 // The last node of a cluster can write nothing after its drain.
                 runtime.block_on(node::own_records::flush(node));

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Prints the pages of one result as a table, as JSON lines or as CSV.
+//!
+//! Invariant: no cell and no name can steer a terminal. Only CSV into a file or a pipe keeps every character as is.
+
+use crate::outcome::CommandError;
+use crate::terminal::output::{Output, Table, counted, plain, steers};
+use ops::admin::queries::SqlPage;
+use ops::text::sql::{cell, csv_line, is_number};
+use serde_json::Value;
+use sql_api::query::Column;
+use std::io::IsTerminal;
+
+/// A table's widths depend on all its rows. A longer result becomes several tables, so memory stays bounded.
+const TABLE_BYTES_MAX: usize = 4 << 20;
+/// A table cuts a longer cell, because every row takes the width of the widest one.
+const CELL_CHARS_MAX: usize = 200;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    Table,
+    Json,
+    Csv,
+}
+
+pub struct Printer {
+    format: Format,
+    output: Output,
+    has_heading: bool,
+    row_count: u64,
+    /// The rows of the table that wait for their widths, and their size.
+    waiting: Vec<Vec<String>>,
+    waiting_bytes: usize,
+    has_cut: bool,
+}
+
+impl Printer {
+    pub fn new(format: Format) -> Printer {
+        let (output, waiting) = (Output::new(false), Vec::new());
+        Printer { format, output, has_heading: false, row_count: 0, waiting, waiting_bytes: 0, has_cut: false }
+    }
+
+    pub fn print(&mut self, page: &SqlPage) -> Result<(), CommandError> {
+        self.row_count += page.rows.len() as u64;
+        if let Some(columns) = &page.columns {
+            match self.format {
+                Format::Table => self.table(columns, page)?,
+                Format::Json => page.rows.iter().try_for_each(|row| self.output.text(&json_line(columns, row)))?,
+                Format::Csv => self.csv(columns, &page.rows)?,
+            }
+        }
+        self.output.flush()?;
+        match (&page.tag, &page.columns, self.format) {
+            (Some(tag), None, _) => tell!("{}", plain(tag)),
+            (Some(_), Some(_), Format::Table) => {
+                let note = if self.has_cut { "; --json and --csv show long values whole" } else { "" };
+                tell!("({}{note})", counted(self.row_count, "row"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn table(&mut self, columns: &[Column], page: &SqlPage) -> Result<(), CommandError> {
+        for row in &page.rows {
+            let mut cells: Vec<String> = row.iter().map(|value| cell(value).unwrap_or_else(|| "NULL".into())).collect();
+            for text in &mut cells {
+                // The only column widens no other column, and may hold a plan or a statement.
+                if let Some((at, _)) = text.char_indices().nth(CELL_CHARS_MAX).filter(|_| columns.len() > 1) {
+                    text.replace_range(at.., "…");
+                    self.has_cut = true;
+                }
+                self.waiting_bytes += size_of::<String>() + text.len();
+            }
+            self.waiting.push(cells);
+        }
+        let is_due = page.next_page.is_none() || self.waiting_bytes >= TABLE_BYTES_MAX;
+        let lacks_heading = page.tag.is_some() && !self.has_heading;
+        if !is_due || (self.waiting.is_empty() && !lacks_heading) {
+            return Ok(());
+        }
+        let mut table = Table::headed(columns.iter().map(|column| (plain(&column.name), is_number(column))).collect());
+        self.waiting.drain(..).for_each(|cells| table.add(cells.into_iter()));
+        (self.waiting_bytes, self.has_heading) = (0, true);
+        self.output.text(&table.to_text())
+    }
+
+    fn csv(&mut self, columns: &[Column], rows: &[Vec<Value>]) -> Result<(), CommandError> {
+        let is_terminal = std::io::stdout().is_terminal();
+        let safe = |cell: Option<String>| if is_terminal { cell.as_deref().map(plain) } else { cell };
+        if !std::mem::replace(&mut self.has_heading, true) {
+            self.output.text(&csv_line(columns.iter().map(|column| safe(Some(column.name.clone())))))?;
+        }
+        rows.iter().try_for_each(|row| self.output.text(&csv_line(row.iter().map(cell).map(safe))))
+    }
+}
+
+/// Keeps the order of the columns. JSON itself escapes only the first 32 control characters.
+fn json_line(columns: &[Column], row: &[Value]) -> String {
+    let field = |(column, value): (&Column, &Value)| format!("{}:{value}", Value::from(column.name.as_str()));
+    let mut line = String::from("{");
+    for letter in columns.iter().zip(row).map(field).collect::<Vec<_>>().join(",").chars() {
+        if steers(letter) { line.push_str(&format!("\\u{:04x}", u32::from(letter))) } else { line.push(letter) }
+    }
+    line + "}\n"
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The text of a SQL grant: `pls.base64url(CLAIM).SIGNATURE`.
+//!
+//! The signature also covers the user's credentials, so a new password or a deleted user ends every grant. The key
+//! derives from the master key, so every node accepts a grant and no node stores one.
+//!
+//! Must not know: who gets a grant, or what a grant opens. Both belong to `ops::admin::grants`.
+
+use super::login_queue::Overloaded;
+use super::logins::Logins;
+use super::password_check;
+use crate::node::Node;
+use contract::users;
+use kernel::auth::Access;
+use kernel::auth::facts::Account;
+use model::base64;
+use ops::admin::grants::{Basis, Claim};
+use secrets::passwords;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PREFIX: &str = "pls.";
+/// A longer token is refused unread. Two names of 255 escaped bytes take 4,080 bytes.
+const TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// A login looks this often, 50 ms apart, whether its imported password hash has been upgraded.
+const UPGRADE_LOOKS_MAX: usize = 40;
+
+pub fn sign(logins: &Logins, claim: &Claim, account: &Account) -> String {
+    let text = base64::write_id(&serde_json::to_vec(claim).unwrap_or_default());
+    format!("{PREFIX}{text}.{}", signature(logins, &text, claim.basis, account))
+}
+
+/// Returns `None` for any other kind of token, and for a forged, expired or ended grant.
+pub fn verify(logins: &Logins, access: &Access, token: &str, now_ms: u64) -> Option<Claim> {
+    let (text, given) = token.strip_prefix(PREFIX).filter(|_| token.len() <= TOKEN_BYTES_MAX)?.split_once('.')?;
+    let claim: Claim = serde_json::from_slice(&base64::read_id(text)?).ok()?;
+    let account = access.user(&claim.user).cloned();
+    // An unknown user costs a signature too, so timing reveals no names.
+    let wanted = signature(logins, text, claim.basis, account.as_deref().unwrap_or(&Account::default()));
+    let is_valid = passwords::is_same(given.as_bytes(), wanted.as_bytes())
+        && account.is_some()
+        && now_ms < claim.expires_at_ms
+        && access.namespace(&claim.namespace).is_some_and(|namespace| namespace.id.0 == claim.namespace_id)
+        && logins.admits(&claim.user, claim.address);
+    is_valid.then_some(claim)
+}
+
+/// Verifies a password, an access key or a bearer token of `user`. `None` means that the secret is wrong.
+///
+/// # Errors
+/// Too many password checks wait.
+pub async fn check_secret(
+    node: &Arc<Node>,
+    user: &str,
+    secret: &str,
+    peer: IpAddr,
+) -> Result<Option<Basis>, Overloaded> {
+    let (logins, catalog) = (&node.logins, node.catalog.load_full());
+    if let Some((owner, ends_at_ms)) = logins.check_token(&catalog.access, secret, node.clock.now().wall_ms) {
+        return Ok((*owner == *user).then_some(Basis::Key { ends_at_ms }));
+    }
+    let account = || node.catalog.load().access.user(user).cloned();
+    if account().is_some_and(|account| logins.keyring.is_access_key(user, &account, secret.as_bytes())) {
+        return Ok(Some(Basis::Key { ends_at_ms: u64::MAX }));
+    }
+    if !password_check::check(node, peer, user, secret.as_bytes()).await? {
+        return Ok(None);
+    }
+    await_upgrade(node, user).await;
+    Ok(Some(Basis::Password))
+}
+
+/// The first login replaces an imported hash in the background, and a signature must cover the new hash.
+pub async fn await_upgrade(node: &Node, user: &str) {
+    for _ in 0..UPGRADE_LOOKS_MAX {
+        let is_old = node.catalog.load().access.user(user).is_some_and(|account| node.logins.must_upgrade(account));
+        if !is_old {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn signature(logins: &Logins, text: &str, basis: Basis, account: &Account) -> String {
+    let credentials = account.credentials.iter().map(|credential| &**credential);
+    let covered = credentials.filter(|it| matches!(basis, Basis::Key { .. }) || users::key_name(it).is_none());
+    logins.keyring.sign(["grant", text].into_iter().chain(covered))
+}

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+//! SQL statements over HTTP: start one, fetch its result page by page, cancel.
+//!
+//! Owns: the shapes, the user as whom a statement runs, and the way to the node that holds a query.
+//! Must not know: SQL, or how the node reaches its worker.
+//!
+//! Invariants:
+//! - A query's id names its node, so any node of a cluster serves the next page.
+//! - Pages have numbers, so a client that has lost a page gets an error instead of a shorter result.
+
+use super::grants::Basis;
+use super::host::Pending;
+use super::questions::Question;
+use super::{Admin, AdminError, Result, Right};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sql_api::query::{Column, Failure, Progress, Request};
+use sql_api::worker::STATEMENT_BYTES_MAX;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A request waits at most this long, and by default: proxies and clients often give up after 30 s.
+const WAIT_MS_MAX: u64 = 20_000;
+/// A node answers only a few questions of other nodes at a time.
+const FORWARDED_WAIT_MS_MAX: u64 = 200;
+/// The audit log keeps this much of a statement.
+const AUDITED_CHARS_MAX: usize = 1024;
+
+/// One SQL statement.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewSqlQuery {
+    /// At most 65,536 bytes.
+    pub statement: String,
+    /// Only the operator's token may name a user. Its default is the namespace's only administrator, or `guest`.
+    pub user: Option<String>,
+    /// The longest wait for the end or for a full page. The default is the most: 20,000.
+    pub wait_ms: Option<u64>,
+}
+
+/// Asks for the next page of a query.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SqlFetch {
+    /// The `next_page` of the previous answer. The node sends each page once.
+    pub page: u64,
+    /// The longest wait for the end or for a full page. The default is the most: 20,000.
+    pub wait_ms: Option<u64>,
+}
+
+/// The rows that a query has produced since the previous page.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SqlPage {
+    /// Names the query on every node.
+    pub id: String,
+    /// Absent until the worker has planned the query, and for a statement without a result.
+    pub columns: Option<Vec<Column>>,
+    /// One value for each column. A page may have no rows while the query runs.
+    pub rows: Vec<Vec<serde_json::Value>>,
+    /// The latest figures.
+    pub progress: Progress,
+    /// Absent on the last page, which has either `tag` or `failure`.
+    pub next_page: Option<u64>,
+    /// PostgreSQL's command tag of a success, such as `SELECT 3`.
+    pub tag: Option<String>,
+    /// The reason that the statement failed. Earlier rows are then an incomplete result.
+    pub failure: Option<Failure>,
+}
+
+/// The open queries of this node. `owner` is the caller's name, and a foreign query counts as missing.
+pub trait Queries: Send + Sync {
+    /// Hands the statement to the node's worker. The first page has the number 0.
+    fn start<'a>(&'a self, id: &'a str, owner: &'a Arc<str>, from: IpAddr, request: Request)
+    -> Pending<'a, Result<()>>;
+
+    /// Dropping the future cancels the query, because its rows would be lost.
+    fn fetch<'a>(&'a self, id: &'a str, owner: &'a str, page: u64, wait_ms: u64) -> Pending<'a, Result<SqlPage>>;
+
+    fn cancel(&self, id: &str, owner: &str) -> Result<()>;
+}
+
+impl Admin {
+    /// Starts a statement, and returns its first page.
+    ///
+    /// # Errors
+    /// `Unavailable` without a worker, and at the limit on open queries. A wrong statement is a page with a `failure`.
+    pub async fn start_query(&self, namespace: &str, new: NewSqlQuery) -> Result<SqlPage> {
+        self.require_own_login()?;
+        if new.statement.len() > STATEMENT_BYTES_MAX {
+            return Err(AdminError::invalid(format!("a statement has at most {STATEMENT_BYTES_MAX} bytes")));
+        }
+        let user = self.sql_user(namespace, new.user.as_deref())?;
+        let grant = self.grant(&user, namespace, self.address, Basis::Password)?;
+        let shown: String = new.statement.trim().chars().take(AUDITED_CHARS_MAX).collect();
+        let id = format!("{}-{:032x}", self.node_id(), u128::from_le_bytes(self.host.random_bytes()));
+        let queries = self.host.queries();
+        queries.start(&id, &self.user, self.address, Request { grant, statement: new.statement }).await?;
+        let actor = if self.is_operator() { format!(" as {user}") } else { String::new() };
+        self.trusted(namespace).requester().viewed(format_args!("SQL{actor}: {shown}"));
+        queries.fetch(&id, &self.user, 0, wait_ms(new.wait_ms)).await
+    }
+
+    /// # Errors
+    /// `NotFound` for a query that has ended or is another user's. `Conflict` for any page but the next one.
+    pub async fn fetch_query(&self, id: &str, fetch: SqlFetch) -> Result<SqlPage> {
+        let (other_node, page, wait_ms) = (self.other_node_of(id)?, fetch.page, wait_ms(fetch.wait_ms));
+        match other_node {
+            None => FetchPage { id: id.to_owned(), page, wait_ms }.answer(self).await,
+            Some(node) => {
+                let wait_ms = wait_ms.min(FORWARDED_WAIT_MS_MAX);
+                self.ask_one(node, &FetchPage { id: id.to_owned(), page, wait_ms }).await
+            }
+        }
+    }
+
+    /// # Errors
+    /// `NotFound` for a query that has ended or is another user's.
+    pub async fn cancel_query(&self, id: &str) -> Result<()> {
+        let question = CancelQuery(id.to_owned());
+        match self.other_node_of(id)? {
+            None => question.answer(self).await,
+            Some(node) => self.ask_one(node, &question).await,
+        }
+    }
+
+    /// A session or a job must not multiply itself.
+    fn require_own_login(&self) -> Result<()> {
+        self.require(Right::Connect)?;
+        match self.granted_namespace() {
+            Some(_) => Err(AdminError::forbidden("a token of SQL does not open this operation")),
+            None => Ok(()),
+        }
+    }
+
+    fn other_node_of(&self, id: &str) -> Result<Option<u32>> {
+        self.require_own_login()?;
+        let node = id.split_once('-').and_then(|(node, _)| node.parse::<u32>().ok());
+        let node = node.ok_or_else(|| AdminError::not_found("query", id))?;
+        Ok((node != self.node_id()).then_some(node))
+    }
+}
+
+fn wait_ms(wanted: Option<u64>) -> u64 {
+    wanted.unwrap_or(WAIT_MS_MAX).min(WAIT_MS_MAX)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FetchPage {
+    id: String,
+    page: u64,
+    wait_ms: u64,
+}
+
+impl Question for FetchPage {
+    const NAME: &'static str = "sql_fetch";
+    type Answer = SqlPage;
+
+    async fn answer(&self, admin: &Admin) -> Result<SqlPage> {
+        let owner = admin.require(Right::Connect)?;
+        admin.host.queries().fetch(&self.id, owner, self.page, self.wait_ms).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct CancelQuery(String);
+
+impl Question for CancelQuery {
+    const NAME: &'static str = "sql_cancel";
+    type Answer = ();
+
+    async fn answer(&self, admin: &Admin) -> Result<()> {
+        admin.host.queries().cancel(&self.0, admin.require(Right::Connect)?)
+    }
+}
