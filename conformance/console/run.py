@@ -28,7 +28,7 @@ LISTS = ["topics", "queues", "routing", "messages", "groups", "transactions", "c
 LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
 DETAILS += ["settings history", "revision", "letters"]
-LISTS += ["advisor"]
+LISTS += ["advisor", "sql"]
 LISTS += ["alerts", "alerts rules", "alerts channels", "alerts silences"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
@@ -78,6 +78,17 @@ def journeys():
         drive(broker, "journeys")
 
 
+def workspace():
+    if not os.path.exists(f"{Broker.program}-sql"):
+        raise Skip("polylog-sql is not built: cargo xtask sql")
+    with Broker({"sql.bind": "off"}) as broker:
+        broker.nodes[0].operate("PUT", "topics/orders", {})
+        for city, amount in [("Oslo", 3), ("Oslo", 4), ("<b id=hostile>=1", 5)]:
+            record = {"value": json.dumps({"city": city, "amount": amount})}
+            broker.nodes[0].operate("POST", "topics/orders/records", record)
+        drive(broker, "workspace")
+
+
 def readme():
     def points(broker):
         return sum(point is not None for point in broker.nodes[0].operate("GET", "history")["series"]["in"])
@@ -100,7 +111,7 @@ def main():
     given = read_arguments(__doc__)
     programs.update(pair.split("=", 1) for pair in given.paths)
     absent.update(pair.split("=", 1) for pair in given.absent)
-    cases = [case("journeys", journeys)]
+    cases = [case("journeys", journeys), case("sql workspace", workspace)]
     for look in LOOKS[:1] if given.quick else LOOKS:
         cases.append(case("every page/{theme} {language} {width}".format(**look), full_pages, look, given.quick))
     if not given.quick:

@@ -305,6 +305,45 @@ async function journeys(browser) {
   await see('td', 'unscripted');
 }
 
+async function workspace(browser) {
+  const page = await open(browser), look = { theme: 'light', language: 'en', width: 1360 };
+  const see = (selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+  const run = async statement => {
+    await page.getByLabel('Statement').fill(statement);
+    await page.keyboard.press('Control+Enter');
+  };
+
+  // A topic's page fills the editor, and the side lists the columns.
+  await page.goto(`${ROOT}/topic?name=orders`);
+  await page.getByRole('link', { name: 'Query', exact: true }).click();
+  await audit(page, 'sql empty', look);
+  await page.getByRole('button', { name: 'Run' }).click();
+  await see('#result .badge', 'Rows: 3');
+  await page.locator('.tables summary', { hasText: 'orders' }).click();
+  await see('.described', 'amount');
+  await audit(page, 'sql result', look);
+
+  await run("SELECT city, sum(amount) AS total, '=1' AS formula FROM orders WHERE city = 'Oslo' GROUP BY city");
+  await see('#result th', 'total');
+  const [download] = await Promise.all([page.waitForEvent('download'), page.getByText('Download CSV').click()]);
+  assert.equal(require('node:fs').readFileSync(await download.path(), 'utf8'), "city,total,formula\nOslo,7,'=1\n");
+
+  await run('SELECT nothing FROM orders');
+  await see('#result pre', 'nothing');
+  await audit(page, 'sql failure', look);
+  await run('SELECT * FROM generate_series(1, 100000)');
+  await see('#result .badge', 'The first 1,000 rows');
+  assert.equal(await page.locator('#result tbody tr').count(), 1000);
+  await run('SELECT sum(value % 7) FROM generate_series(1, 1000000000000)');
+  await page.getByRole('button', { name: 'Cancel' }).click();
+  await see('#result .badge', 'Cancelled');
+
+  const plain = await open(browser, { javaScriptEnabled: false });
+  await plain.goto(`${ROOT}/sql?statement=${encodeURIComponent('SELECT count(*) + 39 FROM orders')}`);
+  await plain.getByRole('button', { name: 'Run' }).click();
+  await plain.locator('#result td', { hasText: '42' }).waitFor();
+}
+
 async function readme(browser) {
   const page = await open(browser, { width: 1360, height: 1100 });
   await page.screenshot({ path: given.file });
@@ -313,7 +352,7 @@ async function readme(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: given.chromium, args: ['--disable-gpu'] });
   try {
-    await { pages, journeys, readme }[given.task](browser);
+    await { pages, journeys, workspace, readme }[given.task](browser);
   } finally {
     await browser.close();
     faults.forEach(fault => console.error(fault));

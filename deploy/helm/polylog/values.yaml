@@ -32,7 +32,10 @@ admin:
   passwordSecret: ""
 
 # Further settings by the names that `polylog settings` prints, such as `bucket.put_rate_max: "4"`.
-settings: {}
+settings:
+  # The SQL worker shares the container's memory with the broker. Raise these sizes together with `resources`.
+  sql.memory_bytes_max: 512MiB
+  sql.child_memory_bytes_max: 384MiB
 
 # The broker divides the memory limit among its buffers.
 resources:

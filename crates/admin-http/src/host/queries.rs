@@ -258,10 +258,10 @@ async fn connect(node: &Node) -> Result<UnixStream> {
             Presence::Disabled => return Err(AdminError::unavailable("SQL is off on this node (sql.enabled)")),
             Presence::Missing => return Err(AdminError::unavailable(sql_api::NO_WORKER)),
             Presence::Down => {}
-            Presence::Running { socket, pid } => {
-                // Any process can take the name of a worker that has just ended, and must not get the grant.
+            Presence::Running { socket, user_id } => {
+                // Another account can take the name of a worker that has just ended, and must not get the grant.
                 if let Ok(stream) = UnixStream::connect(format!("\0{socket}")).await
-                    && stream.peer_cred().is_ok_and(|peer| peer.pid() == Some(pid as i32))
+                    && stream.peer_cred().is_ok_and(|peer| peer.uid() == user_id)
                 {
                     return Ok(stream);
                 }

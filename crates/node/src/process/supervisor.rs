@@ -43,15 +43,14 @@ pub enum Presence {
     /// The worker waits for its next start.
     Down,
     /// The process runs, and takes queries on this abstract socket once its start is over.
-    Running { socket: String, pid: u32 },
+    Running { socket: String, user_id: u32 },
 }
 
 pub struct Supervisor {
     /// `None` if SQL is disabled.
     program: Option<PathBuf>,
     metrics: Arc<Metrics>,
-    /// The socket and the process id.
-    running: Mutex<Option<(String, u32)>>,
+    socket: Mutex<Option<String>>,
     is_stopping: Mutex<bool>,
     stop_was_asked: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -79,7 +78,7 @@ impl Supervisor {
             // A bare name would make the system search PATH.
             program: settings.sql_enabled.then(|| Path::new(".").join(program)),
             metrics,
-            running: Mutex::default(),
+            socket: Mutex::default(),
             is_stopping: Mutex::default(),
             stop_was_asked: Condvar::new(),
             thread: Mutex::default(),
@@ -87,10 +86,10 @@ impl Supervisor {
     }
 
     pub fn presence(&self) -> Presence {
-        let running = self.running.lock().clone();
-        match (&self.program, running) {
+        let socket = self.socket.lock().clone();
+        match (&self.program, socket) {
             (None, _) => Presence::Disabled,
-            (_, Some((socket, pid))) => Presence::Running { socket, pid },
+            (_, Some(socket)) => Presence::Running { socket, user_id: rustix::process::geteuid().as_raw() },
             (Some(program), None) if program.is_file() => Presence::Down,
             (Some(_), None) => Presence::Missing,
         }
@@ -160,10 +159,10 @@ impl Supervisor {
         // In its own group, the worker gets no Ctrl-C from the node's terminal.
         let mut child = command.process_group(0).spawn().map_err(|error| format!("{}: {error}", program.display()))?;
         tracing::info!(pid = child.id(), "started the SQL worker");
-        *self.running.lock() = Some((launch.socket.clone(), child.id()));
+        *self.socket.lock() = Some(launch.socket.clone());
         self.metrics.sql.worker_up.set(1);
         let outcome = self.watch(&mut child, launch).unwrap_or_else(|error| Err(error.to_string()));
-        *self.running.lock() = None;
+        *self.socket.lock() = None;
         self.metrics.sql.worker_up.set(0);
         end(child);
         match std::fs::remove_dir_all(&launch.scratch) {

@@ -107,6 +107,7 @@ const UNAUDITED: &[&str] = &[
     "unbind",
     "test_routing",
     "check_access",
+    "sql_login",
     "import_definitions",
 ];
 
@@ -146,6 +147,9 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     // A drain needs a second node, so a drain succeeds only in `cluster_members.rs`.
     // A cancellation needs a job that lasts, as in `dead_letters.rs`.
     let mut succeeded = BTreeSet::from(["drain_node", "cancel_job"].map(|id| json!(id).to_string()));
+    // These operations need a SQL worker, as in `node/sql_worker.rs`.
+    let of_sql = ["start_sql_query", "fetch_sql_query", "cancel_sql_query", "renew_sql_token"];
+    succeeded.extend(of_sql.map(|id| json!(id).to_string()));
     let mut binding = String::new();
     let mut device = None;
     for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {

@@ -47,7 +47,7 @@ fn step(client: &mut Client, message: &str) -> SaslAuthenticateResponse {
     client.call(2, &SaslAuthenticateRequest::default().with_auth_bytes(message.to_owned().into()))
 }
 
-fn log_in(address: SocketAddr, mechanism: &'static str, message: &str) -> Option<Client> {
+pub fn log_in(address: SocketAddr, mechanism: &'static str, message: &str) -> Option<Client> {
     let mut client = Client::connect(address);
     assert_eq!(handshake(&mut client, mechanism), 0);
     let code = step(&mut client, message).error_code;
@@ -71,7 +71,7 @@ fn is_closed(client: &mut Client) -> bool {
 }
 
 /// `None` means that the node closed the connection.
-fn topics(client: &mut Client) -> Option<Vec<String>> {
+pub fn topics(client: &mut Client) -> Option<Vec<String>> {
     client.send(9, &MetadataRequest::default().with_topics(None));
     let answer = client.receive::<MetadataRequest>(9).ok()?;
     Some(answer.topics.into_iter().map(|topic| topic.name.unwrap().to_string()).collect())

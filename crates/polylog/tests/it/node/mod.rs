@@ -17,5 +17,6 @@ mod owners;
 mod quotas;
 pub mod rights;
 mod samples;
+mod sql_worker;
 mod tiered;
 pub mod tls;

@@ -8,4 +8,5 @@ pub mod process;
 pub mod rocketmq_client;
 pub mod s3;
 pub mod schema;
+pub mod stand_in;
 pub mod tls_node;
