@@ -113,7 +113,7 @@ impl Queries for OpenQueries {
             let line = serde_json::to_string(&request).map_err(|_| AdminError::wrong_reply())? + "\n";
             let mut stream = query.stream.lock().await;
             let sent = timeout(START_WAIT_MAX, stream.socket.get_mut().write_all(line.as_bytes())).await;
-            // A worker that refuses a query may close first, and its reason still waits in the socket.
+            // Only the time limit counts. A worker that refuses a query may close first, and leaves its reason to read.
             if sent.is_err() {
                 return Err(worker_is_down());
             }
@@ -126,7 +126,8 @@ impl Queries for OpenQueries {
     fn fetch<'a>(&'a self, id: &'a str, owner: &'a str, page: u64, wait_ms: u64) -> Pending<'a, Result<SqlPage>> {
         Box::pin(async move {
             let query = self.0.find(id, owner)?;
-            let stream = query.stream.try_lock();
+            // The look for abandoned queries takes the lock for a moment.
+            let stream = timeout(CONNECT_INTERVAL, query.stream.lock()).await;
             let mut stream = stream.map_err(|_| AdminError::conflict("another request fetches from this query"))?;
             if page != stream.next_page {
                 return Err(AdminError::conflict(format!("the next page of this query is {}", stream.next_page)));

@@ -106,6 +106,7 @@ impl Sql {
                 }
                 Err(RecvTimeoutError::Timeout) => return Err(cancelled()),
                 Err(RecvTimeoutError::Disconnected) => {
+                    tell_inline!("{}", if is_prompt { "\n" } else { "" });
                     return script.rest().map_or(Ok(()), |statement| self.show(&statement));
                 }
             };

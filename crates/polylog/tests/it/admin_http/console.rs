@@ -22,6 +22,7 @@ const LISTS: &[&str] = &[
     "transactions",
     "clients",
     "advisor",
+    "sql",
     "nodes",
     "settings",
     "access",
