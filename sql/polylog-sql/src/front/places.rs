@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The places of a worker's children: admission, each user's share of the sessions, and the memory budget.
+//!
+//! Owns: the table of children. Must not know: protocols, SQL.
+//! Invariant: a child's process lives only while its [`Place`] lives.
+
+use crate::link::size;
+use sql_api::query::Failure;
+use sql_api::worker::Limits;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+
+/// A child gains at most a few hundred MB in this time.
+const MEASURE_EVERY: Duration = Duration::from_millis(100);
+
+/// A client that reconnects at once can overtake the end of its old session, so a full worker waits this long.
+const ADMISSION_WAIT: Duration = Duration::from_secs(1);
+
+pub struct Places {
+    limits: Limits,
+    table: Mutex<Table>,
+    freed: Notify,
+}
+
+#[derive(Default)]
+struct Table {
+    last_number: u32,
+    entries: BTreeMap<u32, Entry>,
+}
+
+struct Entry {
+    /// A job has no user here.
+    session_user: Option<String>,
+    secret: [u8; 4],
+    process_id: Option<u32>,
+    memory_bytes: u64,
+    signals: mpsc::Sender<Signal>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Signal {
+    /// The client has sent a `CancelRequest`.
+    Cancel,
+    /// The child must end, because the worker is over its memory budget.
+    OverBudget,
+}
+
+/// The right to run one child. Dropping the place frees it.
+pub struct Place {
+    /// With `secret`, the key of a `CancelRequest`.
+    pub number: u32,
+    pub secret: [u8; 4],
+    pub signals: mpsc::Receiver<Signal>,
+    places: Arc<Places>,
+}
+
+impl Places {
+    pub fn new(limits: Limits) -> Places {
+        Places { limits, table: Mutex::default(), freed: Notify::new() }
+    }
+
+    /// Fails with SQLSTATE 53300 if the user gets no further session, and with 53200 if the worker has no memory.
+    pub async fn admit_session(self: &Arc<Self>, user: &str) -> Result<Place, Failure> {
+        let deadline = tokio::time::Instant::now() + ADMISSION_WAIT;
+        loop {
+            let freed = self.freed.notified();
+            let Err(failure) = self.check_session(user) else { return Ok(self.enter(Some(user.to_owned()))) };
+            if tokio::time::timeout_at(deadline, freed).await.is_err() {
+                return Err(failure);
+            }
+        }
+    }
+
+    /// The heartbeat bounds the number of jobs.
+    pub fn admit_job(self: &Arc<Self>) -> Place {
+        self.enter(None)
+    }
+
+    /// A new child soon needs a part of its own limit, so the worker starts none in the last eighth of its budget.
+    pub fn has_memory(&self) -> bool {
+        self.table().memory_bytes() < self.limits.memory_bytes_max / 8 * 7
+    }
+
+    pub fn cancel(&self, number: u32, secret: [u8; 4]) {
+        if let Some(entry) = self.table().entries.get(&number)
+            && entry.session_user.is_some()
+            && entry.secret == secret
+        {
+            entry.signal(Signal::Cancel);
+        }
+    }
+
+    /// Ends the largest session while the children exceed the budget. Without a session, ends the largest job.
+    pub async fn hold_memory_budget(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(MEASURE_EVERY).await;
+            let mut table = self.table();
+            for entry in table.entries.values_mut() {
+                entry.memory_bytes = entry.process_id.and_then(private_memory_bytes).unwrap_or(0);
+            }
+            if table.memory_bytes() > self.limits.memory_bytes_max
+                && let Some(largest) =
+                    table.entries.values().max_by_key(|entry| (entry.session_user.is_some(), entry.memory_bytes))
+            {
+                largest.signal(Signal::OverBudget);
+            }
+        }
+    }
+
+    fn check_session(&self, user: &str) -> Result<(), Failure> {
+        if !self.has_memory() {
+            let budget = size(self.limits.memory_bytes_max);
+            let message = format!("The SQL worker has used up its memory of {budget}. Try again later.");
+            return Err(Failure::new("53200", message));
+        }
+        let table = self.table();
+        let users = || table.entries.values().filter_map(|entry| entry.session_user.as_deref());
+        let (all, held) = (self.limits.sessions_max as usize, users().filter(|other| *other == user).count());
+        let message = match all.checked_sub(users().count() + 1) {
+            None => format!("The SQL worker runs its limit of {all} sessions. Try again later."),
+            // One user thus gets three quarters of the sessions, and the next user three quarters of the rest.
+            Some(left) if held > 3 * left => {
+                format!("This user holds {held} of the SQL worker's {all} sessions, which is its share. Close one.")
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(Failure::new("53300", message))
+    }
+
+    fn enter(self: &Arc<Self>, session_user: Option<String>) -> Place {
+        let (sender, signals) = mpsc::channel(2);
+        let secret = super::random();
+        let mut table = self.table();
+        // Drivers read the number as a positive 32-bit integer.
+        let mut numbers = (table.last_number + 1..i32::MAX as u32).chain(1..);
+        let number = numbers.find(|number| !table.entries.contains_key(number)).expect("few numbers are in use");
+        table.last_number = number;
+        let entry = Entry { session_user, secret, process_id: None, memory_bytes: 0, signals: sender };
+        table.entries.insert(number, entry);
+        Place { number, secret, signals, places: self.clone() }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().expect("no holder panics")
+    }
+}
+
+impl Table {
+    fn memory_bytes(&self) -> u64 {
+        self.entries.values().map(|entry| entry.memory_bytes).sum()
+    }
+}
+
+impl Entry {
+    /// Drops the signal if the child's queue is full. The budget's signal comes again at the next measurement.
+    fn signal(&self, signal: Signal) {
+        let _ = self.signals.try_send(signal);
+    }
+}
+
+impl Place {
+    pub fn measure(&self, process_id: Option<u32>) {
+        if let Some(entry) = self.places.table().entries.get_mut(&self.number) {
+            entry.process_id = process_id;
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.places.table().entries.remove(&self.number);
+        self.places.freed.notify_waiters();
+    }
+}
+
+/// The resident pages without those of files, which all children share.
+fn private_memory_bytes(process_id: u32) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{process_id}/statm")).ok()?;
+    let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()??, pages.next()??);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+}

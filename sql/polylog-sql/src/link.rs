@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The messages between the front process and a child.
+//!
+//! Owns: the shapes, and the texts in which both sides name a limit. Must not know: SQL, sockets.
+//!
+//! | the child's | is | carries |
+//! |---|---|---|
+//! | standard input | a socket | lines of JSON: [`Start`] and [`Order`] to the child, [`News`] from the child |
+//! | standard output | a socket | the client's bytes, in both directions |
+//! | standard error | a pipe | the log, and the last words of an abort |
+
+use serde::{Deserialize, Serialize};
+use sql_api::job::{End, Kind, Status};
+use sql_api::query::Failure;
+use sql_api::worker::{Addresses, Grant, Limits, STATEMENT_BYTES_MAX, Secret};
+use std::path::PathBuf;
+
+/// The first line to a child.
+#[derive(Serialize, Deserialize)]
+pub struct Start {
+    pub role: Role,
+    pub broker: Addresses,
+    pub grant: Grant,
+    pub limits: Limits,
+    /// The child's own folder, which the front removes after the child's end.
+    pub scratch: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Role {
+    /// A PostgreSQL client after its login, with the settings of its startup packet.
+    Postgres {
+        settings: Vec<(String, String)>,
+    },
+    /// One statement from the broker.
+    Query {
+        statement: String,
+    },
+    Job {
+        name: String,
+        id: u64,
+        kind: Kind,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Order {
+    /// Ends the running statement with this error.
+    Cancel(Failure),
+    Renew(Secret),
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum News {
+    /// A statement begins, and the front cancels the statement after `ms_max`.
+    Busy {
+        ms_max: u64,
+    },
+    /// The session waits for its client.
+    Idle,
+    /// The front should end the session with this error.
+    Quit(Failure),
+    Status(Status),
+    End(End),
+}
+
+/// One line of JSON with its line feed.
+pub fn line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("messages have only text keys and UTF-8 paths");
+    line.push(b'\n');
+    line
+}
+
+pub fn check_length(statement: &str) -> Result<(), Failure> {
+    if statement.len() <= STATEMENT_BYTES_MAX {
+        return Ok(());
+    }
+    let limit = size(STATEMENT_BYTES_MAX as u64);
+    Err(Failure::new("54000", format!("The statement has {} bytes, and the limit is {limit}.", statement.len())))
+}
+
+/// A size for people, such as `512 MiB`.
+pub fn size(bytes: u64) -> String {
+    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, factor)| bytes.is_multiple_of(*factor) || bytes >= 100 * factor) {
+        Some((unit, factor)) => format!("{} {unit}", bytes / factor),
+        None => format!("{bytes} bytes"),
+    }
+}
