@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The conformance suite of SQL. The broker starts the `polylog-sql` that lies beside the broker's binary.
+
+A module has `cases(programs, absent)`. Both arguments map the name of a client in `suite.json` to a text: the path of
+the installed client, or the reason for its absence.
+"""
+
+import os
+import sys
+
+sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+
+import clients
+import limits
+import rights
+import served
+import workers
+from case import selected
+from runner import read_arguments, run_or_list
+
+MODULES = [
+    clients,
+    limits,
+    rights,
+    workers,
+]
+
+
+def main():
+    given = read_arguments(__doc__)
+    programs, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
+    cases = [case for module in MODULES for case in module.cases(programs, absent)]
+    try:
+        run_or_list(selected(cases, given.only), given)
+    finally:
+        served.stop_shared()
+
+
+if __name__ == "__main__":
+    main()
