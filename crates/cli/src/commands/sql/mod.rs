@@ -197,7 +197,7 @@ fn cancelled() -> CommandError {
 }
 
 fn progress_line(progress: sql_api::query::Progress) -> String {
-    let sql_api::query::Progress { offsets_read, offsets_total, bytes_read } = progress;
+    let sql_api::query::Progress { offsets_read, offsets_total, bytes_read, .. } = progress;
     match offsets_read.saturating_mul(100).checked_div(offsets_total) {
         None => "running; Ctrl-C cancels".to_owned(),
         Some(percent) => format!(

@@ -58,6 +58,10 @@ impl Printer {
             }
             _ => {}
         }
+        if page.tag.is_some() && page.progress.bad_records > 0 {
+            let count = counted(page.progress.bad_records, "record");
+            tell!("warning: {count} did not fit the columns, which are NULL there; the column _error says why");
+        }
         Ok(())
     }
 
