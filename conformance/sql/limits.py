@@ -124,7 +124,7 @@ def hostile_bytes():
     broker, chance = shared(), random.Random(35)
 
     def answer_to(link, data):
-        with link, contextlib.suppress(ConnectionError):
+        with link, contextlib.suppress(OSError):
             link.sendall(data)
             link.shutdown(socket.SHUT_WR)
             return link.makefile("rb").read()

@@ -17,20 +17,19 @@ def remote_command(broker, *flags):
     return [program(), "--broker", "127.0.0.1", *ports, "--postgres", "127.0.0.1:0", "--scratch", Served.scratch, *flags]
 
 
+def worker_log(broker):
+    with open(f"{broker.log_path}.worker", encoding="utf-8") as file:
+        return file.read()
+
+
 @contextlib.contextmanager
 def remote_worker(broker, login, *flags):
     """Runs a worker as another machine would. Yields the process, and its address for PostgreSQL clients."""
-    log_path = f"{broker.log_path}.worker"
-    with open(log_path, "wb") as log:
+    with open(f"{broker.log_path}.worker", "wb") as log:
         process = subprocess.Popen(remote_command(broker, *flags), env={"POLYLOG_LOGIN": login}, stderr=log)
-
-    def log():
-        with open(log_path, encoding="utf-8") as file:
-            return file.read()
-
     try:
-        until(lambda: "accepts the worker" in log(), WAIT_S, lambda: f"the worker starts: {log()}")
-        yield process, re.search(r"clients connect to (\S+)", log())[1]
+        until(lambda: "accepts the worker" in worker_log(broker), WAIT_S, lambda: f"the worker starts: {worker_log(broker)}")
+        yield process, re.search(r"clients connect to (\S+)", worker_log(broker))[1]
     finally:
         process.kill()
         process.wait()
@@ -68,6 +67,38 @@ def every_node():
             equal(rows(connection, COUNT), [(12,)], "the count through an administrator's worker")
 
 
+def job(broker, name):
+    return broker.nodes[0].operate("GET", f"sql/objects/{name}")
+
+
+def jobs_of_a_worker():
+    """The broker has no worker of its own, so the jobs run on the other machine."""
+    with Served({"sql.enabled": "false"}) as broker, remote_worker(broker, "guest:guest") as (process, address):
+
+        def sink_has(count):
+            with connect(address, "guest") as connection:
+                until(lambda: rows(connection, "SELECT count(*) FROM copied") == [(count,)], WAIT_S, lambda: job(broker, "copied"))
+
+        with connect(address, "guest") as connection:
+            connection.execute("CREATE SINK copied AS SELECT id FROM orders")
+            connection.execute("CREATE SINK greedy AS SELECT length(repeat('x', id + 1500000000)) AS n FROM orders")
+        until(lambda: job(broker, "greedy")["state"] == "failed", WAIT_S, lambda: job(broker, "greedy"))
+        reason = job(broker, "greedy")["reason"]
+        expect("memory limit of 1 GiB" in reason and "3 times" in reason, f"the reason: {reason}")
+        sink_has(12)
+        equal(job(broker, "copied")["restarts"], 0, "the restarts of the other job")
+
+        broker.kill()
+        until(lambda: "the jobs go on" in worker_log(broker), WAIT_S, "the worker misses the broker")
+        broker.start()
+        broker.operate("POST", "topics/orders/records", {"value": '{"id": 12}'})
+        sink_has(13)
+        with connect(address, "guest") as connection:
+            connection.execute("ALTER SINK copied PAUSE")
+        until(lambda: not children(process.pid), WAIT_S, "a paused job has no process")
+
+
 def cases(programs, absent):
     yield case("workers", "another machine", another_machine)
     yield case("workers", "every node", every_node)
+    yield case("workers", "jobs through a lack of memory and a restart of the broker", jobs_of_a_worker)

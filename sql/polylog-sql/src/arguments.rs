@@ -13,12 +13,12 @@ use topics::Credentials;
 /// A worker's folder for spill files has this prefix, and then the worker's process id.
 pub const SCRATCH_PREFIX: &str = "polylog-sql-";
 
+const AFTER_HELP: &str = "A broker starts the polylog-sql that lies beside the broker's binary.
+On another machine, run: POLYLOG_LOGIN=user:password polylog-sql --broker HOST";
+
 /// Runs SQL queries and jobs for a Polylog broker.
-///
-/// A broker starts the polylog-sql that lies beside the broker's binary.
-/// On another machine, run: POLYLOG_LOGIN=user:password polylog-sql --broker HOST
 #[derive(Parser)]
-#[command(name = "polylog-sql", version, verbatim_doc_comment, arg_required_else_help = true)]
+#[command(name = "polylog-sql", version, after_help = AFTER_HELP, arg_required_else_help = true)]
 #[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub struct Arguments {
     #[command(subcommand)]

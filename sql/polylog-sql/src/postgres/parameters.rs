@@ -189,10 +189,7 @@ fn sql_type(kind: Type, scale: usize) -> String {
 fn constant(oid: u32, format: Format, value: Option<&[u8]>) -> Result<Expr, Failure> {
     let kind = match (Type::from_oid(oid), format, value) {
         (Some(kind), ..) => kind,
-        (None, Format::Binary, Some(bytes)) if oid == UUID_OID && bytes.len() == 16 => {
-            let parts = [&bytes[..4], &bytes[4..6], &bytes[6..8], &bytes[8..10], &bytes[10..]];
-            return Ok(text(parts.map(hex_text).join("-")));
-        }
+        (None, _, Some(bytes)) if oid == UUID_OID => return uuid_text(format, bytes).map(text),
         (None, Format::Binary, Some(_)) => {
             return Err(Failure::new("0A000", format!("Send a parameter of the type {oid} as text.")));
         }
@@ -238,6 +235,15 @@ fn spelled_out(interval: &str) -> String {
         _ => word.to_owned(),
     });
     words.collect::<Vec<_>>().join(" ")
+}
+
+/// Topics hold a UUID as text with hyphens, which some drivers leave out.
+fn uuid_text(format: Format, bytes: &[u8]) -> Result<String, Failure> {
+    let digits = if format == Format::Text { utf8(bytes)?.replace('-', "").to_lowercase() } else { hex_text(bytes) };
+    if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Err(Failure::new("22P02", "A UUID has 32 hexadecimal digits."));
+    }
+    Ok([0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-"))
 }
 
 fn hex_text(bytes: &[u8]) -> String {

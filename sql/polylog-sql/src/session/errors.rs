@@ -4,6 +4,7 @@
 //! Owns: that mapping. Must not know: protocols.
 //! Source: PostgreSQL's manual, "PostgreSQL Error Codes".
 
+use super::rewrite::shown_name;
 use crate::link::size;
 use continuous::Refusal;
 use datafusion::arrow::error::ArrowError;
@@ -17,14 +18,14 @@ use std::error::Error;
 const MESSAGE_CHARACTERS_MAX: usize = 1000;
 
 /// These words start advice for DataFusion's developers, or lists that help nobody.
-const NOISE: [&str; 6] = [
+const NOISE: [&str; 4] = [
     "\n\tCandidate functions",
     "\nThis issue was likely caused",
-    " No function matches the given name",
     " You might need to add explicit type casts",
     ", DataType: ",
-    " failed to match any signature, errors:",
 ];
+
+const NO_SIGNATURE: &str = "No function matches the given name and argument types '";
 
 pub fn failure_of(error: &DataFusionError, limits: &Limits) -> Failure {
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
@@ -55,6 +56,9 @@ pub fn failure_of(error: &DataFusionError, limits: &Limits) -> Failure {
             if let Some(table) = message.strip_prefix("table '").and_then(|rest| rest.strip_suffix("' not found")) {
                 let name = table.split_once(".public.").map_or(table, |(_, name)| name);
                 return cleaned("42P01", &format!("There is no topic {name}, or this user may not see the topic."));
+            }
+            if let Some((call, _)) = message.split_once(NO_SIGNATURE).and_then(|(_, rest)| rest.split_once("'.")) {
+                return cleaned("42883", &format!("There is no function {call}. Check the arguments, or add a cast."));
             }
             let codes = [("GROUP BY", "42803"), ("unction", "42883"), ("coerce", "42804")];
             codes.into_iter().find(|(words, _)| message.contains(words)).map_or("42000", |(_, code)| code)
@@ -88,7 +92,7 @@ pub fn failure_of_arrow(error: &ArrowError) -> Failure {
 
 fn cleaned(code: &str, message: &str) -> Failure {
     let end = NOISE.iter().filter_map(|noise| message.find(noise)).min().unwrap_or(message.len());
-    let mut message = message[..end].replace('\n', " ");
+    let mut message = shown_name(&message[..end]).replace('\n', " ");
     for prefix in ["Error during planning: ", "Execution error: ", "Internal error: ", "sql parser error: "] {
         message = message.replace(prefix, "");
     }

@@ -36,8 +36,11 @@ pub fn name_columns(statement: &mut ast::Statement) {
     }
 }
 
-pub fn shown_name(name: &str) -> String {
-    name.split(MARK).next().unwrap_or(name).to_owned()
+/// Removes the marks of [`name_columns`] from a name, or from a message that quotes names.
+pub fn shown_name(text: &str) -> String {
+    let mut parts = text.split(MARK);
+    let first = parts.next();
+    first.into_iter().chain(parts.map(|part| part.trim_start_matches(|letter: char| letter.is_ascii_digit()))).collect()
 }
 
 /// Replaces `version()`, `current_setting('name')` and their kin with their values.
