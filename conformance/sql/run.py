@@ -12,6 +12,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import clients
 import limits
+import queries
 import rights
 import served
 import workers
@@ -21,6 +22,7 @@ from runner import read_arguments, run_or_list
 MODULES = [
     clients,
     limits,
+    queries,
     rights,
     workers,
 ]

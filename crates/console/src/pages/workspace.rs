@@ -262,6 +262,10 @@ fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
     html! {
         (parts::state(tone, &word))
         @if let Some(failure) = &page.failure { code.muted { (text::short(&failure.code)) } }
+        @if progress.bad_records > 0 {
+            @let bad = text::grouped(progress.bad_records);
+            (parts::state(Tone::Warn, &say!(view, "Undecodable: {bad}. See _error", "{bad} 条无法解码，见 _error 列")))
+        }
         @if progress.offsets_total > 0 {
             @if page.next_page.is_some() { (parts::bar(progress.offsets_read, progress.offsets_total)) }
             span.muted.small {

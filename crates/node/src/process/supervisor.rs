@@ -219,7 +219,7 @@ fn relay(lines: impl Read) {
             continue;
         }
         match text.split_once(": ") {
-            Some(("error", rest)) => tracing::error!(target: "sql", "{rest}"),
+            Some(("error" | PROGRAM, rest)) => tracing::error!(target: "sql", "{rest}"),
             Some(("warning", rest)) => tracing::warn!(target: "sql", "{rest}"),
             _ => tracing::info!(target: "sql", "{text}"),
         }
