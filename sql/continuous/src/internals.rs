@@ -3,11 +3,12 @@
 //!
 //! Owns: planning, compiled expressions and accumulators. Must not know: windows, watermarks or checkpoints.
 
+use crate::Refusal;
 use crate::flow::{assemble, schema_of};
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, new_empty_array};
 use datafusion::arrow::compute::{cast, filter};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
-use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, exec_err, not_impl_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, exec_err};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::execution_props::ExecutionProps;
@@ -93,12 +94,13 @@ pub(crate) struct Aggregate {
 }
 
 impl Aggregate {
-    pub fn new(expr: &Expr, schema: &DFSchema) -> Result<Aggregate> {
+    pub fn new(expr: &Expr, schema: &DFSchema) -> Result<Aggregate, Refusal> {
         let lowered = LoweredAggregateBuilder::new(expr, schema, schema.as_arrow(), &ExecutionProps::new()).build()?;
         let function = lowered.aggregate;
         let name = function.fun().name();
         if !function.order_bys().is_empty() && function.order_sensitivity().hard_requires() {
-            return not_impl_err!("A job cannot sort the input of {name}. Use array_agg(… ORDER BY …) instead.");
+            let reason = format!("A job cannot sort the input of {name}()");
+            return Err(Refusal::unsupported(reason, "Apply a function of arrays to array_agg(… ORDER BY …)"));
         }
         let has_filter = lowered.filter.is_some();
         let order = function.order_bys().iter().map(|key| key.expr.clone());
@@ -116,6 +118,13 @@ impl Aggregate {
     pub fn layout(&self) -> String {
         let distinct = if self.function.is_distinct() { " distinct" } else { "" };
         format!("{}{distinct}{}", self.function.fun().name(), layout_of(&self.state))
+    }
+
+    /// Whether the function can take a row back, which a frame that loses rows needs.
+    pub fn can_slide(&self) -> bool {
+        // DataFusion's sliding `sum(DISTINCT …)` adds whatever bytes lie under a null.
+        let is_distinct_sum = self.function.is_distinct() && self.function.fun().name() == "sum";
+        !is_distinct_sum && self.function.create_sliding_accumulator().is_ok()
     }
 
     fn for_groups(&self) -> Result<Box<dyn GroupsAccumulator>> {
@@ -164,6 +173,8 @@ impl Aggregates {
 }
 
 /// The running values of [`Aggregates`] for groups with the numbers `0..count`.
+///
+/// Invariant: a call that raises `count` has a row for each new group. DataFusion takes such groups for not null.
 pub(crate) struct Accumulators {
     aggregates: Arc<Aggregates>,
     each: Vec<Box<dyn GroupsAccumulator>>,
@@ -174,6 +185,32 @@ impl Accumulators {
     pub fn new(aggregates: &Arc<Aggregates>) -> Result<Accumulators> {
         let each = aggregates.calls.iter().map(Aggregate::for_groups).collect::<Result<_>>()?;
         Ok(Accumulators { aggregates: aggregates.clone(), each, count: 0 })
+    }
+
+    /// Starts `count` groups, some of which continue from `states`. The next call must have a row for each other group.
+    ///
+    /// Returns each group's number in these accumulators, where the continued groups come first.
+    pub fn resume(
+        aggregates: &Arc<Aggregates>,
+        states: &[ArrayRef],
+        groups: &[usize],
+        count: usize,
+    ) -> Result<(Accumulators, Vec<usize>)> {
+        let mut is_new = vec![true; count];
+        groups.iter().for_each(|group| is_new[*group] = false);
+        let continued_count = is_new.iter().filter(|is_new| !**is_new).count();
+        let mut next = [0, continued_count];
+        let number = |is_new: bool| {
+            next[usize::from(is_new)] += 1;
+            next[usize::from(is_new)] - 1
+        };
+        let numbers: Vec<usize> = is_new.into_iter().map(number).collect();
+        let mut accumulators = Accumulators::new(aggregates)?;
+        if continued_count > 0 {
+            let groups: Vec<usize> = groups.iter().map(|group| numbers[*group]).collect();
+            accumulators.merge(states, &groups, continued_count)?;
+        }
+        Ok((accumulators, numbers))
     }
 
     /// Adds each row of `inputs` to its group in `groups`.
@@ -280,7 +317,7 @@ pub(crate) struct Rolling<'a> {
 impl<'a> Rolling<'a> {
     /// For a frame that loses rows.
     pub fn sliding(call: &'a Aggregate, inputs: &'a [ArrayRef]) -> Result<Rolling<'a>> {
-        let accumulator = call.function.create_sliding_accumulator().or_else(|_| call.function.create_accumulator())?;
+        let accumulator = call.function.create_sliding_accumulator()?;
         Ok(Rolling { call, inputs, accumulator, frame: 0..0 })
     }
 
@@ -296,9 +333,6 @@ impl<'a> Rolling<'a> {
     /// Moves to `frame`, and returns the result.
     pub fn value(&mut self, frame: Range<usize>) -> Result<ScalarValue> {
         if self.frame.is_empty() {
-            self.frame = frame.start..frame.start;
-        } else if frame.start > self.frame.start && !self.accumulator.supports_retract_batch() {
-            self.accumulator = self.call.function.create_accumulator()?;
             self.frame = frame.start..frame.start;
         }
         let entering = self.call.arguments(self.inputs, self.frame.end..frame.end)?;

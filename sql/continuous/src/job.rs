@@ -201,7 +201,7 @@ impl Job {
         self.context.pending_bytes as u64
     }
 
-    /// Takes the next records of one partition: a batch with the columns of [`Read::projection`], and each row's offset.
+    /// Takes the next records of one partition: the columns of [`Read::projection`], and each row's offset.
     ///
     /// Bad rows become rejects. Batches of some thousand rows are fastest; the results do not depend on their size.
     pub fn push(&mut self, input: usize, partition: i32, batch: RecordBatch, offsets: &[i64]) -> Result<(), Stop> {

@@ -3,7 +3,7 @@
 //!
 //! Owns: the waiting rows, and each key's frame. Must not know: the query's other aggregates.
 //!
-//! Rows of equal time follow the rest of `ORDER BY`, and then their partition and offset, so a replay orders them alike.
+//! Rows of equal time follow the rest of `ORDER BY`, then their partition and offset, so a replay orders them alike.
 
 use crate::checkpoint::{Chunks, Store};
 use crate::flow::{Flow, Origin, Tag, fields_of, schema_of, times_of};

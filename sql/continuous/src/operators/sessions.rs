@@ -86,15 +86,14 @@ impl Operator for Sessions {
                 sessions.push((key, first, last));
             }
         }
-        let mut accumulators = Accumulators::new(&self.grouping.aggregates)?;
-        if !of_old.is_empty() {
-            let states = self.states.decode(old_states.iter().map(|value| split_time(value).0))?;
-            accumulators.merge(&states, &of_old, sessions.len())?;
-        }
-        accumulators.update(inputs, &of_row, sessions.len())?;
+        let old = self.states.decode(old_states.iter().map(|value| split_time(value).0))?;
+        let (mut accumulators, numbers) =
+            Accumulators::resume(&self.grouping.aggregates, &old, &of_old, sessions.len())?;
+        let groups: Vec<usize> = of_row.into_iter().map(|session| numbers[session]).collect();
+        accumulators.update(inputs, &groups, sessions.len())?;
         let states = self.states.encode(&accumulators.into_states()?, sessions.len())?;
-        for ((key, first, last), state) in sessions.into_iter().zip(states.iter()) {
-            self.open.put(&with_time(key, first), &with_time(state, last), last + self.gap);
+        for ((key, first, last), number) in sessions.into_iter().zip(numbers) {
+            self.open.put(&with_time(key, first), &with_time(states.get(number), last), last + self.gap);
         }
         Ok(())
     }

@@ -106,7 +106,7 @@ impl Unnest {
                 columns.extend(take(std::slice::from_ref(column), rows)?);
             }
         }
-        // A later window gets a watermark that is later by as much, so a record is late for all its windows or for none.
+        // The watermark moves with the window, so a record is late for all its windows or for none.
         let tag = |(row, position): (usize, u32)| {
             let mut tag = flow.tags[row];
             tag.watermark = tag.watermark.saturating_add(self.slide * i64::from(position));

@@ -56,13 +56,12 @@ impl Operator for Updating {
         let (key_columns, fresh) = groups.finish()?;
         let keys = self.keys.encode(&key_columns, count)?;
         let old: Vec<Option<&[u8]>> = keys.iter().map(|key| self.known.get(key)).collect();
-        let mut merged = Accumulators::new(&self.grouping.aggregates)?;
         let with_old: Vec<usize> = (0..count).filter(|group| old[*group].is_some()).collect();
-        if !with_old.is_empty() {
-            merged.merge(&self.states.decode(old.iter().flatten().copied())?, &with_old, count)?;
-        }
-        merged.merge(&fresh.into_states()?, &(0..count).collect::<Vec<_>>(), count)?;
-        let state_columns = merged.into_states()?;
+        let old_states = self.states.decode(old.iter().flatten().copied())?;
+        let (mut merged, numbers) = Accumulators::resume(&self.grouping.aggregates, &old_states, &with_old, count)?;
+        merged.merge(&fresh.into_states()?, &numbers, count)?;
+        let numbers: Vec<u32> = numbers.into_iter().map(|number| number as u32).collect();
+        let state_columns = take(&merged.into_states()?, &numbers)?;
         let states = self.states.encode(&state_columns, count)?;
 
         let changed: Vec<u32> = (0..count).filter(|at| old[*at] != Some(states.get(*at))).map(|at| at as u32).collect();

@@ -144,6 +144,10 @@ impl<'a> Compiler<'a> {
                 AggregateFunction::new_udf(aggregate.clone(), args, distinct, filter, Vec::new(), null_treatment);
             let call = Aggregate::new(&Expr::AggregateFunction(call), schema)?;
             let (frame, time) = frame_of(&function.params, schema, &stream.times)?;
+            if !matches!(frame.start, Start::Unbounded) && !call.can_slide() {
+                let reason = format!("{}() cannot forget the rows that leave its frame", aggregate.name());
+                return Err(Refusal::unsupported(reason, "Group by HOP, or start the frame at UNBOUNDED PRECEDING"));
+            }
             // Rows wait for this time alone, so the watermark no longer bounds the others.
             stream.times.iter_mut().for_each(|own| *own = own.filter(|own| own.family == time.family));
             stream.times.push(None);

@@ -15,7 +15,7 @@ use datafusion::arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Smaller neighbours of like size merge, so a slow stream leaves few chunks, and rewrites a row about ten times at most.
+/// Smaller neighbours of like size merge. A slow stream then leaves few chunks, and rewrites a row about ten times.
 const MERGED_BYTES_MAX: usize = 64 << 10;
 
 struct Chunk {
