@@ -16,6 +16,7 @@ def read_arguments(description):
     arguments.add_argument("--without", dest="absent", action="append", default=[], help="client=reason")
     arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
     arguments.add_argument("--quick", action="store_true", help="only what fits into a run of all tests")
+    arguments.add_argument("--rounds", type=int, help="the number of kills in a case that kills")
     arguments.add_argument("--list", action="store_true")
     return arguments.parse_args()
 

@@ -11,6 +11,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import clients
+import jobs
 import limits
 import queries
 import rights
@@ -21,6 +22,7 @@ from runner import read_arguments, run_or_list
 
 MODULES = [
     clients,
+    jobs,
     limits,
     queries,
     rights,
@@ -30,6 +32,7 @@ MODULES = [
 
 def main():
     given = read_arguments(__doc__)
+    jobs.rounds = given.rounds or jobs.rounds
     programs, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
     cases = [case for module in MODULES for case in module.cases(programs, absent)]
     try:
