@@ -137,12 +137,12 @@ def kills():
     # A cluster keeps tables only in a bucket, which `tables.py` covers.
     tables = [] if cluster.IS_ON else ["events", "copied"]
     with Served() as broker, remote_worker(broker, "guest:guest") as (remote, _):
-        broker.operate("PUT", "topics/events", {"partitions": PARTITIONS})
+        broker.operate("PUT", "topics/events", {"partition_count": PARTITIONS})
         with broker.connect("guest") as connection:
             for statement in STATEMENTS:
                 connection.execute(statement)
         broker.operate("PUT", "queues/fed", {})
-        broker.operate("POST", "exchanges/copied/bindings", {"queue": "fed", "routing_key": "#"})
+        broker.operate("POST", "exchanges/copied/bindings", {"destination": "fed", "key": "#"})
         for topic in tables:
             broker.operate("PUT", f"topics/{topic}/table", {})
         producer = broker.producer(**{"enable.idempotence": True, "reconnect.backoff.max.ms": 200, "log_level": 0})
@@ -220,7 +220,7 @@ def changes_under_a_job():
 
         states = rows(connection, "SELECT count(*) FROM mine.state")
         partitions = len(broker.nodes[0].operate("GET", "topics/orders")["partitions"])
-        broker.operate("PATCH", "topics/orders", {"partitions": partitions + 1})
+        broker.operate("PATCH", "topics/orders", {"partition_count": partitions + 1})
         write(12, partitions)
         await_count(connection, "mine", 13)
         # The new partition and its record are one commit or two. The many idle epochs between wrote nothing.
@@ -230,7 +230,7 @@ def changes_under_a_job():
         until(lambda: len(children(broker.worker_id)) == 1, WAIT_S, "only the session has a process")
         write(13)
         write(14)
-        broker.operate("POST", "topics/orders/trim", {"before": {"offset": 13}, "partitions": [0]})
+        broker.operate("POST", "topics/orders/trim", {"before": {"anchor": "offset", "value": 13}, "partitions": [0]})
         connection.execute("ALTER SINK mine RESUME")
         reason = await_state(broker, "mine", "failed")["reason"]
         expect("offset 12 of orders-0" in reason, f"the reason: {reason}")
