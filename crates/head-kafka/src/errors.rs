@@ -55,7 +55,9 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         PublishError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         // The topic just became compacted. The client retries, and by then the head checks the keys.
         PublishError::KeysUnknown => ErrorCode::NotLeaderOrFollower,
-        PublishError::KeyMissing { .. } | PublishError::Malformed => ErrorCode::InvalidRecord,
+        PublishError::KeyMissing { .. } | PublishError::Malformed | PublishError::Invalid(_) => {
+            ErrorCode::InvalidRecord
+        }
         // The verb replaces this code with its own reason for the rejection.
         PublishError::NotStored => ErrorCode::InvalidRecord,
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
@@ -178,7 +180,9 @@ pub fn configs(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::Denied | CoordinatorError::Writer(_) => ErrorCode::ClusterAuthorizationFailed,
         CoordinatorError::NotFound => ErrorCode::CoordinatorNotAvailable,
         CoordinatorError::NotOwner => ErrorCode::NotController,
-        CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::PolicyViolation,
+        CoordinatorError::TooLarge | CoordinatorError::Full(_) | CoordinatorError::Invalid(_) => {
+            ErrorCode::PolicyViolation
+        }
         CoordinatorError::Overloaded { .. } => ErrorCode::ThrottlingQuotaExceeded,
         CoordinatorError::StorageFull => ErrorCode::KafkaStorageError,
         CoordinatorError::LogFailed => ErrorCode::RequestTimedOut,
@@ -216,6 +220,7 @@ pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::Writer(error) => fenced_in(writer(*error), false),
         CoordinatorError::NotFound | CoordinatorError::NotOwner => ErrorCode::NotCoordinator,
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
+        CoordinatorError::Invalid(_) => ErrorCode::InvalidRecord,
         // Clients simply back off and retry.
         CoordinatorError::Overloaded { .. } => ErrorCode::CoordinatorLoadInProgress,
         CoordinatorError::StorageFull | CoordinatorError::Full(_) => ErrorCode::CoordinatorNotAvailable,
@@ -229,6 +234,7 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::TooLarge | CoordinatorError::Full(_) => ErrorCode::InvalidCommitOffsetSize,
         CoordinatorError::Denied
+        | CoordinatorError::Invalid(_)
         | CoordinatorError::Writer(_)
         | CoordinatorError::NotFound
         | CoordinatorError::NotOwner

@@ -212,6 +212,17 @@ pub fn publish(
     Ok(PreparedPublish { command, log_append_time_ms, refusal })
 }
 
+/// Names each invalid record with its own reason. The bound keeps a small batch from causing a large response.
+fn invalid(index: i32, rejection: &kernel::check::Rejection) -> PartitionProduceResponse {
+    const RECORD_ERRORS_MAX: usize = 256;
+    let record_errors = rejection.flaws.iter().take(RECORD_ERRORS_MAX).map(|flaw| BatchIndexAndErrorMessage {
+        batch_index: flaw.index as i32,
+        batch_index_error_message: Some(Text::from(flaw.reason.to_string())),
+    });
+    let refused = unpublished(index, Refusal::new(ErrorCode::InvalidRecord, rejection.to_string()));
+    PartitionProduceResponse { record_errors: record_errors.collect(), ..refused }
+}
+
 fn malformed() -> Refusal {
     Refusal::new(ErrorCode::InvalidRecord, "the records are not well formed")
 }
@@ -276,6 +287,7 @@ pub fn published(
             (response, 0)
         }
         Err(PublishError::KeyMissing { records }) => (unpublished(index, without_key(records)), 0),
+        Err(PublishError::Invalid(rejection)) => (invalid(index, &rejection), 0),
         Err(PublishError::Malformed) => (unpublished(index, malformed()), 0),
         Err(error) => {
             let retry_after_ms = match error {

@@ -6,6 +6,7 @@
 use crate::wire::{Fault, Reason};
 use contract::login::Refusal;
 use kernel::Reply;
+use kernel::check::Rejection;
 use kernel::error::CoordinatorError;
 use kernel::queue::{QueueError, Routed};
 
@@ -26,6 +27,15 @@ pub fn of_reply(reply: &Reply) -> Reason {
         Reply::Coordinated(Ok(answer)) => answer.first().map_or(Reason::UNSPECIFIED, |code| Reason(*code)),
         Reply::Coordinated(Err(error)) => of_coordinator(error),
         _ => Reason::UNSPECIFIED,
+    }
+}
+
+/// The records of a publish that a schema has refused.
+pub fn rejection(reply: &Reply) -> Option<&Rejection> {
+    match reply {
+        Reply::Routed(Err(QueueError::Invalid(rejection)))
+        | Reply::Coordinated(Err(CoordinatorError::Invalid(rejection))) => Some(rejection),
+        _ => None,
     }
 }
 
@@ -51,6 +61,7 @@ fn of_outcome<T>(outcome: &Result<T, QueueError>) -> Reason {
         | QueueError::Full(_)
         | QueueError::Bind(_) => Reason::QUOTA_EXCEEDED,
         QueueError::TooCostly | QueueError::TooLarge { .. } => Reason::IMPLEMENTATION_SPECIFIC,
+        QueueError::Invalid(_) => Reason::PAYLOAD_FORMAT_INVALID,
         QueueError::NotOwner => Reason::USE_ANOTHER_SERVER,
         // An operator or a client of another protocol has changed the head's objects. A reconnect recreates them.
         QueueError::NoTopic
@@ -72,6 +83,7 @@ fn of_coordinator(error: &CoordinatorError) -> Reason {
         CoordinatorError::Full(_) | CoordinatorError::StorageFull | CoordinatorError::TooLarge => {
             Reason::QUOTA_EXCEEDED
         }
+        CoordinatorError::Invalid(_) => Reason::PAYLOAD_FORMAT_INVALID,
         CoordinatorError::NotOwner => Reason::USE_ANOTHER_SERVER,
         CoordinatorError::NotFound | CoordinatorError::Writer(_) | CoordinatorError::LogFailed => Reason::UNSPECIFIED,
     }

@@ -119,6 +119,7 @@ impl From<PublishError> for Error {
             PublishError::KeysUnknown | PublishError::KeyMissing { .. } => {
                 Error::IllegalMessage("a compaction topic needs a key in every message".to_owned())
             }
+            PublishError::Invalid(rejection) => Error::IllegalMessage(rejection.to_string()),
             PublishError::Overloaded { .. } | PublishError::NotOwner => Error::Busy,
             PublishError::Full(full) => full.into(),
             PublishError::StorageFull => Error::StorageFull,
@@ -217,6 +218,7 @@ impl From<CoordinatorError> for Error {
         match error {
             CoordinatorError::Denied => Error::denied(),
             CoordinatorError::Overloaded { .. } | CoordinatorError::NotOwner => Error::Busy,
+            CoordinatorError::Invalid(rejection) => Error::IllegalMessage(rejection.to_string()),
             CoordinatorError::Full(full) => full.into(),
             CoordinatorError::StorageFull => Error::StorageFull,
             CoordinatorError::NotFound
@@ -247,6 +249,7 @@ impl From<QueueError> for Error {
             QueueError::Denied { .. } => Error::denied(),
             QueueError::Overloaded { .. } | QueueError::NotOwner => Error::Busy,
             QueueError::TooLarge { bytes_max } => Error::TooLarge { bytes_max: bytes_max as usize },
+            QueueError::Invalid(rejection) => Error::IllegalMessage(rejection.to_string()),
             QueueError::Full(full) => full.into(),
             QueueError::StorageFull => Error::StorageFull,
             QueueError::Locked

@@ -75,6 +75,10 @@ pub trait Coordinator: Any + Send {
     fn brings_records(&self, _input: &Bytes) -> bool {
         true
     }
+    /// The records that a [`Command::PublishVia`] brings. The shard checks them before it calls `handle`.
+    fn intent(&self, _now: Now, _ctx: &Ctx, _input: &Bytes) -> Option<Intent> {
+        None
+    }
     /// True if a consumer needs this request to join, to acknowledge or to commit. A full disk keeps room for those.
     fn serves_consumers(&self, _input: &Bytes) -> bool {
         false
@@ -201,6 +205,14 @@ pub trait Coordinator: Any + Send {
     fn access(&self) -> Option<Arc<Access>> {
         None
     }
+}
+
+/// A publish that a request will cause, at once or later.
+#[derive(Clone, Debug)]
+pub struct Intent {
+    pub route: Route,
+    /// False lets the request pass with an invalid record. That record then misses only the checked topics.
+    pub may_be_refused: bool,
 }
 
 /// Records that have matched a converting binding.

@@ -78,6 +78,8 @@ reasons! {
     Undecided "undecided" "transactionCheckMax",
     /// A full disk had no room for a record that cannot be refused.
     StorageFull "storage_full" "disk space",
+    /// The record does not fit the schema that its topic demands.
+    Invalid "invalid" "schema.validation",
 }
 
 impl DropReason {

@@ -2,6 +2,7 @@
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
 use crate::auth::quotas::Party;
+use crate::check::Rejection;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::storage::StorageError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
@@ -92,6 +93,8 @@ pub enum PublishError {
     LogFailed,
     /// The partition's shard is not on this node.
     NotOwner,
+    /// The topic's check has refused records, and nothing was appended.
+    Invalid(Box<Rejection>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -229,6 +232,8 @@ pub enum CoordinatorError {
     LogFailed,
     /// The coordinator runs on another shard or node.
     NotOwner,
+    /// A check has refused the request's [`crate::coordinator::Intent`], so the coordinator was not called.
+    Invalid(Box<Rejection>),
 }
 
 /// The reason why a writer may not use its transaction.
@@ -258,6 +263,7 @@ impl PublishError {
             | PublishError::DuplicateForgotten
             | PublishError::KeyMissing { .. }
             | PublishError::Malformed
+            | PublishError::Invalid(_)
             | PublishError::NotStored
             | PublishError::UnknownWriter
             | PublishError::NotInTransaction => ErrorKind::Invalid,

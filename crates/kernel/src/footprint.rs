@@ -46,7 +46,10 @@ impl Footprint {
     }
 
     pub fn of_routed_topic(topic: &RoutedTopic) -> Footprint {
-        Footprint::of(OBJECT_BYTES, topic.name.len() + topic.settings.stored.len())
+        let subjects = topic.settings.checks.iter().flat_map(|own| own.check.rules()).map(|rule| rule.subject.len());
+        let filters = topic.settings.checks.iter().map(|own| INDEX_NODE_BYTES + own.filter.len());
+        let check_bytes: usize = subjects.chain(filters).sum();
+        Footprint::of(OBJECT_BYTES, topic.name.len() + topic.settings.stored.len() + check_bytes)
     }
 
     pub fn of_binding(binding: &Binding) -> Footprint {

@@ -8,6 +8,7 @@ pub mod auth;
 pub mod backpressure;
 pub mod browse;
 pub mod catalog;
+pub mod check;
 pub mod command;
 mod config;
 pub mod coordinator;

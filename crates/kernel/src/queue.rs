@@ -12,6 +12,7 @@
 //! or deleted.
 
 use crate::auth::{Principal, Sender};
+use crate::check::{KeyCheck, Rejection};
 use crate::drops::DropReason;
 use crate::error::Full;
 use crate::origin::Origin;
@@ -72,6 +73,8 @@ pub struct RoutedTopicSettings {
     pub alternate: Option<Arc<str>>,
     /// The topic honours [`Route::delay_ms`]. Other topics ignore it.
     pub delays: bool,
+    /// A publish to this topic must pass every check that matches one of its keys.
+    pub checks: Vec<KeyCheck>,
     /// The declaring head's own encoding of the settings. Opaque to the kernel; heads compare it.
     pub stored: Bytes,
 }
@@ -86,6 +89,7 @@ impl RoutedTopicSettings {
             internal: false,
             alternate: None,
             delays: false,
+            checks: Vec::new(),
             stored: Bytes::new(),
         }
     }
@@ -600,6 +604,8 @@ pub enum QueueError {
     NotOwner,
     /// An atomic group settles a lease that its sender no longer holds. The group has no effect.
     LeaseEnded,
+    /// A check has refused records.
+    Invalid(Box<Rejection>),
 }
 
 /// The object and action that were denied.

@@ -32,6 +32,11 @@ pub fn connections(settings: &Settings, limits: &Limits, sockets_max: u64) -> Co
     Counts { total: total as usize, of_address: settings.connections_per_address_max.unwrap_or(total) as usize }
 }
 
+/// Subjects and compiled schemas, for validation.
+pub fn schema_bytes_max(limits: &Limits) -> u64 {
+    (limits.total_bytes_max / 32).clamp(8 * MIB, 256 * MIB)
+}
+
 pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;

@@ -20,5 +20,6 @@ pub mod process;
 pub mod quotas;
 pub mod settings;
 pub mod shards;
+pub mod validation;
 
 pub use node::{Node, Parts};

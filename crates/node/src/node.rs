@@ -24,6 +24,7 @@ use crate::shards::damage::Damage;
 use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
 use crate::shards::wal_thread::WalQueue;
+use crate::validation::{HearingTurns, SchemaCache};
 use arc_swap::ArcSwap;
 use kernel::refusal::Requester;
 use kernel::{Catalog, Shard};
@@ -61,6 +62,8 @@ pub struct Node {
     /// Runs all tasks except connections.
     pub runtime: tokio::runtime::Handle,
     pub usage: Usage,
+    pub schemas: Arc<SchemaCache>,
+    pub(crate) hearing_turns: HearingTurns,
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
     pub questions: Arc<Questions>,
@@ -80,6 +83,7 @@ pub struct Parts {
     pub runtime: tokio::runtime::Handle,
     pub loops: Loops,
     pub fetch_bytes_max: u64,
+    pub schemas: Arc<SchemaCache>,
 }
 
 impl Node {
@@ -113,6 +117,8 @@ impl Node {
             tiering: OnceLock::new(),
             runtime: parts.runtime,
             usage: Usage::default(),
+            schemas: parts.schemas,
+            hearing_turns: HearingTurns::new(crate::process::machine::processors()),
             peers: OnceLock::new(),
             questions,
             loops: parts.loops,

@@ -307,7 +307,9 @@ impl Router {
                 self.shard_closed(now, shard);
                 return Some(effect);
             }
-            Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) => return Some(effect),
+            Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) | Effect::Judge(_) => {
+                return Some(effect);
+            }
         }
         self.settle(now);
         None

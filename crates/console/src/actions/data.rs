@@ -67,6 +67,40 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "validate-topic",
+        title: ("Set validation", "设置校验"),
+        effect: (
+            "The topic refuses invalid records from every protocol. Stored records stay.",
+            "主题会拒绝来自任何协议的无效消息，已存储的消息不受影响。",
+        ),
+        fields: &[
+            Field::new("validation", ("Validation", "校验方式"), Control::Choice(&["full", "id", "none"])).hint((
+                "With full, each value must fit its schema. With id, a known schema id is enough.",
+                "full 要求消息体符合 Schema；id 只要求携带已知的 Schema ID。",
+            )),
+            Field::text("subject", ("Subject", "Subject"))
+                .hint(("Optional. The default is the topic's name with -value.", "可选，默认为主题名加 -value。")),
+        ],
+        operation: "alter_topic",
+        body: |it| {
+            Ok(json!({ "settings": {
+                "schema.validation": it.get("validation"),
+                "schema.subject": it.optional("subject"),
+                "confluent.value.schema.validation": null,
+            } }))
+        },
+        command: |it| {
+            let subject = match it.optional("subject") {
+                Some(subject) => format!("--config {}", quoted(&format!("schema.subject={subject}"))),
+                None => "--delete-config schema.subject".to_owned(),
+            };
+            let validation = quoted(&format!("schema.validation={}", it.optional("validation").unwrap_or("full")));
+            Some(format!("{} --config {validation} {subject}", it.line("topic alter {name} --vhost={ns}")?))
+        },
+        then: "topic?name&tab=settings",
+        ..ACTION
+    },
+    Action {
         id: "grow-topic",
         title: ("Add partitions", "增加分区"),
         effect: (

@@ -202,5 +202,26 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
         (("Set explicitly", "显式配置"), parts::pairs(settings.set.clone())),
         (("Topic id", "主题 ID"), text::code(&topic.topic_id)),
     ];
-    parts::facts(view, ("Settings", "配置"), facts)
+    html! { (parts::facts(view, ("Settings", "配置"), facts)) (validation(view, topic)) }
+}
+
+fn validation(view: &View, topic: &TopicAnswer) -> Markup {
+    let (depth, subject) = (topic.settings.validation.as_deref(), topic.settings.subject.as_deref());
+    let own_subject = topic.settings.set.get("schema.subject").map_or("", String::as_str);
+    let fields = [("name", topic.name.as_str()), ("validation", depth.unwrap_or("full")), ("subject", own_subject)];
+    let demand = match depth {
+        Some("full") => ("A value that fits its schema", "消息体符合 Schema"),
+        _ => ("A known schema id", "携带已知的 Schema ID"),
+    };
+    let body = html! {
+        @if let Some(subject) = subject {
+            dl {
+                div { dt { (view.t(("Each record needs", "每条消息须满足"))) } dd { (view.t(demand)) } }
+                div { dt { "Subject" } dd { (text::code(subject)) } }
+            }
+        } @else {
+            p.nothing { (view.t(("Any record passes. A schema can keep invalid records out.", "当前接受任何消息。可用 Schema 拒绝无效消息。"))) }
+        }
+    };
+    parts::card(view.t(("Validation", "校验")), button(view, "validate-topic", &fields), body)
 }

@@ -40,6 +40,7 @@ use contract::memory::ClientMemory;
 use contract::{Activity, Served, Tickets};
 use driver::NACKED;
 use kernel::catalog::Topic;
+use kernel::check::{Check, Rejection};
 use kernel::command::{self};
 use kernel::drops::DropReason;
 use kernel::error::PublishError;
@@ -384,6 +385,13 @@ impl Connection {
                 let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
                 self.open_topic = catalog
                     .and_then(|catalog| catalog.by_name(&self.ctx, publish.method.routing_key.as_str()?).cloned());
+                // An append stores a batch whole or not at all, so an invalid message would take its neighbours along.
+                let is_checked = |topic: &Arc<Topic>| {
+                    topic.partitions.len() > 1 && Check::of_topic(&topic.name, &topic.settings.stored).is_some()
+                };
+                if !is_alone && self.open_topic.as_ref().is_some_and(is_checked) {
+                    return self.send_route(None);
+                }
             }
         }
         if is_alone {
@@ -570,6 +578,9 @@ impl Connection {
                         self.published(now, refused, Outcome::Rejected);
                     }
                 }
+                Reply::Routed(Err(QueueError::Invalid(rejection))) if ticket.confirm.is_some() => {
+                    self.confirm_each(now, ticket, &rejection);
+                }
                 Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
                 _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
             },
@@ -621,11 +632,23 @@ impl Connection {
         }
     }
 
-    /// Nacks a transient failure in confirm mode. Any other failure closes the channel or connection, so no loss is
-    /// silent.
+    /// Nacks the invalid messages of a batch, and the last messages that a full queue has refused.
+    fn confirm_each(&mut self, now: Now, mut ticket: PublishTicket, rejection: &Rejection) {
+        let mut taken_left = ticket.count.saturating_sub(rejection.flaws.len() as u32 + rejection.rest_refused);
+        for index in 0..ticket.count {
+            let is_taken = taken_left > 0 && rejection.reason_of(index).is_none();
+            taken_left -= u32::from(is_taken);
+            let (one, rest) = ticket.part(1);
+            self.published(now, one, if is_taken { Outcome::Accepted } else { Outcome::Rejected });
+            ticket = rest;
+        }
+    }
+
+    /// Nacks a transient failure or an invalid message in confirm mode. Any other failure closes the channel or
+    /// connection, so no loss is silent.
     fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
         let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull | QueueError::Full(_));
-        if may_pass && ticket.confirm.is_some() {
+        if (may_pass || matches!(error, QueueError::Invalid(_))) && ticket.confirm.is_some() {
             return self.published(now, ticket, Outcome::Rejected);
         }
         let refusal = of_kernel(error, &ErrorContext { exchange: exchange.into(), ..self.about() });

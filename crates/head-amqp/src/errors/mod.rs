@@ -355,6 +355,10 @@ pub enum Refusal {
         max: usize,
     },
     TooCostly,
+    /// A message does not fit the schema of its topic or exchange, or the arguments name no usable subject.
+    Schema {
+        reason: String,
+    },
     /// From source.
     ConsumerTimeout {
         channel: u16,
@@ -495,6 +499,7 @@ impl Refusal {
             Refusal::None { .. } => None,
             Refusal::MessageTooLarge { .. } => Some("message size"),
             Refusal::ConsumerTimeout { .. } => Some("consumer-timeout"),
+            Refusal::Schema { .. } => None,
             Refusal::TooCostly => Some("routing steps"),
             _ => Some("protocol"),
         }
@@ -521,6 +526,7 @@ impl Refusal {
             | Refusal::StreamName { .. }
             | Refusal::TooMany { .. }
             | Refusal::TooCostly
+            | Refusal::Schema { .. }
             | Refusal::QueueLimit { .. }
             | Refusal::ConsumerTimeout { .. }
             | Refusal::Inequivalent { .. }
@@ -682,6 +688,7 @@ impl fmt::Display for Refusal {
             Refusal::StreamName { queue, why } => write!(f, "stream {queue}: {why}"),
             Refusal::NotOwner => f.write_str("this node does not serve the vhost or stream; connect again"),
             Refusal::TooMany { what, max } => write!(f, "exceeded the limit of {max} {what}"),
+            Refusal::Schema { reason } => f.write_str(reason),
             Refusal::TooCostly => f.write_str("routing this message through the bindings is too expensive"),
             Refusal::ConsumerTimeout { channel, ms } => write!(
                 f,

@@ -62,6 +62,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
             Refusal::QueueLimit { queue: about.queue.clone(), vhost: about.vhost.clone(), limit: max }
         }
         QueueError::Full(full) => Refusal::Full(full),
+        QueueError::Invalid(rejection) => Refusal::Schema { reason: rejection.to_string() },
         QueueError::TooCostly => Refusal::TooCostly,
         QueueError::TooLarge { bytes_max } => Refusal::TooMany { what: "octets per message", max: bytes_max as usize },
         QueueError::StorageFull => Refusal::StorageFull,
@@ -80,6 +81,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         PublishError::TooLarge { bytes_max } => QueueError::TooLarge { bytes_max },
         PublishError::Overloaded { retry_after_ms } => QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
         PublishError::Full(full) => QueueError::Full(full),
+        PublishError::Invalid(rejection) => QueueError::Invalid(rejection),
         PublishError::StorageFull => QueueError::StorageFull,
         PublishError::LogFailed => QueueError::LogFailed,
         // This head sends no sequence numbers, transactional batches or epochs.

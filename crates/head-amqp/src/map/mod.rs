@@ -8,6 +8,7 @@
 //! AMQP-only details live in an object's `stored` field table. An exchange stores `type` and `arguments`. A queue
 //! stores its arguments, always including `x-queue-type`.
 
+mod checks;
 pub mod policy;
 pub mod queue;
 pub mod record;
@@ -81,7 +82,8 @@ fn hash_of(arguments: &Table) -> Result<HashOf, Refusal> {
 /// As [`exchange_kind`], or the alternate exchange's name is not UTF-8.
 pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<RoutedTopicSettings, Refusal> {
     let (kind, delays) = exchange_kind(&declare.kind, &declare.arguments)?;
-    let alternate = alternate(&policies.of_exchange(declare.exchange.as_bytes()).arguments(&declare.arguments))?;
+    let arguments = policies.of_exchange(declare.exchange.as_bytes()).arguments(&declare.arguments);
+    let alternate = alternate(&arguments)?;
     let stored = TableWriter::new()
         .field("type", &Value::String(Bytes::copy_from_slice(declare.kind.as_bytes())))
         .field("arguments", &Value::Table(declare.arguments.clone()))
@@ -93,6 +95,7 @@ pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Resu
         internal: declare.internal,
         alternate,
         delays,
+        checks: checks::of(&arguments).map_err(|reason| Refusal::Schema { reason })?,
         stored: stored.into_bytes(),
     })
 }

@@ -10,6 +10,7 @@
 //!
 //! Source: RabbitMQ's guide on policies, and its public source.
 
+use super::checks;
 use super::queue::{self, REPLY_TO};
 use crate::errors::{BadArgument, QueueType};
 use crate::wire::{ShortString, Table, TableWriter, Value};
@@ -106,8 +107,9 @@ impl Policy {
             }
             settings = settings.field(&argument, &value);
         }
-        let (priority, is_operators) = (*priority, *is_operators);
-        Ok(Policy { name: Arc::from(*name), pattern, applies_to, priority, is_operators, settings: settings.table() })
+        let (priority, is_operators, settings) = (*priority, *is_operators, settings.table());
+        checks::of(&settings)?;
+        Ok(Policy { name: Arc::from(*name), pattern, applies_to, priority, is_operators, settings })
     }
 }
 
@@ -120,7 +122,7 @@ const ALTERNATE: &str = "alternate-exchange";
 
 fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
     match argument {
-        _ if is_inert(argument) => Ok(()),
+        _ if is_inert(argument) || checks::ARGUMENTS.contains(&argument) => Ok(()),
         // The dead-letter exchange may come from the queue's own arguments.
         ALTERNATE | "x-dead-letter-routing-key" => queue::text(value, &Table::EMPTY),
         "x-consumer-timeout" | "x-target-group-size" => queue::positive(value, &Table::EMPTY),
@@ -252,8 +254,9 @@ impl Policies {
     /// An exchange's settings under the current policies. `None` if unchanged.
     pub fn renewed_exchange(&self, name: &str, settings: &RoutedTopicSettings) -> Option<RoutedTopicSettings> {
         let (_, declared) = super::exchange_stored(settings);
-        let alternate = super::alternate(&self.of_exchange(name.as_bytes()).arguments(&declared)).ok()?;
-        (alternate != settings.alternate).then(|| RoutedTopicSettings { alternate, ..settings.clone() })
+        let arguments = self.of_exchange(name.as_bytes()).arguments(&declared);
+        let (alternate, checks) = (super::alternate(&arguments).ok()?, checks::of(&arguments).ok()?);
+        Some(RoutedTopicSettings { alternate, checks, ..settings.clone() }).filter(|renewed| renewed != settings)
     }
 }
 

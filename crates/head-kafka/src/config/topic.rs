@@ -32,6 +32,18 @@ pub const TABLE: &[Definition] = &[
     ),
     Definition::kept("compression.zstd.level", Some("3"), Kind::Int(-131_072, 22)),
     Definition::new(
+        "confluent.key.schema.validation",
+        Some("false"),
+        Kind::Bool,
+        "Acts. Every key must carry the id of a schema in the subject TOPIC-key.",
+    ),
+    Definition::new(
+        "confluent.value.schema.validation",
+        Some("false"),
+        Kind::Bool,
+        "Acts. true demands at least schema.validation=id.",
+    ),
+    Definition::new(
         "delete.retention.ms",
         Some("86400000"),
         Kind::Long(0, LONG),
@@ -108,6 +120,19 @@ pub const TABLE: &[Definition] = &[
         Some("604800000"),
         Kind::Long(-1, LONG),
         "Acts. Records older than this are removed; -1 means no time limit.",
+    ),
+    Definition::new(
+        "schema.subject",
+        Some(""),
+        Kind::Word,
+        "Acts. The registry's subject for schema.validation; empty means TOPIC-value.",
+    ),
+    Definition::new(
+        "schema.validation",
+        Some("none"),
+        Kind::OneOf(&["none", "id", "full"]),
+        "Acts on every protocol. With id, a value must carry the id of one of the subject's schemas. With full, a \
+         value must fit that schema, or without an id the latest schema.",
     ),
     Definition::kept("segment.bytes", Some("1073741824"), Kind::Int(1_048_576, INT)),
     Definition::kept("segment.index.bytes", Some("10485760"), Kind::Int(4, INT)),

@@ -33,7 +33,7 @@ use crate::{Settings, topic};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
-use kernel::coordinator::{Act, Acted, Converted, Coordinator, Decision, LogRoom, Note, Unconverted};
+use kernel::coordinator::{Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Note, Unconverted};
 use kernel::drops::{DropReason, Dropped};
 use kernel::queue::{QueueSettings, Shedding};
 use kernel::room::Room;
@@ -334,6 +334,13 @@ impl Coordinator for Sessions {
 
     fn is_query(&self, input: &Bytes) -> bool {
         Verb::is_query(input)
+    }
+
+    fn intent(&self, now: Now, _ctx: &Ctx, input: &Bytes) -> Option<Intent> {
+        let Ok(Verb::Publish(publish)) = Verb::decode(input) else { return None };
+        // An empty payload must still be able to remove a retained message.
+        let may_be_refused = !(publish.message.retain && publish.message.payload.is_empty());
+        Some(Intent { route: publishing::route_of(now.wall_ms, &publish), may_be_refused })
     }
 
     fn brings_records(&self, input: &Bytes) -> bool {

@@ -33,9 +33,13 @@ pub(super) fn retained_note(namespace: NamespaceId, message: &Message<'_>) -> No
     Note { key: Key::new(RETAINED, namespace, message.topic.as_bytes()).0, value }
 }
 
+pub(super) fn route_of(now_ms: u64, publish: &Publish<'_>) -> Route {
+    Route { client: Some(publish.client.into()), ..record::route(now_ms, &publish.message, publish.delay_s) }
+}
+
 impl Sessions {
     pub(super) fn publish(&mut self, request: Request, receipt: Option<Key>, publish: &Publish<'_>) {
-        let Publish { ref message, delay_s, client, .. } = *publish;
+        let message = &publish.message;
         if receipt.as_ref().is_some_and(|receipt| self.store.get(Table::Durable, receipt).is_some()) {
             return self.answer(&request, Reason::SUCCESS, &[]);
         }
@@ -49,7 +53,7 @@ impl Sessions {
         let key = || Key::new(RETAINED, request.ctx.namespace, message.topic.as_bytes());
         let frees = message.retain && message.payload.is_empty() && self.store.get(Table::Durable, &key()).is_some();
         self.decision.moves_messages = frees;
-        let route = Route { client: Some(client.into()), ..record::route(self.now.wall_ms, message, delay_s) };
+        let route = route_of(self.now.wall_ms, publish);
         let act = self.act_as(request.ctx.clone(), Command::Route(Box::new(route)));
         self.sequels.push(Sequel::Published { request, receipt, act });
     }

@@ -251,7 +251,12 @@ impl Connection {
         };
         let answer = if let Reply::Coordinated(Ok(answer)) = &reply { answer.get(1..) } else { None };
         match pending {
-            Pending::Publishes(publishes) => return self.published(now, &publishes, reason),
+            Pending::Publishes(publishes) => {
+                return match errors::rejection(&reply) {
+                    Some(rejection) => self.rejected(now, &publishes, rejection),
+                    None => self.published(now, &publishes, reason),
+                };
+            }
             _ if self.phase >= Phase::Closing => {}
             Pending::Control => return self.finish_control(now, reason, answer.unwrap_or_default()),
             Pending::Page(filter) => self.paged(now, &filter, reason, answer.unwrap_or_default()),

@@ -19,11 +19,13 @@ use crate::settings::RECEIVED_MAX;
 use crate::wire::decode::Publish;
 use crate::wire::properties::TOPIC_ALIAS;
 use crate::wire::{AckKind, Fault, Qos, Reason};
-use crate::{Settings, topic};
-use kernel::Command;
+use crate::{Settings, errors, topic};
+use kernel::check::Rejection;
+use kernel::queue::Routed;
+use kernel::{Command, Reply};
 use model::Now;
 use model::planted::{Bug, planted};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -33,6 +35,7 @@ pub const ALIASES_MAX: u32 = 10;
 const ALIAS_WORK_FACTOR: usize = 8;
 /// A batch ends at the first of these bounds.
 const BATCH_RECORDS_MAX: usize = 256;
+const _: () = assert!(BATCH_RECORDS_MAX - 1 <= u8::MAX as usize);
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// Reading pauses while this many bytes of publishes await the kernel's reply.
 const INFLIGHT_BYTES_MAX: usize = 1024 * 1024;
@@ -45,6 +48,8 @@ pub struct Inbound {
     /// The number of acknowledgements that have left, and so the number of the first entry of `acks`.
     acks_sent: u64,
     inflight_bytes: usize,
+    /// The reason strings of the refusals in `acks`, by number.
+    explanations: BTreeMap<u64, Arc<str>>,
     /// The topic of each alias, once the client uses aliases.
     aliases: Option<Box<[Option<Arc<str>>; ALIASES_MAX as usize]>>,
 }
@@ -55,6 +60,8 @@ struct Ack {
     packet_id: u16,
     /// `None` until the kernel replies.
     reason: Option<Reason>,
+    /// The position of the packet's record in its batch, where records of QoS 0 count too.
+    index: u8,
 }
 
 /// Consecutive publishes of one read that share a topic.
@@ -95,13 +102,13 @@ impl Inbound {
         self.acks_sent + self.acks.len() as u64
     }
 
-    fn expect_ack(&mut self, publish: &Publish<'_>, reason: Option<Reason>) {
+    fn expect_ack(&mut self, publish: &Publish<'_>, reason: Option<Reason>, index: u8) {
         let kind = match publish.qos {
             Qos::AtMostOnce => return,
             Qos::AtLeastOnce => AckKind::Puback,
             Qos::ExactlyOnce => AckKind::Pubrec,
         };
-        self.acks.push_back(Ack { kind, packet_id: publish.packet_id, reason });
+        self.acks.push_back(Ack { kind, packet_id: publish.packet_id, reason, index });
     }
 
     fn resolve(&mut self, number: u64, reason: Reason) {
@@ -144,12 +151,13 @@ impl Connection {
             if planted(Bug::PubackBeforeDurable) && publish.qos == Qos::AtLeastOnce {
                 return self.answer_at_once(now, publish, Reason::SUCCESS, batch);
             }
-            self.inbound.expect_ack(publish, None);
+            let index = batch.as_ref().map_or(0, |batch| batch.records.count() - 1);
+            self.inbound.expect_ack(publish, None, index as u8);
             return Ok(());
         }
         self.send_batch(now, batch);
         let first_ack = self.inbound.next_ack();
-        self.inbound.expect_ack(publish, None);
+        self.inbound.expect_ack(publish, None, 0);
         let packet_id = if needs_receipt { publish.packet_id } else { 0 };
         let client = &topic::client(&self.client_id);
         let input = Verb::Publish(verb::Publish { packet_id, delay_s, client, message }).encode();
@@ -192,7 +200,7 @@ impl Connection {
         self.send_batch(now, batch);
         self.count("PUBLISH", reason, 1, 0);
         let reason = self.ack_reason(reason)?;
-        self.inbound.expect_ack(publish, Some(reason));
+        self.inbound.expect_ack(publish, Some(reason), 0);
         // No reply follows, so a full list of acknowledgements would stop the reading for good.
         self.send_acks();
         Ok(())
@@ -236,7 +244,7 @@ impl Connection {
             false => Some(Reason::PACKET_ID_NOT_FOUND),
         };
         let first_ack = self.inbound.next_ack();
-        self.inbound.acks.push_back(Ack { kind: AckKind::Pubcomp, packet_id, reason });
+        self.inbound.acks.push_back(Ack { kind: AckKind::Pubcomp, packet_id, reason, index: 0 });
         if reason.is_some() {
             return self.send_acks();
         }
@@ -260,6 +268,32 @@ impl Connection {
         Ok(())
     }
 
+    /// Answers a batch with invalid messages. MQTT 3 acknowledges and drops those, because a resend would fail again.
+    pub(super) fn rejected(&mut self, now: Now, publishes: &Publishes, rejection: &Rejection) -> Result<(), Fault> {
+        self.inbound.inflight_bytes -= publishes.bytes;
+        let routed = Routed { queues: rejection.rest_queues, refused: rejection.rest_refused };
+        let (rest, invalid_count) = (errors::of_reply(&Reply::Routed(Ok(routed))), rejection.flaws.len() as u32);
+        for (reason, count) in
+            [(Reason::PAYLOAD_FORMAT_INVALID, invalid_count), (rest, publishes.count.saturating_sub(invalid_count))]
+        {
+            if count > 0 {
+                self.count("PUBLISH", reason, count, now.mono_us.saturating_sub(publishes.began_us));
+            }
+        }
+        for number in publishes.acks.clone() {
+            let index = self.inbound.acks[(number - self.inbound.acks_sent) as usize].index;
+            let reason = match rejection.reason_of(index.into()) {
+                None => self.ack_reason(rest)?,
+                Some(text) => {
+                    self.inbound.explanations.insert(number, text.clone());
+                    Reason::PAYLOAD_FORMAT_INVALID
+                }
+            };
+            self.inbound.resolve(number, reason);
+        }
+        Ok(())
+    }
+
     /// The code for PUBACK or PUBREC. An error closes the connection, so that the client keeps its message.
     fn ack_reason(&self, reason: Reason) -> Result<Reason, Fault> {
         match reason {
@@ -275,10 +309,17 @@ impl Connection {
     }
 
     pub(super) fn send_acks(&mut self) {
-        while let Some(&Ack { kind, packet_id, reason: Some(reason) }) = self.inbound.acks.front() {
+        while let Some(&Ack { kind, packet_id, reason: Some(reason), .. }) = self.inbound.acks.front() {
             pop(&mut self.inbound.acks);
+            let number = self.inbound.acks_sent;
             self.inbound.acks_sent += 1;
-            self.encoder.ack(self.packet(), kind, packet_id, reason);
+            if reason == Reason::PAYLOAD_FORMAT_INVALID
+                && let Some(text) = self.inbound.explanations.remove(&number)
+            {
+                self.encoder.explained_ack(self.packet(), kind, packet_id, reason, &text);
+            } else {
+                self.encoder.ack(self.packet(), kind, packet_id, reason);
+            }
         }
     }
 }

@@ -83,6 +83,15 @@ impl Encoder {
         }
     }
 
+    /// Like `ack` for a failure, with a reason string of its own.
+    pub fn explained_ack(self, out: &mut Vec<u8>, kind: AckKind, packet_id: u16, reason: Reason, text: &str) {
+        if !self.is_v5() || !self.wants_problem_information {
+            return self.ack(out, kind, packet_id, reason);
+        }
+        let [high, low] = packet_id.to_be_bytes();
+        self.explained(out, kind as u8, &[high, low, reason.0], Some(text), &[]);
+    }
+
     pub fn suback(self, out: &mut Vec<u8>, packet_id: u16, reasons: &[Reason]) {
         // MQTT 3 has one code for all failures.
         let code_max = if self.is_v5() { u8::MAX } else { 0x80 };

@@ -36,6 +36,7 @@ impl Reason {
     pub const PACKET_TOO_LARGE: Reason = Reason(0x95);
     pub const QUOTA_EXCEEDED: Reason = Reason(0x97);
     pub const ADMINISTRATIVE_ACTION: Reason = Reason(0x98);
+    pub const PAYLOAD_FORMAT_INVALID: Reason = Reason(0x99);
     pub const USE_ANOTHER_SERVER: Reason = Reason(0x9c);
 
     pub fn is_failure(self) -> bool {
@@ -96,6 +97,7 @@ impl From<Reason> for Fault {
             Reason::TOPIC_NAME_INVALID => "a delayed topic has the form $delayed/SECONDS/TOPIC",
             Reason::PACKET_ID_NOT_FOUND => "no publish with this packet identifier is in flight",
             Reason::IMPLEMENTATION_SPECIFIC => "the broker cannot route this message",
+            Reason::PAYLOAD_FORMAT_INVALID => "the payload does not fit its schema",
             Reason::ADMINISTRATIVE_ACTION => "an operator ended the session",
             Reason::USE_ANOTHER_SERVER => "another node serves this namespace",
             _ => "the broker's storage refused the request",

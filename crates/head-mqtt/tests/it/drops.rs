@@ -79,6 +79,7 @@ fn case(reason: DropReason) -> Option<Rig> {
         | DropReason::Purged
         | DropReason::Retention
         | DropReason::Recalled
+        | DropReason::Invalid
         | DropReason::Undecided => return None,
     }
     Some(rig)

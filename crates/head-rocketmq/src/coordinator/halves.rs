@@ -14,7 +14,7 @@
 
 use super::members::Role;
 use super::notes::{Key, Kind};
-use super::verbs::{self, Half};
+use super::verbs::{self, Half, Verb};
 use super::{Caller, Registry, allowed};
 use crate::clients::Push;
 use crate::delays::Delay;
@@ -162,6 +162,22 @@ impl Registry {
         self.halves.committer = Some((by.ctx.holder, by.ticket));
         self.halves.is_delaying = delay.is_some();
         Ok(())
+    }
+
+    /// The publish that a half message will cause. A check can then refuse the send, and the commit after a change.
+    pub(super) fn intended_route(&self, now: Now, ctx: &Ctx, verb: &Verb, batch: &[u8]) -> Option<Route> {
+        let (half, message) = match verb {
+            Verb::Prepare(half) => (half, Message::from_batch(batch)?),
+            Verb::Decide { id, number, commits: true } => {
+                let is_meant = |(own, half): &(u64, &Half)| {
+                    number.is_none_or(|number| number == *own) && ctx.allows_topic(&half.topic, Action::Write)
+                };
+                let (number, half) = self.halves.with_id(ctx.namespace, id).find(is_meant)?;
+                (half, self.half_message(ctx.namespace, number)?)
+            }
+            _ => return None,
+        };
+        Some(send::route(&half.topic, half.queue, &message, now.wall_ms))
     }
 
     /// A half message survives a publish that may succeed later, and the next check repeats the decision.

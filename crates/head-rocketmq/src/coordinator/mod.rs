@@ -32,7 +32,7 @@ use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Access, Action, OriginalOf, Resource};
-use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::coordinator::{Acted, Coordinator, Decision, Intent, Note};
 use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
 use kernel::room::Room;
@@ -221,6 +221,11 @@ impl Coordinator for Registry {
 
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
+    }
+
+    fn intent(&self, now: Now, ctx: &Ctx, input: &Bytes) -> Option<Intent> {
+        let (verb, attachment) = verbs::open(&input.slice(input.len().min(1)..))?;
+        Some(Intent { route: self.intended_route(now, ctx, &verb, &attachment)?, may_be_refused: true })
     }
 
     fn filter_of(&self) -> Option<FilterOf> {

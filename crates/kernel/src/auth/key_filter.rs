@@ -31,6 +31,11 @@ pub(super) fn is_valid(filter: &str) -> bool {
     filter.rsplit('.').skip(1).all(|word| word != "#")
 }
 
+/// True if a filter without variables matches a key.
+pub(crate) fn key_matches(filter: &str, key: &[u8]) -> bool {
+    matches(filter, Wanted::Key(key), Variables { username: "", client_id: None, unknown_matches: true })
+}
+
 /// True if `filter` matches the wanted keys.
 pub(super) fn matches(filter: &str, wanted: Wanted<'_>, variables: Variables<'_>) -> bool {
     let (Wanted::Key(text) | Wanted::Every(text) | Wanted::Some(text)) = wanted;

@@ -6,11 +6,12 @@
 
 use crate::auth::{Access, Action, Resource};
 use crate::catalog::{Catalog, Placement, Topic};
+use crate::check::Check;
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError, flaw};
 use crate::footprint::{Footprint, Tally};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
-use model::{Lsn, PartitionId, ShardId, TopicId};
+use model::{Lsn, NamespaceId, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub struct Topics {
     pub catalog: Catalog,
     /// The topics by their first partition, which identifies a topic in routes.
     by_log: BTreeMap<PartitionId, Arc<Topic>>,
+    /// The checks of the topics that have one, by namespace and first partition.
+    checks: BTreeMap<NamespaceId, BTreeMap<PartitionId, Arc<Check>>>,
     partitions: u64,
     pub tally: Tally,
     /// The last frame that changed a topic.
@@ -34,13 +37,18 @@ pub struct Topics {
 
 impl Topics {
     pub(crate) fn new(catalog: Catalog) -> Topics {
-        Topics { catalog, by_log: BTreeMap::new(), partitions: 0, tally: Tally::default(), last_lsn: Lsn(0) }
+        let (by_log, checks) = Default::default();
+        Topics { catalog, by_log, checks, partitions: 0, tally: Tally::default(), last_lsn: Lsn(0) }
     }
 
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
+        if let Some((check, first)) = Check::of_topic(&topic.name, &topic.settings.stored).zip(topic.partitions.first())
+        {
+            self.checks.entry(topic.namespace).or_default().insert(first.partition, check);
+        }
         if !crate::system::owns(topic.namespace, &topic.name) {
             self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
         }
@@ -53,6 +61,12 @@ impl Topics {
             self.partitions -= topic.partitions.len() as u64;
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
+                if let Some(checks) = self.checks.get_mut(&topic.namespace)
+                    && checks.remove(&first.partition).is_some()
+                    && checks.is_empty()
+                {
+                    self.checks.remove(&topic.namespace);
+                }
             }
             if !crate::system::owns(topic.namespace, &topic.name) {
                 self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
@@ -72,6 +86,16 @@ impl Topics {
     /// The topic whose first partition has this id, on whichever shard.
     pub fn of_log(&self, first: PartitionId) -> Option<&Arc<Topic>> {
         self.by_log.get(&first)
+    }
+
+    #[inline]
+    pub(crate) fn has_checks(&self, namespace: NamespaceId) -> bool {
+        !self.checks.is_empty() && self.checks.contains_key(&namespace)
+    }
+
+    /// The check of the topic with this first partition.
+    pub(crate) fn check_of(&self, namespace: NamespaceId, first: PartitionId) -> Option<&Arc<Check>> {
+        self.checks.get(&namespace)?.get(&first)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {

@@ -45,6 +45,7 @@ mod tests;
 mod trace;
 mod transfers;
 mod upkeep;
+mod verdicts;
 mod watches;
 mod words;
 
@@ -58,6 +59,7 @@ pub(crate) use markers::step_bytes;
 pub(crate) use open::open;
 pub(crate) use starved::{Reservation, Starved, Taking};
 pub(crate) use upkeep::Alarm;
+pub(crate) use verdicts::Asked;
 
 use crate::backpressure::Refusal;
 use crate::config::ShardConfig;
@@ -109,6 +111,7 @@ pub(crate) struct Journal {
     /// While the log is short, consumers may fill the tail up to this size.
     short_tail_bytes_max: u64,
     drops: DropCounters,
+    docket: verdicts::Docket,
     pub(crate) traffic: crate::traffic::Traffic,
     pub(crate) tracer: crate::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.
@@ -217,6 +220,7 @@ impl Journal {
         }
         self.set_settle_timer(now);
         self.drops.set_time(now);
+        self.docket.end_drain(now);
     }
 
     /// The partitions dropped since the last call.

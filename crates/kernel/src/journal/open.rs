@@ -126,6 +126,7 @@ pub(crate) fn open(
         is_log_short: false,
         short_tail_bytes_max: 0,
         drops: Default::default(),
+        docket: Default::default(),
         traffic: Default::default(),
         tracer: Default::default(),
         refusal: Default::default(),
@@ -134,6 +135,8 @@ pub(crate) fn open(
     for hosted in journal.state.coordinators.values_mut() {
         hosted.machine.set_storage_bytes(journal.config.storage_bytes);
     }
+    // An earlier owner of the shard may have changed the schemas.
+    journal.config.judge.iter().for_each(|judge| judge.forget(None));
     journal.close_records(now, closed);
     journal.start_upkeep(now);
     Ok(journal)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The part of a topic's declaration that a shard needs to host the topic's partitions.
 
+use crate::check::Check;
 use crate::command::Compaction;
 use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub struct Hosted {
     pub is_indexed: bool,
     /// Boxed to save memory: every queue has this struct, and no queue is compacted.
     pub compaction: Option<Box<Compaction>>,
+    pub check: Option<Arc<Check>>,
 }
 
 /// One partition of a hosted topic.

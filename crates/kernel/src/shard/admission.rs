@@ -172,7 +172,7 @@ impl Gate {
         self.parked_count += u64::from(batch_bytes(&command).is_some());
         self.line.park(ctx.clone(), ticket, command, due_us);
         if self.line.is_long() {
-            self.pause(journal, ctx.holder);
+            self.pause(journal, ctx.holder, 0);
         }
     }
 
@@ -188,15 +188,16 @@ impl Gate {
         self.line.senders.raise_fence(holder, stream, refusal);
         self.notices_lsn = self.notices_lsn.max(after);
         if !self.line.senders.is_paused(holder) {
-            self.pause(journal, holder);
+            self.pause(journal, holder, 0);
         }
     }
 
-    fn pause(&mut self, journal: &mut Journal, holder: HolderId) {
+    /// `more_bytes` of the holder's commands wait outside the gate.
+    pub(super) fn pause(&mut self, journal: &mut Journal, holder: HolderId, more_bytes: u64) {
         let was_paused = self.line.senders.is_paused(holder);
         if self.line.senders.pause(holder) {
             self.pause_count += u64::from(!was_paused);
-            let (shard, parked_bytes) = (journal.config().shard, self.line.senders.share(holder).bytes);
+            let (shard, parked_bytes) = (journal.config().shard, self.line.senders.share(holder).bytes + more_bytes);
             let notice = Notice::Pause { shard, parked_bytes };
             journal.emit_after(self.notices_lsn, Effect::Notice { holder, notice });
         }
@@ -301,6 +302,17 @@ impl Gate {
     /// True if the command would overtake a refused record of its holder.
     pub(super) fn is_fenced(&self, holder: HolderId, command: &Command) -> bool {
         self.line.senders.fence(holder, command).is_some()
+    }
+
+    /// The refusal for an admitted command that has waited outside the gate.
+    pub(super) fn late_refusal(&self, journal: &Journal, ctx: &Ctx, command: &Command) -> Option<Refusal> {
+        batch_bytes(command)?;
+        if journal.has_failed() {
+            return Some(Refusal::LogFailed);
+        }
+        let is_full = journal.takes_no_publishes() || (journal.is_storage_full() && !journal.has_room());
+        let fence = self.line.senders.fence(ctx.holder, command).filter(|_| obeys_fence(journal, command));
+        fence.or(is_full.then_some(Refusal::StorageFull))
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -197,6 +197,9 @@ impl CoordinatorOps<'_> {
         // The payers come last, so that they never take the frame's room from a decision.
         if chain.has_notes {
             chain.payers.iter().for_each(|(key, payer)| self.journal.charge_note(which, key, payer));
+            if let Some(judge) = self.journal.config().judge.as_ref().filter(|judge| judge.coordinator() == which) {
+                judge.forget(caller.map(|caller| caller.namespace));
+            }
         }
         self.journal.end_group();
         let drops = self.journal.coordinator(which).map(|machine| machine.take_drops()).unwrap_or_default();

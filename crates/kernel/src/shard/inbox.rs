@@ -14,13 +14,13 @@ use crate::drops::DropReason;
 use crate::journal::{Journal, step_bytes};
 use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
 use crate::shard::placements::Placements;
-use crate::shard::queues::Queues;
+use crate::shard::queues::{Queues, Screened};
 use crate::transaction::Identity;
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{Now, PartitionId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
@@ -28,6 +28,8 @@ const DRAIN_BYTES_MAX: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     waiting: BTreeMap<Link, VecDeque<(u64, Option<Transfer>)>>,
+    /// The links whose first transfer waits for a verdict.
+    unjudged: BTreeSet<Link>,
     /// Transfers that could not be decoded. They are skipped, because a copy would be malformed too.
     pub malformed_count: u64,
 }
@@ -49,9 +51,14 @@ impl Inbox {
     /// True if a transfer can be taken now.
     pub(super) fn is_ready(&self, journal: &Journal, placements: &Placements) -> bool {
         self.waiting
-            .values()
-            .filter_map(VecDeque::front)
+            .iter()
+            .filter(|(link, _)| !self.unjudged.contains(link))
+            .filter_map(|(_, waiting)| waiting.front())
             .any(|(_, transfer)| can_take(journal, placements, transfer.as_ref()))
+    }
+
+    pub(super) fn wake_judged(&mut self) {
+        self.unjudged.clear();
     }
 
     /// Carries out the transfers that have room, and confirms them. Returns the transactions that have opened here.
@@ -66,6 +73,7 @@ impl Inbox {
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;
             while bytes < DRAIN_BYTES_MAX
+                && !self.unjudged.contains(link)
                 && let Some((number, transfer)) =
                     waiting.pop_front_if(|(_, next)| can_take(journal, placements, next.as_ref()))
             {
@@ -78,7 +86,12 @@ impl Inbox {
                 }
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
                 match transfer {
-                    Some(transfer) => carry_out(now, journal, queues, transfer, mark),
+                    Some(transfer) => {
+                        if !carry_out(now, journal, queues, &transfer, mark) {
+                            waiting.push_front((number, Some(transfer)));
+                            self.unjudged.insert(*link);
+                        }
+                    }
                     None => mark(journal),
                 }
             }
@@ -109,41 +122,54 @@ fn can_take(journal: &Journal, placements: &Placements, transfer: Option<&Transf
     }
 }
 
-/// Logs a transfer's effect, and calls `mark` in the same frame.
+/// Logs a transfer's effect, and calls `mark` in the same frame. Returns false if the transfer waits for a verdict.
 fn carry_out(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,
-    transfer: Transfer,
+    transfer: &Transfer,
     mark: impl FnOnce(&mut Journal),
-) {
-    let (namespace, partition, origin, batch) = match transfer {
+) -> bool {
+    let (namespace, partition, origin, batch) = match *transfer {
         Transfer::Subscribe { topic, is_on } => {
             // Repeating the first entry is harmless, so the two entries need no common frame.
             journal.log_feeds(topic, is_on);
-            return mark(journal);
-        }
-        Transfer::Feed { namespace, topic, origin, batch } => {
-            return queues.with(journal).feed_from_owner(now, (namespace, &topic), (origin, &batch), mark);
-        }
-        Transfer::Transaction { producer, partitions, step } => {
-            journal.begin_group((NOTE_BYTES + partitions.len() * step_bytes(&step)).min(FRAME_BODY_BYTES_MAX));
-            journal.log_step(now, producer, &partitions, &step);
             mark(journal);
-            return journal.end_group();
+            return true;
         }
-        Transfer::Append { partition, origin, batch } => (None, partition, origin, batch),
-        Transfer::Publish { namespace, partition, batch } => {
+        Transfer::Feed { namespace, ref topic, origin, ref batch } => {
+            return queues.with(journal).feed_from_owner(now, (namespace, topic), (origin, batch), mark);
+        }
+        Transfer::Transaction { producer, ref partitions, ref step } => {
+            journal.begin_group((NOTE_BYTES + partitions.len() * step_bytes(step)).min(FRAME_BODY_BYTES_MAX));
+            journal.log_step(now, producer, partitions, step);
+            mark(journal);
+            journal.end_group();
+            return true;
+        }
+        Transfer::Append { partition, origin, ref batch } => (None, partition, origin, batch),
+        Transfer::Publish { namespace, partition, ref batch } => {
             (Some(namespace), partition, Origin::of_stored(batch.header()), batch)
         }
     };
     let log = journal.state().partitions.get(partition).filter(|log| log.queue.is_none());
     let Some(log) = log.filter(|log| namespace.is_none_or(|namespace| namespace == log.hosted.namespace)) else {
         journal.count_partition_drop(partition, DropReason::Deleted, batch.header().record_count.max(0) as u64);
-        return mark(journal);
+        mark(journal);
+        return true;
     };
     let place = (log.next, log.leader_epoch(journal.epoch()));
-    let feeds_queues = namespace.is_some();
+    let (feeds_queues, batch) = (namespace.is_some(), batch.clone());
     let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues, writer: None };
-    queues.with(journal).append_and_feed_with(now, &publish, place, NOTE_BYTES, mark);
+    // The cell has checked the records of an `Append` when it routed them.
+    let screened = if feeds_queues { queues.with(journal).screen_append(now, &publish) } else { Screened::Passes };
+    match screened {
+        Screened::Passes => drop(queues.with(journal).append_and_feed_with(now, &publish, place, NOTE_BYTES, mark)),
+        Screened::Invalid(topic, flaws) => {
+            queues.with(journal).drop_invalid(partition, &topic, &flaws);
+            mark(journal);
+        }
+        Screened::Waits | Screened::Unavailable => return false,
+    }
+    true
 }

@@ -6,8 +6,8 @@
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
-//! submit -> owner? -> admission -> dispatch -> producers | queues | leases | placements | coordinators
-//!                                              | transactions
+//! submit -> owner? -> admission -> checks -> dispatch -> producers | queues | leases | placements
+//!                                                        | coordinators | transactions
 //!        -> journal: log, reply after the frame
 //! finish -> transfers, parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
@@ -24,6 +24,7 @@ mod placements;
 mod producers;
 mod queues;
 mod transactions;
+mod waiting_room;
 
 pub use crate::config::{
     BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig, SharedUsage,
@@ -34,18 +35,20 @@ pub use crate::figures::{Churn, ShardFigures, TransactionFigures};
 pub use crate::journal::{Loaded, Loader, check_known};
 
 use crate::auth::Access;
-use crate::backpressure::{Parked, Refusal, Stream};
+use crate::backpressure::{Parked, Refusal, Stream, batch_bytes};
 use crate::catalog::Catalog;
+use crate::check::{Rejection, VALIDATION, Verdicts};
 use crate::command::{Command, Condition, Ctx, DeclareTopic, Publish};
 use crate::coordinator::{Coordinator, LogRoom};
+use crate::drops::DropReason;
 use crate::effect::Effect;
-use crate::error::PublishError;
+use crate::error::{CoordinatorError, PublishError};
 use crate::journal::{self, Alarm, Journal, Reservation, Starved};
 use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
 use crate::outbox::{Link, Stage};
 use crate::payer::Payer;
-use crate::queue::DeclareRoutedTopic;
+use crate::queue::{DeclareRoutedTopic, QueueError};
 use crate::reply::Reply;
 use crate::segments::WorkDone;
 use crate::trace::{self, Harvest};
@@ -59,15 +62,17 @@ use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened
 use model::{Corrupt, HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
-use queues::{QueueOps, Queues, Taker};
+use queues::{QueueOps, Queues, Screened, Taker};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use transactions::{Joins, TransactionOps, Transactions};
+use waiting_room::{LINE_BYTES_MAX, WaitingRoom};
 
 /// One write-ahead log with its partitions, queues and coordinators. One thread drives a shard at a time.
 pub struct Shard {
     journal: Journal,
     gate: Gate,
+    waiting_room: WaitingRoom,
     producers: Producers,
     queues: Queues,
     leases: Leases,
@@ -94,6 +99,7 @@ impl Shard {
         let journal = journal::open(config, loaded, wal, coordinators, now)?;
         let mut shard = Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
+            waiting_room: WaitingRoom::default(),
             producers: Producers::new(),
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
@@ -197,8 +203,114 @@ impl Shard {
         }
     }
 
-    /// Dispatches an admitted command. A part can still refuse records, which later records must not overtake.
+    /// Dispatches an admitted command once its records have passed their checks.
+    #[inline]
     fn carry_out(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        match self.waiting_room.is_empty() && !self.journal.state().may_check(ctx.namespace) {
+            true => self.execute(now, ctx, ticket, command),
+            false => self.check_or_wait(now, ctx, ticket, command),
+        }
+    }
+
+    #[inline(never)]
+    fn check_or_wait(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        // Nobody pays for the line of a departed holder.
+        if matches!(command, Command::Gone) && self.waiting_room.bytes() > self.journal.config().tail_bytes_max / 2 {
+            while let Some((ctx, ticket, command)) = self.waiting_room.pop_of(ctx.holder) {
+                match batch_bytes(&command) {
+                    Some(_) => self.refuse(&ctx, ticket, &command, Refusal::BUSY),
+                    None => self.execute(now, &ctx, ticket, command),
+                }
+            }
+            self.journal.forget_verdicts(ctx.holder);
+        }
+        let has_line = self.waiting_room.has(ctx.holder);
+        let Some(command) = (if has_line { Some(command) } else { self.check(now, ctx, ticket, command) }) else {
+            return;
+        };
+        let (has_records, line_bytes) =
+            (batch_bytes(&command).is_some(), self.waiting_room.push((ctx.clone(), ticket, command)));
+        if has_records && line_bytes > LINE_BYTES_MAX {
+            self.gate.pause(&mut self.journal, ctx.holder, line_bytes);
+        }
+    }
+
+    /// Carries out or refuses a command by its verdicts. Returns a command that must wait for them.
+    fn check(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) -> Option<Command> {
+        if batch_bytes(&command).is_none() {
+            self.execute(now, ctx, ticket, command);
+            return None;
+        }
+        self.journal.ask_for(Some(ctx));
+        match self.queues().screen(now, ctx, &command) {
+            Screened::Waits => {
+                self.journal.ask_for(None);
+                return Some(command);
+            }
+            Screened::Passes => self.execute(now, ctx, ticket, command),
+            Screened::Unavailable => self.refuse(ctx, ticket, &command, Refusal::Stalled),
+            Screened::Invalid(topic, flaws) => self.reject(now, (ctx, ticket), command, &topic, Rejection::new(flaws)),
+        }
+        self.journal.ask_for(None);
+        self.journal.forget_verdicts(ctx.holder);
+        None
+    }
+
+    fn reject(&mut self, now: Now, (ctx, ticket): (&Ctx, Ticket), command: Command, topic: &str, why: Box<Rejection>) {
+        ctx.refused(format_args!("topic {topic}"), VALIDATION, format_args!("refused: {why}"));
+        // Some publishers of routes get no answer, so the refusal also counts as a drop.
+        if matches!(command, Command::Route(_) | Command::PublishVia { .. }) {
+            self.journal.count_topic_drop(ctx.namespace, topic, DropReason::Invalid, why.flaws.len() as u64);
+        }
+        let reply = match command {
+            Command::Route(route) => {
+                self.journal.take_refusal();
+                self.queues().route_rest(now, (ctx, ticket), *route, why);
+                return self.fence_after_refusal(ctx, Some(Stream::Routed), None);
+            }
+            Command::Atomic(_) => Reply::Committed(Err(QueueError::Invalid(why))),
+            Command::PublishVia { .. } => Reply::Coordinated(Err(CoordinatorError::Invalid(why))),
+            _ => Reply::Published(Err(PublishError::Invalid(why))),
+        };
+        self.journal.reply_now(ctx.holder, ticket, reply);
+    }
+
+    /// Continues the lines whose verdicts have arrived, as far as the tail has room.
+    #[inline(never)]
+    fn call_waiting(&mut self, now: Now) {
+        while self.queues.fanouts.is_empty()
+            && (self.journal.has_room() || self.journal.is_storage_full() || self.journal.has_failed())
+            && let Some((ctx, ticket, command)) = self.waiting_room.pop()
+        {
+            match self.gate.late_refusal(&self.journal, &ctx, &command) {
+                Some(refusal) if refusal != Refusal::StorageFull || !self.passes_full_disk(&ctx, &command) => {
+                    self.journal.forget_verdicts(ctx.holder);
+                    self.refuse(&ctx, ticket, &command, refusal);
+                }
+                _ => {
+                    if let Some(command) = self.check(now, &ctx, ticket, command) {
+                        self.waiting_room.put_back((ctx, ticket, command));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles the answer to an [`Effect::Judge`].
+    pub fn handle_verdicts(&mut self, now: Now, verdicts: Verdicts) {
+        match verdicts.holder {
+            Some(holder) => self.waiting_room.wake(holder),
+            None => {
+                self.queues().wake_judged();
+                self.leases.wake_judged();
+                self.inbox.wake_judged();
+            }
+        }
+        self.journal.take_verdicts(now, verdicts);
+    }
+
+    /// Dispatches a checked command. A part can still refuse records, which later records must not overtake.
+    fn execute(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         let stream = Stream::of(&command);
         let coordinator = if let Command::PublishVia { which, .. } = command { Some(which) } else { None };
         // A coordinator's timer may have met a refusal, which concerns no client.
@@ -208,6 +320,11 @@ impl Shard {
         }
         self.dispatch(now, ctx, ticket, command);
         self.journal.tracer.actor = trace::BROKER;
+        self.fence_after_refusal(ctx, stream, coordinator);
+    }
+
+    #[inline]
+    fn fence_after_refusal(&mut self, ctx: &Ctx, stream: Option<Stream>, coordinator: Option<u8>) {
         let Some(refusal) = self.journal.take_refusal() else { return };
         refusal.report(ctx, self.journal.config().shard);
         if let Some(stream) = stream {
@@ -467,6 +584,8 @@ impl Shard {
         self.journal.handle_wal(done);
         if self.journal.has_failed() {
             self.end_fanouts(now);
+            self.waiting_room.wake_all();
+            self.call_waiting(now);
             self.unpark(now);
             self.placements().fail_pending();
             self.leases(now).serve();
@@ -543,6 +662,9 @@ impl Shard {
             }
             self.take_transfers(now);
             self.continue_fanout(now);
+            if !self.waiting_room.is_empty() {
+                self.call_waiting(now);
+            }
             if !planted(Bug::ParkedForgotten) {
                 self.unpark(now);
             }
@@ -566,6 +688,12 @@ impl Shard {
     fn wind_down(&mut self, now: Now) {
         self.end_fanouts(now);
         self.turn_transactions_away(now, (PublishError::NotOwner, TransactionError::Unconfirmed));
+        self.waiting_room.wake_all();
+        while let Some((ctx, ticket, command)) = self.waiting_room.pop() {
+            if let Some(reply) = Reply::not_owner(&command) {
+                self.journal.reply_now(ctx.holder, ticket, reply);
+            }
+        }
         self.gate.turn_away(&mut self.journal);
         self.journal.turn_demands_away();
         if !self.journal.has_failed() {
@@ -642,9 +770,10 @@ impl Shard {
         self.journal.has_failed() || (self.journal.is_idle() && self.is_decided() && self.placements.is_idle())
     }
 
-    /// True if no command waits for room, for a scan, or for another shard's part in a transaction.
+    /// True if no command waits for room, for a scan or a verdict, or for another shard's part in a transaction.
     fn is_decided(&self) -> bool {
         self.gate.is_empty()
+            && self.waiting_room.is_empty()
             && self.queues.fanouts.is_empty()
             && self.producers.is_idle()
             && self.joins.is_empty()

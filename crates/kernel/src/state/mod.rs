@@ -135,6 +135,8 @@ pub struct State {
     pub queue_names: QueueNames,
 
     // Volatile.
+    /// A hosted topic has had a check since the start.
+    has_hosted_checks: bool,
     /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
     pub ledgers: LedgerIndex,
@@ -171,6 +173,7 @@ impl State {
             applied: Lsn(0),
             partitions: Partitions::new(),
             hosted: BTreeMap::new(),
+            has_hosted_checks: false,
             partition_next: PartitionId::first_of(catalog.shard()).0,
             topics: Topics::new(catalog),
             routes: Routes::default(),
@@ -337,6 +340,12 @@ impl State {
         }
     }
 
+    /// False if no record of this namespace can meet a check in this shard.
+    #[inline]
+    pub(crate) fn may_check(&self, namespace: NamespaceId) -> bool {
+        self.has_hosted_checks || self.routes.has_had_checks || self.topics.has_checks(namespace)
+    }
+
     /// Selects the partitions whose topics have a term index.
     pub fn indexed(&self, ids: impl Iterator<Item = PartitionId>) -> BTreeSet<PartitionId> {
         ids.filter(|id| self.partitions.get(*id).is_some_and(|partition| partition.hosted.is_indexed)).collect()
@@ -397,6 +406,7 @@ impl State {
 
     fn host(&mut self, hosted: &Arc<Hosted>, rows: &[HostedRow], lsn: Lsn) {
         self.changes.hosted(hosted.topic);
+        self.has_hosted_checks |= hosted.check.is_some();
         let topic = self
             .hosted
             .entry(hosted.topic)
@@ -519,6 +529,7 @@ impl State {
             }
             Object::Topic(topic) => self.topics.put(Lsn(0), Arc::new(topic)),
             Object::Hosted(hosted) => {
+                self.has_hosted_checks |= hosted.check.is_some();
                 let hosted = HostedTopic { hosted: Arc::new(hosted), partitions: BTreeSet::new() };
                 self.hosted.insert(hosted.hosted.topic, hosted);
             }

@@ -46,6 +46,8 @@ pub struct Routes {
     by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<RoutedTopic>)>,
     router: Router,
     pub tally: Tally,
+    /// A routed topic has had a check since the start.
+    pub has_had_checks: bool,
     /// The last frame that changed routing.
     pub last_lsn: Lsn,
 }
@@ -122,6 +124,7 @@ impl Routes {
         match change {
             RouteChange::Put(namespace, routed_topic) => {
                 let RoutedTopic { id, name, settings, .. } = &**routed_topic;
+                self.has_had_checks |= !settings.checks.is_empty();
                 if settings.life == Lifetime::Durable {
                     changed.routed_topics.insert(*id);
                 }

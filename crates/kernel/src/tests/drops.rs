@@ -110,7 +110,7 @@ fn cases(reason: DropReason, life: Lifetime) -> Vec<System> {
             let recall = Recall { topic: "t".into(), id: "id".into(), due_ms: system.now.wall_ms + 100 };
             vec![later(after(system, Command::Recall(recall)))]
         }
-        DropReason::Shed | DropReason::Undecided | DropReason::StorageFull => Vec::new(),
+        DropReason::Shed | DropReason::Undecided | DropReason::StorageFull | DropReason::Invalid => Vec::new(),
     }
 }
 

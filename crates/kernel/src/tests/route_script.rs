@@ -40,6 +40,7 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
                 auto_delete: is("auto_delete"),
                 internal: is("internal"),
                 delays: is("delays"),
+                checks: Vec::new(),
                 alternate: line.options.get("alternate").map(|name| Arc::from(*name)),
                 stored: Bytes::new(),
             };

@@ -28,6 +28,7 @@ use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use crate::shards::jobs::Job;
 use kernel::auth::Access;
+use kernel::check::Verdicts;
 use kernel::log::read::VerifiedBlocks;
 use kernel::segments::{Work, WorkDone};
 use kernel::shard::ShardMessage;
@@ -73,6 +74,7 @@ pub enum Mail {
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, VerifiedBlocks),
     Work(WorkDone),
+    Verdicts(Verdicts),
     /// The shard's timer fired.
     Timeout,
     /// Spill and checkpoint now.
@@ -392,6 +394,7 @@ impl ShardMailbox {
                     Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
                     Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
                     Mail::Work(done) => shard.handle_work(now, done),
+                    Mail::Verdicts(verdicts) => shard.handle_verdicts(now, verdicts),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
                     Mail::Base => shard.request_base(),
@@ -449,7 +452,7 @@ impl ShardMailbox {
                     // The receiving task outlives the occupant, unless the process is exiting.
                     let _ = tenure.io.send(effect);
                 }
-                Effect::Fatal(_) => self.route(node, effect, after),
+                Effect::Fatal(_) | Effect::Judge(_) => self.route(node, effect, after),
                 _ => for_router.push(effect),
             }
         }
@@ -508,6 +511,7 @@ impl ShardMailbox {
                     }
                 }
             }
+            Effect::Judge(hearing) => crate::validation::hearings::start(node, self.id, hearing),
             Effect::Fatal(error) => node.failure.report(format!("the WAL of shard {} failed: {error}", self.id)),
         }
     }
@@ -632,6 +636,7 @@ pub mod tests {
             runtime: runtime.handle().clone(),
             loops,
             fetch_bytes_max: 1 << 20,
+            schemas: crate::validation::SchemaCache::new(1 << 20),
         };
         let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[])));
         settings.storage = crate::settings::StorageMode::Memory;

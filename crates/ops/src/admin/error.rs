@@ -110,6 +110,7 @@ impl From<QueueError> for AdminError {
             NotEmpty => AdminError::conflict("the queue is not empty"),
             Unsupported => AdminError::invalid("the exchange is internal, or the queue serves consumers only"),
             Bind(cause) => AdminError::invalid(format!("the binding is invalid: {cause:?}")),
+            Invalid(rejection) => AdminError::invalid(rejection.to_string()),
             TooCostly => AdminError::invalid("routing the message takes too many steps"),
             TooLarge { bytes_max } => AdminError::invalid(format!("the limit is {bytes_max} bytes")),
             Full(full) => AdminError::conflict(full.to_string()),
@@ -208,6 +209,7 @@ impl From<CoordinatorError> for AdminError {
         use CoordinatorError::*;
         match error {
             CoordinatorError::Denied => AdminError::forbidden("the user has no permission to use the coordinator"),
+            Invalid(rejection) => AdminError::invalid(rejection.to_string()),
             TooLarge => AdminError::invalid("the change does not fit into one frame of the log"),
             Full(full) => AdminError::conflict(full.to_string()),
             NotFound | Writer(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),

@@ -9,6 +9,7 @@ use super::{Admin, AdminError, Page, Query, Result, Scope, scope};
 use crate::history::Kind;
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
+use kernel::check::Check;
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
 use kernel::drops::Drops;
 use kernel::reply::Described;
@@ -74,6 +75,12 @@ pub struct TopicSettingsShape {
     /// New segments index keys and message ids.
     #[serde(default)]
     pub indexed: bool,
+    /// The demand on each value: `id` or `full`. Null if the topic takes any value.
+    #[serde(default)]
+    pub validation: Option<String>,
+    /// The registry's subject that `validation` uses.
+    #[serde(default)]
+    pub subject: Option<String>,
     /// The explicit settings. All other settings have their defaults.
     pub set: BTreeMap<String, String>,
 }
@@ -162,6 +169,7 @@ impl Admin {
                 dropped: by_reason(figures.drops.as_deref()),
             })
         });
+        let rule = Check::of_topic(&topic.name, &topic.settings.stored).and_then(|check| check.values.clone());
         Ok(TopicAnswer {
             name: topic.name.to_string(),
             topic_id: topic.id.to_string(),
@@ -171,6 +179,8 @@ impl Admin {
                 retention_bytes: topic.settings.retention_bytes,
                 batch_bytes_max: topic.settings.batch_bytes_max,
                 indexed: topic.settings.is_indexed,
+                validation: rule.as_ref().map(|rule| if rule.is_full { "full" } else { "id" }.to_owned()),
+                subject: rule.map(|rule| rule.subject.to_string()),
                 set: topic.settings.stored.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
             },
             partitions: partitions.collect(),

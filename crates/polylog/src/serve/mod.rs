@@ -37,6 +37,7 @@ use node::quotas::{fairness, rounds};
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
 use node::shards::{directory_watch, inventory, timers, volume};
+use node::validation::SchemaCache;
 use node::{Node, Parts};
 use ops::health::Phase;
 use ops::metrics::Limits;
@@ -65,7 +66,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
     let parts = parts(loaded, &runtime, notify.clone())?;
 
-    let (mut storage, limits) = open_storage(loaded)?;
+    let (mut storage, limits) = open_storage(loaded, parts.schemas.clone())?;
     let memory = Budget::new("memory.session_bytes_max", limits.session_bytes_max as usize);
     let mut info = node_info(settings, &storage, &runtime);
     let about = About {
@@ -178,9 +179,11 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
             notify.status(&phase.to_string());
         }
     });
+    let limits = budget::divide(&loaded.settings).limits;
     Ok(Parts {
         loaded: loaded.clone(),
-        fetch_bytes_max: budget::divide(&loaded.settings).limits.fetch_bytes_max,
+        fetch_bytes_max: limits.fetch_bytes_max,
+        schemas: SchemaCache::new(budget::schema_bytes_max(&limits)),
         clock: Clock::start(),
         metrics: Arc::new(Metrics::default()),
         health: health.clone(),
@@ -191,7 +194,7 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
 }
 
 /// Derives the memory budgets from the machine's memory limit, and locks the data directory.
-fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
+fn open_storage(loaded: &Loaded, judge: Arc<SchemaCache>) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
     let wanted = StorageSettings {
@@ -209,6 +212,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         producer_expiry_ms: settings.producer_expiry_ms,
         writer_expiry_ms: settings.writer_expiry_ms,
         producers_max: producers_max as u32,
+        judge,
         heads: loaded.heads,
         values: loaded.values.clone(),
     };

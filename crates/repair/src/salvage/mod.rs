@@ -1004,6 +1004,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
         is_indexed: false,
+        check: None,
     }
 }
 

@@ -330,6 +330,8 @@ fn outcome_of(reply: Reply) -> Result<JobOutcome> {
             Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
         }
         Err(TooLarge { .. } | KeysUnknown | KeyMissing { .. } | Malformed | NotStored | OutOfSequence { .. })
-        | Err(DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownWriter) => Ok(JobOutcome::Refused),
+        | Err(Invalid(_) | DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownWriter) => {
+            Ok(JobOutcome::Refused)
+        }
     }
 }

@@ -7,17 +7,20 @@
 //! Layout (little-endian; `text`, `bytes` = varint length, then the bytes):
 //! ```text
 //! topic:    id 16 B | namespace u64 | name text
-//!           | flags u8 (1 deleted with its last binding, 2 internal, 4 delays, 8 has an alternate, 16 has an owner)
+//!           | flags u8 (1 deleted with its last binding, 2 internal, 4 delays, 8 has an alternate, 16 has an owner,
+//!                       32 has checks)
 //!           | [alternate text] | [owner text]
 //!           | kind u8 (0 direct, 1 fanout, 2 pattern, 3 headers, 4 hash)
 //!           | [hash of u8 (0 key, 1 header, 2 message id, 3 correlation id, 4 timestamp) | [header bytes]]
-//!           | stored bytes
+//!           | stored bytes | [checks varint, each { filter text | check as in `topic.rs` }]
 //! binding:  number u64 | source 16 B | destination u8 (0 queue, 1 topic), then id u64 or 16 B | key bytes
 //!           | stored bytes | match u8 (0 all, 1 any), pairs varint, each { bytes } | user name text, or empty
 //!           | [reader's origin u8, or 0 | [converting coordinator u8]]
 //! ```
 
+use crate::check::KeyCheck;
 use crate::format::v1::fields::{Fields, put_text};
+use crate::format::v1::topic::{put_check, read_check};
 use crate::origin::Origin;
 use crate::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use crate::routing::{Arguments, Binding, Destination, HashOf, HeaderConditions, Kind};
@@ -31,6 +34,7 @@ const INTERNAL: u8 = 2;
 const DELAYS: u8 = 4;
 const HAS_ALTERNATE: u8 = 8;
 const HAS_OWNER: u8 = 16;
+const HAS_CHECKS: u8 = 32;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     write_u64(out, bytes.len() as u64);
@@ -44,7 +48,8 @@ fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
 }
 
 pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed_topic: &RoutedTopic) {
-    let RoutedTopicSettings { kind, auto_delete, internal, delays, alternate, stored, .. } = &*routed_topic.settings;
+    let RoutedTopicSettings { kind, auto_delete, internal, delays, alternate, stored, checks, .. } =
+        &*routed_topic.settings;
     out.extend_from_slice(&routed_topic.id.0);
     out.extend_from_slice(&namespace.0.to_le_bytes());
     put_text(out, &routed_topic.name);
@@ -53,6 +58,7 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
         (*internal, INTERNAL),
         (*delays, DELAYS),
         (routed_topic.owner.is_some(), HAS_OWNER),
+        (!checks.is_empty(), HAS_CHECKS),
     ];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
     out.push(flags | if alternate.is_some() { HAS_ALTERNATE } else { 0 });
@@ -77,12 +83,19 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
         }
     }
     put_bytes(out, stored);
+    if !checks.is_empty() {
+        write_u64(out, checks.len() as u64);
+    }
+    for KeyCheck { filter, check } in checks {
+        put_text(out, filter);
+        put_check(out, check);
+    }
 }
 
 pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, RoutedTopic) {
     let id = TopicId(fields.id());
     let (namespace, name, flags) = (NamespaceId(fields.u64()), fields.text(), fields.u8());
-    fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE | HAS_OWNER) == 0);
+    fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE | HAS_OWNER | HAS_CHECKS) == 0);
     let alternate = (flags & HAS_ALTERNATE != 0).then(|| fields.text());
     let owner = (flags & HAS_OWNER != 0).then(|| fields.text());
     let kind = match fields.u8() {
@@ -104,6 +117,10 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
             })
         }
     };
+    let stored = read_bytes(fields);
+    let count = if flags & HAS_CHECKS != 0 { fields.count(3) } else { 0 };
+    fields.require(count > 0 || flags & HAS_CHECKS == 0);
+    let checks = (0..count).map(|_| KeyCheck { filter: fields.text(), check: read_check(fields) }).collect();
     let settings = RoutedTopicSettings {
         kind,
         life: Lifetime::Durable,
@@ -111,7 +128,8 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
         internal: flags & INTERNAL != 0,
         delays: flags & DELAYS != 0,
         alternate,
-        stored: read_bytes(fields),
+        checks,
+        stored,
     };
     (namespace, RoutedTopic { id, name, settings: Arc::new(settings), owner })
 }
@@ -206,6 +224,7 @@ pub(crate) mod tests {
                 auto_delete: is(1),
                 internal: is(2),
                 delays: is(4),
+                checks: Vec::new(),
                 alternate: is(1).then(|| "other".into()),
                 stored: "as written".into(),
             };

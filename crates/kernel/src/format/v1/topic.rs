@@ -2,21 +2,41 @@
 //! The encoding of topics, which log entries and checkpoint objects share. `object.rs` draws the layout.
 
 use crate::catalog::{Placement, Topic};
+use crate::check::{Check, Rule};
 use crate::command::{Compaction, TopicSettings};
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
 use crate::log::hosted::Hosted;
 use model::{NamespaceId, PartitionId, ShardId, TopicId, varint};
+use std::sync::Arc;
 
 pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
     out.extend_from_slice(&hosted.topic.0);
     out.extend_from_slice(&hosted.namespace.0.to_le_bytes());
     put_text(out, &hosted.name);
     let Hosted { retention_ms, retention_bytes, batch_bytes_max, is_indexed, ref compaction, .. } = *hosted;
-    let compaction = compaction.as_deref().copied();
+    let (compaction, is_queue, has_check) = (compaction.as_deref().copied(), false, hosted.check.is_some());
     put_limits(
         out,
-        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue: false },
+        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check },
     );
+    hosted.check.iter().for_each(|check| put_check(out, check));
+}
+
+/// For values, then for keys: `depth u8 (0 none, 1 id, 2 full) | [subject text]`.
+pub(super) fn put_check(out: &mut Vec<u8>, check: &Check) {
+    for rule in [&check.values, &check.keys] {
+        out.push(rule.as_ref().map_or(0, |rule| 1 + u8::from(rule.is_full)));
+        rule.iter().for_each(|rule| put_text(out, &rule.subject));
+    }
+}
+
+pub(super) fn read_check(fields: &mut Fields<'_>) -> Arc<Check> {
+    let [values, keys] = [(); 2].map(|()| {
+        let depth = fields.u8();
+        fields.require(depth <= 2);
+        (depth > 0).then(|| Rule { subject: fields.text(), is_full: depth == 2 })
+    });
+    Arc::new(Check { values, keys })
 }
 
 pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
@@ -26,7 +46,12 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
     put_text(out, &topic.name);
     let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, .. } =
         *settings;
-    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue });
+    // A topic's check follows from the stored pairs.
+    let has_check = false;
+    put_limits(
+        out,
+        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check },
+    );
     varint::write_u64(out, settings.stored.len() as u64);
     for (name, value) in settings.stored.iter() {
         put_text(out, name);
@@ -43,17 +68,19 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
 
 pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
     let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, .. } = read_limits(fields);
-    let compaction = compaction.map(Box::new);
-    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction }
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, has_check, .. } =
+        read_limits(fields);
+    let (compaction, check) = (compaction.map(Box::new), has_check.then(|| read_check(fields)));
+    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, check }
 }
 
 pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
     let id = TopicId(fields.id());
     let namespace = NamespaceId(fields.u64());
     let name = fields.text();
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue } =
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check } =
         read_limits(fields);
+    fields.require(!has_check);
     let mut stored = Vec::new();
     for _ in 0..fields.count(2) {
         stored.push((fields.text(), fields.text()));
@@ -80,6 +107,8 @@ const IS_QUEUE: u8 = 4;
 
 const IS_INDEXED: u8 = 8;
 
+const HAS_CHECK: u8 = 16;
+
 /// The fields that a topic and a hosted topic share.
 struct Limits {
     retention_ms: Option<u64>,
@@ -88,13 +117,15 @@ struct Limits {
     compaction: Option<Compaction>,
     is_queue: bool,
     is_indexed: bool,
+    has_check: bool,
 }
 
 fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
     let retention = if limits.retention_ms.is_some() { GIVEN_RETENTION_MS } else { 0 };
     let compaction = if limits.compaction.is_some() { GIVEN_COMPACTION } else { 0 };
     let indexed = if limits.is_indexed { IS_INDEXED } else { 0 };
-    out.push(retention | compaction | indexed | if limits.is_queue { IS_QUEUE } else { 0 });
+    let check = if limits.has_check { HAS_CHECK } else { 0 };
+    out.push(retention | compaction | indexed | check | if limits.is_queue { IS_QUEUE } else { 0 });
     if let Some(retention_ms) = limits.retention_ms {
         out.extend_from_slice(&retention_ms.to_le_bytes());
     }
@@ -110,7 +141,7 @@ fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
 
 fn read_limits(fields: &mut Fields<'_>) -> Limits {
     let given = fields.u8();
-    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE | IS_INDEXED) == 0);
+    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE | IS_INDEXED | HAS_CHECK) == 0);
     let is_indexed = given & IS_INDEXED != 0;
     let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
     let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
@@ -121,5 +152,6 @@ fn read_limits(fields: &mut Fields<'_>) -> Limits {
         tombstone_ms: fields.u64(),
         dirty_permille_min: fields.u32(),
     });
-    Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue: given & IS_QUEUE != 0 }
+    let (is_queue, has_check) = (given & IS_QUEUE != 0, given & HAS_CHECK != 0);
+    Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check }
 }

@@ -17,6 +17,7 @@ use crate::lease::{DeadLetters, HeaderValue};
 use crate::log::partition::Partition;
 use crate::origin::Origin;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::shard::queues::Screened;
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
@@ -58,6 +59,18 @@ impl LeaseOps<'_> {
         let Some((namespace, batch)) = letter.filter(|(namespace, batch)| self.accepts(*namespace, to, batch)) else {
             return Ok(false);
         };
+        if to.shard == self.journal.config().shard {
+            let mut queues = self.queues.with(self.journal);
+            match queues.screen_append(self.now, &publish(to, batch.clone())) {
+                Screened::Passes => {}
+                Screened::Waits | Screened::Unavailable => return Err(Stall::Verdict),
+                Screened::Invalid(topic, flaws) => {
+                    queues.drop_invalid(to.partition, &topic, &flaws);
+                    self.settle_dead(id, group, offset);
+                    return Ok(true);
+                }
+            }
+        }
         self.log_changes(id, group);
         self.send_and_begin_group(namespace, to, batch);
         if planted(Bug::LeaseDeadLetterTwice) {

@@ -62,6 +62,11 @@ pub(super) struct LeaseOps<'a> {
 }
 
 impl Leases {
+    /// Gives a turn to the commands whose dead letters wait for a verdict.
+    pub(super) fn wake_judged(&mut self) {
+        self.waiting.wake_judged();
+    }
+
     pub(super) fn new(bytes_max: usize) -> Leases {
         let (waiting, cache) = (Waiting::new(bytes_max / 3 * 2), BatchCache::new(bytes_max / 3));
         Leases { waiting, cache, holders: holders::Holders::new() }

@@ -32,6 +32,8 @@ pub(super) enum Stall {
     Cold(PartitionId, u64),
     /// The turn's budget is used up, or the log has no room.
     Yield,
+    /// A dead letter waits for the verdict of its topic's check.
+    Verdict,
 }
 
 /// The offsets up to `end`, which hold at most one batch.

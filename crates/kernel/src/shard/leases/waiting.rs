@@ -103,6 +103,7 @@ pub(super) struct Waiting {
     /// The commands that wait for each disk read in flight.
     reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
     yielded: BTreeSet<u64>,
+    unjudged: BTreeSet<u64>,
     polls: BTreeSet<(HolderId, u64, u64)>,
     holder_bytes: BTreeMap<HolderId, usize>,
     bytes: usize,
@@ -143,6 +144,9 @@ impl Waiting {
                 number = self.next_number();
                 self.yielded.insert(number);
             }
+            Wait::Stalled(Stall::Verdict) => {
+                self.unjudged.insert(number);
+            }
             Wait::Memory { .. } => {}
         }
         let deadline_us = if let Wait::Idle { until_us } = wait { until_us } else { job.overdue_us() };
@@ -164,6 +168,9 @@ impl Waiting {
             }
             Wait::Stalled(Stall::Yield) => {
                 self.yielded.remove(&number);
+            }
+            Wait::Stalled(Stall::Verdict) => {
+                self.unjudged.remove(&number);
             }
             Wait::Memory { .. } => {}
         }
@@ -209,6 +216,14 @@ impl Waiting {
         let key = self.woken.range((after, Bound::Unbounded)).next().or(self.woken.first())?.clone();
         self.woken.remove(&key);
         self.lines.get(self.served.insert(key))?.first().copied()
+    }
+
+    pub(super) fn wake_judged(&mut self) {
+        for number in std::mem::take(&mut self.unjudged) {
+            if let Some(job) = self.take(number) {
+                self.park(number, job, Wait::Stalled(Stall::Yield));
+            }
+        }
     }
 
     pub(super) fn first_yielded(&self) -> Option<u64> {

@@ -65,7 +65,10 @@ impl QueueOps<'_> {
     }
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
-        let plan = self.plan(now, ctx, route)?;
+        let mut plan = self.plan(now, ctx, route)?;
+        if !self.sift_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
+            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+        }
         let bytes = self.frame_bytes_of_plan(&plan);
         // Volatile queues need no room in the log.
         if bytes > 0 {

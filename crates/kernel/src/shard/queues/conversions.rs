@@ -24,6 +24,7 @@ use crate::payer::Payer;
 use crate::queue::{Attributes, Route, Routed};
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
+use crate::shard::queues::checks::report_unheard;
 use crate::shard::queues::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
 use crate::shard::queues::denials::absent;
 use crate::shard::queues::intake::WhenFull;
@@ -211,6 +212,9 @@ impl QueueOps<'_> {
             if note.value.is_some() {
                 self.journal.charge_note(*which, &note.key, payer);
             }
+        }
+        if let Some((topic, flaws)) = &conversions.flaw {
+            report_unheard(topic, flaws);
         }
         for (Dropped { namespace, topic, reason }, count) in &conversions.drops {
             self.journal.count_topic_drop(*namespace, topic, *reason, *count);

@@ -3,6 +3,7 @@
 //!
 //! Owns: the types that feeds, conversions, dead letters and publishes share. Must not know: how a copy is chosen.
 
+use crate::check::Flaw;
 use crate::coordinator::Note;
 use crate::drops::{DropReason, Dropped};
 use crate::payer::Payer;
@@ -11,6 +12,7 @@ use crate::routing::CONVERSION_IDS;
 use model::batch::Batch;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{NamespaceId, PartitionId};
+use std::sync::Arc;
 
 /// The partition that a publisher chose within one topic.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +46,12 @@ pub(super) struct Conversions {
     pub drops: Vec<(Dropped, u64)>,
     pub copied_bytes: usize,
     pub noted_bytes: u64,
+    /// A checked topic has no verdict on its copy yet, so the caller must plan again later.
+    pub awaits_verdict: bool,
+    /// The hearing has failed, so only a new command can bring that verdict.
+    pub is_unavailable: bool,
+    /// The first topic that has refused a copy, with the reasons for the log.
+    pub flaw: Option<(Arc<str>, Arc<[Flaw]>)>,
     /// The log of a fed batch. That batch has its offsets before the copies are logged, so no copy may go there.
     fed_log: Option<PartitionId>,
     /// The log behind the binding to a routed topic that is being followed. That log holds the original already.
@@ -81,6 +89,17 @@ impl Conversions {
             self.copies.push(copy);
         }
     }
+}
+
+/// The outcome of the checks for one command or one append.
+#[derive(Debug)]
+pub(in crate::shard) enum Screened {
+    Passes,
+    /// A hearing is open. The caller asks again after the next verdicts.
+    Waits,
+    Unavailable,
+    /// The first topic that refuses, and all invalid records.
+    Invalid(Arc<str>, Arc<[Flaw]>),
 }
 
 /// A publish on its way through converting bindings.

@@ -49,6 +49,9 @@ const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 /// Retry delay when the destination has no space.
 const ROOM_AGAIN_MS: u64 = 10;
 const DISK_AGAIN_MS: u64 = 1_000;
+/// The refused publishes that may wait for a verdict. Further ones are dropped, as their publishers were told.
+const UNJUDGED_BYTES_MAX: usize = 4 * 1024 * 1024;
+const UNJUDGED_OVERHEAD_BYTES: usize = 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]
@@ -134,7 +137,14 @@ impl QueueOps<'_> {
                 Err(RecordLookup::Absent | RecordLookup::Known(_)) => None,
             };
             let origin = found.as_ref().map(|found| found.origin);
-            let fate = found.and_then(|found| self.fate(now, id, why, found));
+            let mut fate = found.and_then(|found| self.fate(now, id, why, found));
+            if let Some(Disposition::Goes(letter)) = &mut fate
+                && !self.sift_letter(now, id, letter)
+            {
+                self.queues.awaiting_verdicts.insert(id);
+                self.set_queue_timer(id, now.mono_us_after_ms(DISK_AGAIN_MS));
+                return is_any;
+            }
             let letter = match fate.unwrap_or(Disposition::Dropped(DropReason::Unreadable)) {
                 Disposition::Dropped(reason) => {
                     self.count_drop(id, reason, 1);
@@ -174,6 +184,13 @@ impl QueueOps<'_> {
             }
         }
         is_any
+    }
+
+    /// Returns false if a letter from this queue must wait for a verdict.
+    fn sift_letter(&mut self, now: Now, from: PartitionId, letter: &mut Letter) -> bool {
+        let Some(namespace) = self.queue(from).map(|live| live.namespace) else { return true };
+        let namespace = if namespace.is_hidden() { delays::twin_namespace(namespace) } else { namespace };
+        self.sift_record(now, namespace, (&mut letter.queues, &letter.batch), &mut letter.conversions)
     }
 
     fn can_send(&self, letter: &Letter) -> bool {
@@ -380,9 +397,21 @@ impl QueueOps<'_> {
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
-                let Some(letter) = letter.ok().filter(|letter| self.can_send(letter)) else { continue };
-                self.append_letter(now, &letter, origin, WhenFull::DispatchFirst);
+                let Some(mut letter) = letter.ok().filter(|letter| self.can_send(letter)) else { continue };
+                let is_behind = self.queues.unjudged.iter().any(|(queue, ..)| *queue == id);
+                if !is_behind && self.sift_letter(now, id, &mut letter) {
+                    self.append_letter(now, &letter, origin, WhenFull::DispatchFirst);
+                } else {
+                    self.keep_unjudged(id, batch_of_one(&record, origin), origin);
+                }
             }
+        }
+    }
+
+    fn keep_unjudged(&mut self, id: PartitionId, batch: Batch, origin: Origin) {
+        let sizes = self.queues.unjudged.iter().map(|(_, batch, _)| batch.bytes().len() + UNJUDGED_OVERHEAD_BYTES);
+        if sizes.sum::<usize>() < UNJUDGED_BYTES_MAX {
+            self.queues.unjudged.push_back((id, batch, origin));
         }
     }
 

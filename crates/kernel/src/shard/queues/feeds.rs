@@ -28,7 +28,7 @@ use crate::outbox::{NOTE_BYTES, Stage, Transfer};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::copies::{Conversions, Passing, QueueCopy, is_conversion};
+use crate::shard::queues::copies::{Conversions, Passing, QueueCopy, Screened, is_conversion};
 use crate::shard::queues::intake::{WhenFull, batch_of_one};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
@@ -78,6 +78,10 @@ impl Feed {
     fn nothing() -> Feed {
         Feed::Copies(Vec::new(), Conversions::default())
     }
+
+    fn awaits_verdict(&self) -> bool {
+        matches!(self, Feed::Copies(_, conversions) if conversions.awaits_verdict)
+    }
 }
 
 impl QueueOps<'_> {
@@ -126,6 +130,7 @@ impl QueueOps<'_> {
     }
 
     /// Routes records that a partition holds already, and lets `mark` log up to `mark_bytes` in the same frame.
+    /// Returns false, and logs nothing, if a copy must wait for a verdict.
     pub(super) fn feed_stored(
         &mut self,
         now: Now,
@@ -133,25 +138,44 @@ impl QueueOps<'_> {
         (origin, batch): (Origin, &Batch),
         mark_bytes: usize,
         mark: impl FnOnce(&mut Journal),
-    ) {
+    ) -> bool {
         let feed = self.feed_from(now, partition, origin, batch).unwrap_or_else(Feed::nothing);
+        if feed.awaits_verdict() {
+            self.queues.awaiting_verdicts.insert(partition);
+            return false;
+        }
         self.log_feed(now, &feed, mark_bytes, mark);
+        true
     }
 
     /// Routes a batch that another shard has appended, and lets `mark` log one note of the outbox in the same frame.
+    /// Returns false, and logs nothing, if a copy must wait for a verdict.
     pub(in crate::shard) fn feed_from_owner(
         &mut self,
         now: Now,
         (namespace, name): (NamespaceId, &Arc<str>),
         (origin, batch): (Origin, &Batch),
         mark: impl FnOnce(&mut Journal),
-    ) {
+    ) -> bool {
         let source = self.source(namespace, name, origin);
         if let (None, Some(topic)) = (&source, self.journal.state().topics.catalog.named(namespace, name)) {
             self.journal.subscribe(topic.id, false);
         }
         let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_cell(now, &source, batch));
+        if feed.awaits_verdict() {
+            return false;
+        }
         self.log_feed(now, &feed, NOTE_BYTES, mark);
+        true
+    }
+
+    /// Fetches the verdicts on the copies of a publish. An invalid copy is dropped, and does not fail the publish.
+    pub(super) fn screen_feed(&mut self, now: Now, publish: &Publish) -> Screened {
+        match if self.is_owed(publish) { None } else { self.feed_of(now, publish) } {
+            Some(Feed::Copies(_, conversions)) if conversions.is_unavailable => Screened::Unavailable,
+            Some(feed) if feed.awaits_verdict() => Screened::Waits,
+            _ => Screened::Passes,
+        }
     }
 
     /// True if the outbox has room for the transfers that this publish causes.
@@ -225,7 +249,10 @@ impl QueueOps<'_> {
 
     fn feed_in_cell(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {
         let mut conversions = Conversions::fed_by(source.log);
-        let copies = self.copies(now, source, batch, Some(&mut conversions));
+        let mut copies = self.copies(now, source, batch, Some(&mut conversions));
+        if self.journal.state().topics.has_checks(source.namespace) {
+            self.sift(now, source.namespace, &mut copies, &mut conversions);
+        }
         Feed::Copies(copies, conversions)
     }
 

@@ -75,7 +75,7 @@ pub(super) enum WhenFull {
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub queues: Vec<PartitionId>,
-    batch: Cow<'a, Batch>,
+    pub batch: Cow<'a, Batch>,
     origin: Origin,
     priority: u8,
     chosen: Option<ChosenPartition>,
@@ -131,13 +131,7 @@ impl QueueOps<'_> {
                 self.begin_fanout(now, ctx, ticket, route, plan.into_owned())
             }
             Ok(plan) => {
-                if plan.priority > 0 {
-                    self.catch_up_for_priority(now, &plan.queues);
-                }
-                let (routed, lsn) = match plan.held {
-                    Some(_) => self.in_one_frame(self.frame_bytes_of_plan(&plan), |ops| ops.execute_plan(now, &plan)),
-                    None => self.append_planned(now, &plan, WhenFull::DispatchFirst),
-                };
+                let (routed, lsn) = self.execute_whole(now, &plan);
                 self.received(&route.batch, routed);
                 self.count_publish(ctx.namespace, route, routed);
                 // A missing queue is an observation too: reply once its deletion is durable.
@@ -146,6 +140,18 @@ impl QueueOps<'_> {
                 self.journal.routed_after(after, ctx.holder, ticket, routed);
             }
             Err(error) => self.journal.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
+        }
+    }
+
+    /// Executes the plan of a client's publish without slices.
+    #[inline]
+    pub(super) fn execute_whole(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        if plan.priority > 0 {
+            self.catch_up_for_priority(now, &plan.queues);
+        }
+        match plan.held {
+            Some(_) => self.in_one_frame(self.frame_bytes_of_plan(plan), |ops| ops.execute_plan(now, plan)),
+            None => self.append_planned(now, plan, WhenFull::DispatchFirst),
         }
     }
 

@@ -18,6 +18,7 @@
 mod acts;
 mod browse;
 mod catch_up;
+mod checks;
 mod clock;
 mod consume;
 mod consumer_table;
@@ -48,6 +49,7 @@ mod trace;
 mod volatile_room;
 
 pub(super) use consume::Taker;
+pub(super) use copies::Screened;
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
@@ -135,6 +137,10 @@ pub(super) struct Queues {
     leaving: DeadLetterBacklog,
     /// Publishes that full queues rejected and that must be dead-lettered.
     refused: VecDeque<(PartitionId, Batch, Origin)>,
+    /// Such publishes that wait for a verdict.
+    unjudged: VecDeque<(PartitionId, Batch, Origin)>,
+    /// The queues whose next dead letter, and the partitions whose owed records, wait for a verdict.
+    awaiting_verdicts: BTreeSet<PartitionId>,
     clock: Clock,
     /// The route cache.
     destinations: Destinations,

@@ -52,7 +52,7 @@ enum Fed {
     Bytes(usize),
     /// A part of the batch is fed, and the partition's next turn goes on.
     Paused,
-    /// The batch has no durable outcome yet.
+    /// The batch has no durable outcome yet, or waits for a verdict.
     Undecided,
 }
 
@@ -196,7 +196,9 @@ impl QueueOps<'_> {
                 continue;
             }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
-                self.feed_slice(now, id, (origin, std::mem::take(&mut slice)), offset);
+                if !self.feed_slice(now, id, (origin, std::mem::take(&mut slice)), offset) {
+                    return Fed::Undecided;
+                }
                 if !has_room(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
                     return Fed::Paused;
                 }
@@ -207,25 +209,27 @@ impl QueueOps<'_> {
             }
             slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
-        self.feed_slice(now, id, (origin, slice), end);
-        Fed::Bytes(inner.len())
+        if self.feed_slice(now, id, (origin, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
     }
 
     /// Logs the copies of the records before `before` together with the entry that says so.
-    fn feed_slice(&mut self, now: Now, id: PartitionId, (origin, records): (Origin, Builder), before: Offset) {
+    /// Returns false if the records must wait for a verdict.
+    fn feed_slice(&mut self, now: Now, id: PartitionId, (origin, records): (Origin, Builder), before: Offset) -> bool {
         if records.count() == 0 {
-            return self.log_fed(id, before);
+            self.log_fed(id, before);
+            return true;
         }
         let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
         let batch = records.finish(origin.numbering());
         if planted(Bug::OwedFedTwice) {
             self.feed_stored(now, id, (origin, &batch), 0, |_| {});
             self.journal.close_frame();
-            return self.log_fed(id, before);
+            self.log_fed(id, before);
+            return true;
         }
         self.feed_stored(now, id, (origin, &batch), entry_bytes(16), |journal| {
             journal.log(fed);
-        });
+        })
     }
 
     fn log_fed(&mut self, id: PartitionId, before: Offset) {

@@ -122,6 +122,7 @@ async fn append(
         Ok(published) => Ok(Appended { partition: index, offset: published.base_offset.0 }),
         Err(PublishError::NotFound) => Err(AdminError::not_found("topic", &topic.name)),
         Err(PublishError::Denied) => Err(denied("write to")),
+        Err(PublishError::Invalid(rejection)) => Err(AdminError::invalid(rejection.to_string())),
         Err(PublishError::KeysUnknown) => Err(AdminError::invalid("a record of a compacted topic needs a key")),
         Err(PublishError::TooLarge { bytes_max }) => Err(QueueError::TooLarge { bytes_max }.into()),
         Err(PublishError::Full(full)) => Err(QueueError::Full(full).into()),

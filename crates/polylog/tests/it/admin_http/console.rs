@@ -337,6 +337,8 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         grow-topic?name=t | partitions=3 | topic?name=t | Partitions: 3
         write-queues?name=t | queues=2 | topic?name=t&tab=names | Write queues: 2 of 3
         configure-topic?name=t | settings=retention.ms%3D7200000 | topic?name=t | stay for 2 h
+        validate-topic?name=t | validation=id&subject=readings | topic?name=t&tab=settings | A known schema id
+        validate-topic?name=t | validation=none | topic?name=t&tab=settings | Any record passes
         publish-topic?name=t | payload=early | topic?name=t&tab=records | early
         trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early
         reset-group?name=g&protocol=kafka | position=earliest&topic=t | topic?name=t | name=g

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Asks the judge about records, and keeps each verdict until the waiting records come back for it.
+//!
+//! Owns: the open hearings and the fresh verdicts. Must not know: where the records wait.
+//!
+//! Invariant: a holder's verdict serves one command, so the next command meets a schema that was registered meanwhile.
+//! Bound: each entry belongs to waiting records. A verdict that nobody fetches ends after `KEPT_US`.
+
+use crate::check::{Hearing, Question, Verdict, Verdicts};
+use crate::command::Ctx;
+use crate::effect::Effect;
+use crate::journal::Journal;
+use model::{HolderId, Now};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// A coordinator repeats an act after about a second.
+const KEPT_US: u64 = 5_000_000;
+
+type Key = (Option<HolderId>, u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Docket {
+    /// `None` while the hearing lasts.
+    verdicts: BTreeMap<Key, Option<Verdict>>,
+    /// The sender of the current command, and its user.
+    asker: (Option<HolderId>, Option<Arc<str>>),
+    /// The fingerprints without a holder that this drain has used.
+    used: Vec<u64>,
+    /// The ends of the verdicts without a holder, in order.
+    ends: VecDeque<(u64, u64)>,
+}
+
+/// The future of records that pass at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    Once,
+    /// The append asks again, and cannot wait then.
+    Again,
+}
+
+impl Docket {
+    fn of(&self, holder: Option<HolderId>) -> impl Iterator<Item = &Key> {
+        self.verdicts.range((holder, 0)..=(holder, u64::MAX)).map(|(key, _)| key)
+    }
+
+    pub(super) fn end_drain(&mut self, now: Now) {
+        while let Some((_, fingerprint)) = self.ends.pop_front_if(|(end_us, _)| *end_us <= now.mono_us) {
+            self.used.push(fingerprint);
+        }
+        while let Some(fingerprint) = self.used.pop() {
+            if self.verdicts.get(&(None, fingerprint)).is_some_and(Option::is_some) {
+                self.verdicts.remove(&(None, fingerprint));
+            }
+        }
+    }
+}
+
+impl Journal {
+    /// Returns one verdict for each question. `None` means that the caller must ask again after the next verdicts.
+    pub(crate) fn judge(&mut self, now: Now, questions: &[Question], asked: Asked) -> Option<Vec<Verdict>> {
+        let all_valid = || Some(vec![Verdict::Valid; questions.len()]);
+        let Some(judge) = self.config.judge.as_deref().filter(|_| !questions.is_empty()) else { return all_valid() };
+        let (docket, mut steps) = (&mut self.docket, 0);
+        let holder = docket.asker.0;
+        let mut all_pass = || questions.iter().all(|question| judge.passes_at_once(now, question, &mut steps));
+        let is_plain = asked == Asked::Once && docket.of(holder).next().is_none();
+        if is_plain && all_pass() {
+            return all_valid();
+        }
+        let keys: Vec<Key> = questions.iter().map(|question| (holder, judge.fingerprint(question))).collect();
+        let is_new = !is_plain && !keys.iter().any(|key| docket.verdicts.contains_key(key));
+        if is_new && all_pass() {
+            docket.verdicts.extend(keys.iter().map(|key| (*key, Some(Verdict::Valid))));
+        }
+        let mut open = Vec::new();
+        for (key, question) in keys.iter().zip(questions) {
+            docket.verdicts.entry(*key).or_insert_with(|| {
+                open.push((key.1, question.clone()));
+                None
+            });
+        }
+        if !open.is_empty() {
+            self.effects.push_back(Effect::Judge(Hearing { holder, user: docket.asker.1.clone(), questions: open }));
+        }
+        let verdicts: Vec<Verdict> = keys.iter().map(|key| docket.verdicts.get(key)?.clone()).collect::<Option<_>>()?;
+        if holder.is_none() {
+            docket.used.extend(keys.iter().map(|key| key.1));
+        }
+        Some(verdicts)
+    }
+
+    /// The following questions belong to a command of this sender. `None` ends that time.
+    pub(crate) fn ask_for(&mut self, sender: Option<&Ctx>) {
+        self.docket.asker = (sender.map(|ctx| ctx.holder), sender.and_then(Ctx::user).cloned());
+    }
+
+    /// The holder's command has ended.
+    pub(crate) fn forget_verdicts(&mut self, holder: HolderId) {
+        loop {
+            let Some(key) = self.docket.of(Some(holder)).next().copied() else { return };
+            self.docket.verdicts.remove(&key);
+        }
+    }
+
+    pub(crate) fn take_verdicts(&mut self, now: Now, Verdicts { holder, verdicts }: Verdicts) {
+        for (fingerprint, verdict) in verdicts {
+            let Some(slot @ None) = self.docket.verdicts.get_mut(&(holder, fingerprint)) else { continue };
+            // No publisher could repeat such records, so they open a new hearing.
+            if holder.is_none() && verdict == Verdict::Unavailable {
+                self.docket.verdicts.remove(&(holder, fingerprint));
+                continue;
+            }
+            *slot = Some(verdict);
+            if holder.is_none() {
+                self.docket.ends.push_back((now.mono_us + KEPT_US, fingerprint));
+            }
+        }
+    }
+}

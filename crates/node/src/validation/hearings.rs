@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Answers a shard's questions off the shard's thread: asks the registry, compiles, and judges.
+//!
+//! Owns: the turns of users, and the deadline. Must not know: the rules, or who waits for a verdict.
+//!
+//! A hearing asks the registry once for each subject, so unknown ids cost no lookups of their own.
+//! Bounds: the shards bound the hearings by the records that wait. One user computes on half of the threads at most.
+
+use super::cache::Versions;
+use super::trial::Trial;
+use crate::node::Node;
+use crate::shards::asker::ShardClient;
+use crate::shards::mailbox::Mail;
+use kernel::auth::Principal;
+use kernel::check::{Hearing, Verdict, Verdicts};
+use model::{NamespaceId, ShardId};
+use service_schemas::Request;
+use service_schemas::requests::{GetSchema, GetSubject, SchemaKey};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest wait for one answer of the registry.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
+/// Records without a publisher ask again at once, so a failed hearing ends no sooner than this.
+const FAILURE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Starts a hearing. The shard gets one verdict for each question.
+pub(crate) fn start(node: &Arc<Node>, shard: ShardId, hearing: Hearing) {
+    let for_task = node.clone();
+    node.runtime.spawn(async move {
+        let (node, holder) = (for_task, hearing.holder);
+        let fingerprints: Vec<u64> = hearing.questions.iter().map(|(fingerprint, _)| *fingerprint).collect();
+        let verdicts = match hear(&node, hearing).await {
+            Some(verdicts) => verdicts,
+            None => {
+                tokio::time::sleep(FAILURE_PAUSE).await;
+                fingerprints.into_iter().map(|fingerprint| (fingerprint, Verdict::Unavailable)).collect()
+            }
+        };
+        if let Some(mailbox) = node.shard(shard) {
+            mailbox.send(&node, Mail::Verdicts(Verdicts { holder, verdicts }));
+        }
+    });
+}
+
+/// `None` if the registry does not answer, or if a schema has gone since its subject was read.
+async fn hear(node: &Arc<Node>, Hearing { user, questions, .. }: Hearing) -> Option<Vec<(u64, Verdict)>> {
+    let (namespace, cache) = (questions.first()?.1.namespace, &node.schemas);
+    let mut subjects = BTreeMap::new();
+    for (_, question) in &questions {
+        for rule in question.check.rules() {
+            if subjects.contains_key(&rule.subject) {
+                continue;
+            }
+            // Outside the cell, a copy may lack the newest version, and so must not cause a refusal.
+            let (now, change_count) = (node.clock.now(), cache.change_count());
+            let versions = match cache.versions(now, question, &rule.subject).filter(|_| question.is_in_cell) {
+                Some(current) => current,
+                None => {
+                    let subject = ask(node, namespace, GetSubject(rule.subject.to_string())).await?;
+                    let versions = Arc::new(Versions::of(&subject, now.mono_us));
+                    cache.keep_versions((namespace, &rule.subject), &versions, change_count);
+                    versions
+                }
+            };
+            subjects.insert(rule.subject.clone(), versions);
+        }
+    }
+    let share = node.hearing_turns.share_of(namespace, user);
+    let _own_turn = share.acquire().await.ok()?;
+    let (mut trial, mut fetched) = (Trial::new(cache.clone(), subjects, questions), None);
+    loop {
+        let turn = node.hearing_turns.all.acquire().await.ok()?;
+        let step = node.runtime.spawn_blocking(move || {
+            if let Some((version, resolved)) = fetched {
+                trial.supply(namespace, version, &resolved);
+            }
+            (trial.run(), trial)
+        });
+        let (needed, paused) = step.await.ok()?;
+        drop(turn);
+        let Some(version) = needed else { return Some(paused.verdicts) };
+        (trial, fetched) = (paused, Some((version, ask(node, namespace, GetSchema(SchemaKey::Id(version.id))).await?)));
+    }
+}
+
+async fn ask<R: Request>(node: &Arc<Node>, namespace: NamespaceId, request: R) -> Option<R::Answer> {
+    // Unchecked: the topic's settings name the subject, and the shard has checked the publisher's right to write.
+    let mut client = ShardClient::join_in(node, Principal::System, namespace, LOOKUP_TIME_MAX);
+    let cell = node.catalog.load().cell(namespace);
+    R::answer(client.ask(cell, request.command()).await.ok()?).ok()
+}

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Shares the threads for hearings among users, so that one user's costly records delay only that user.
+//!
+//! Owns: the permits. Must not know: what a hearing computes.
+
+use model::NamespaceId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::Semaphore;
+
+type Party = (NamespaceId, Option<Arc<str>>);
+
+pub struct HearingTurns {
+    pub(super) all: Semaphore,
+    share_count: usize,
+    /// A party's entry ends at the next new party after its last hearing.
+    shares: Mutex<BTreeMap<Party, Weak<Semaphore>>>,
+}
+
+impl HearingTurns {
+    pub fn new(processor_count: usize) -> HearingTurns {
+        let count = processor_count.max(4);
+        HearingTurns { all: Semaphore::new(count), share_count: count / 2, shares: Mutex::default() }
+    }
+
+    pub(super) fn share_of(&self, namespace: NamespaceId, user: Option<Arc<str>>) -> Arc<Semaphore> {
+        let (mut shares, party) = (self.shares.lock(), (namespace, user));
+        shares.get(&party).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let share = Arc::new(Semaphore::new(self.share_count));
+            shares.retain(|_, share| share.strong_count() > 0);
+            shares.insert(party, Arc::downgrade(&share));
+            share
+        })
+    }
+}
