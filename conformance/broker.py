@@ -112,7 +112,7 @@ class Broker(Served):
     # The protocol of the clients under test. The broker serves the other protocols too.
     protocol = "kafka"
 
-    def __init__(self, settings=None, data_dir=None, arguments=()):
+    def __init__(self, settings=None, data_dir=None, arguments=(), environment=None):
         # RabbitMQ's management port stays off unless a case needs it.
         usual = {"amqp.management_bind": "off", **(cluster.SETTINGS if cluster.IS_ON else {})}
         # Only a case that names a setting of SQL gets the worker.
@@ -121,7 +121,7 @@ class Broker(Served):
             usual["sql.enabled"] = "false"
         super().__init__({**usual, **(settings or {})}, data_dir)
         place = [Broker.program, "serve", *arguments], self.data_dir, self.log_path
-        self.nodes = list(cluster.nodes(*place)) if cluster.IS_ON else [Node(*place)]
+        self.nodes = list(cluster.nodes(*place)) if cluster.IS_ON else [Node(*place, environment)]
         self.turns = itertools.cycle(self.nodes)
         self.start()
         # A suite abandons a broker of which one node has died.

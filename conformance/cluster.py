@@ -31,7 +31,7 @@ def needs_one_node(reason):
 
 
 @functools.cache
-def store(scratch):
+def store(scratch, program=MINIO):
     """Starts the run's only MinIO, and returns its endpoint."""
     folder = os.path.join(scratch, f"store-{os.getpid()}")
     os.makedirs(os.path.join(folder, BUCKET), exist_ok=True)
@@ -40,7 +40,7 @@ def store(scratch):
         address = "{}:{}".format(*server.getsockname())
     switches = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
     with open(f"{folder}.log", "wb") as log:
-        command = [MINIO, "server", folder, "--address", address, "--quiet"]
+        command = [program, "server", folder, "--address", address, "--quiet"]
         process = subprocess.Popen(command, stdout=log, stderr=log, env={"HOME": scratch, "MINIO_SCANNER_SPEED": "slowest", **switches})
     atexit.register(lambda: (process.kill(), process.wait(), shutil.rmtree(folder, ignore_errors=True)))
 

@@ -16,6 +16,7 @@ import limits
 import queries
 import rights
 import served
+import tables
 import workers
 from case import selected
 from runner import read_arguments, run_or_list
@@ -26,6 +27,7 @@ MODULES = [
     limits,
     queries,
     rights,
+    tables,
     workers,
 ]
 

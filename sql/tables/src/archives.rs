@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds the table of a topic for a query, and lists the table's files.
 //!
-//! Invariant: a query never loses old records unseen. Without the files, it runs only if the log has every record.
+//! Invariants:
+//! - A query never loses old records unseen. Without the files, a query runs only if the log has every record.
+//! - A query reads the files only if the broker lets its user fetch from the topic.
+//!
 //! Must not know: how a file is scanned.
 
+use crate::draft::now_ms;
 use crate::folder::Folder;
 use crate::layout::{Layout, PARTITION};
 use crate::parts::Part;
@@ -13,20 +17,27 @@ use crate::trouble::Result;
 use async_trait::async_trait;
 use datafusion::common::DataFusionError;
 use iceberg::spec::{Datum, ManifestEntry, PrimitiveLiteral};
+use kafka_client::fetcher::Fetcher;
+use kafka_client::topics::LATEST;
+use kafka_client::{Client, ClientError};
 use sql_api::job::Object;
 use sql_api::query::Failure;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use topics::{Archive, Broker, Columns, History};
 
 /// A session remembers the manifests of so many tables. Then the session forgets them all.
 const TABLES_MAX: usize = 8;
+/// A job without figures may have written no file for this long.
+const START_MS_MAX: i64 = 60_000;
 
 /// The tables that one user may read, for [`topics::Catalog`].
 #[derive(Clone)]
 pub struct Archives {
     broker: Broker,
+    client: Arc<Mutex<Option<Client>>>,
     /// By location.
     known: Arc<Mutex<HashMap<String, Known>>>,
 }
@@ -39,27 +50,41 @@ struct Known {
 
 impl Archives {
     pub fn new(broker: Broker) -> Archives {
-        Archives { broker, known: Arc::default() }
+        Archives { broker, client: Arc::default(), known: Arc::default() }
     }
 
     fn find(&self, topic: &str, columns: Columns) -> std::result::Result<Option<Archive>, Failure> {
         let Some(job) = self.broker.find::<Object>(&format!("/v1/topics/{}/table", topics::escape(topic)))? else {
             return Ok(None);
         };
+        // The broker forgets the figures of a job at a restart.
+        let is_new = job.status.map_or(now_ms() - job.created_at_ms < START_MS_MAX, |status| status.records_out == 0);
         let why = match self.open(&job.definition.plan, columns) {
-            Ok(Some(archive)) => return Ok(Some(archive)),
-            Ok(None) if job.status.is_none_or(|status| status.records_out == 0) => return Ok(None),
+            Ok(Some(archive)) => {
+                return self.with_client(|client| check_reading(client, topic)).map(|()| Some(archive));
+            }
+            Ok(None) if is_new => return Ok(None),
             Ok(None) => "this worker finds no table there".to_owned(),
             Err(trouble) => trouble.to_string(),
         };
-        let mut client = self.broker.kafka()?;
-        let bounds = client.topic(topic).and_then(|topic| client.bounds(&topic)).map_err(topics::failure_of)?;
+        let bounds = self.with_client(|client| client.topic(topic).and_then(|topic| client.bounds(&topic)))?;
         if bounds.values().all(|(start, _)| *start == 0) {
             tracing::warn!(topic, location = job.definition.plan, "reading the log in place of the table: {why}");
             return Ok(None);
         }
         let location = job.definition.plan;
         Err(Failure::new("58030", format!("the older records of {topic:?} are only in {location}, and {why}")))
+    }
+
+    fn with_client<T>(
+        &self,
+        call: impl FnOnce(&mut Client) -> std::result::Result<T, ClientError>,
+    ) -> std::result::Result<T, Failure> {
+        let mut kept = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = kept.take().map_or_else(|| self.broker.kafka(), Ok)?;
+        let answer = call(&mut client).map_err(topics::failure_of)?;
+        *kept = Some(client);
+        Ok(answer)
     }
 
     fn open(&self, location: &str, columns: Columns) -> Result<Option<Archive>> {
@@ -105,6 +130,13 @@ impl History for Archives {
         let found = found.map_err(|why| DataFusionError::External(Box::new(why)))?;
         found.map_err(|failure| DataFusionError::External(Box::new(failure)))
     }
+}
+
+/// The files ask for no permission, and an owner or administrator sees a job without the right to read its topic.
+fn check_reading(client: &mut Client, topic: &str) -> std::result::Result<(), ClientError> {
+    let topic = client.topic(topic)?;
+    let end = client.offsets(&topic, &[(0, LATEST)])?;
+    Fetcher::new(topic, end).poll(client, Duration::ZERO, &mut |_| {}).map(drop)
 }
 
 fn listed(table: &Table, entry: &ManifestEntry) -> Result<Arc<Listed>> {

@@ -7,6 +7,7 @@ use super::SuiteDirs;
 use super::suite::Client;
 use crate::missing::{self, GO, Missing, PYTHON_VENV, SystemProgram};
 use crate::process;
+use crate::tools::MINIO;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -27,6 +28,7 @@ pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {
     let runtime = runtimes(place, client)?;
     missing::once(&format!("client {} {}", place.name, client.name), || match words(client)[..] {
         ["system", _] => Ok(runtime),
+        ["minio"] => MINIO.program(place.workspace),
         ["java", folder, ref sources @ ..] => java(place, folder, &client.name, sources),
         ["go", package] => go(place, package),
         ["go-tests", module, tag] => go_tests(place, module, tag),

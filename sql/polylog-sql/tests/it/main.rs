@@ -3,3 +3,4 @@
 mod cases;
 mod continuous;
 mod rig;
+mod tables;

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The real broker with the real worker beside it. `POLYLOG` names the broker's binary.
 
+use sql_api::worker::{Addresses, Secret};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+use topics::{Broker, Credentials};
 
 const READY: Duration = Duration::from_secs(60);
 
@@ -41,8 +43,18 @@ fn fresh_folder(name: &str) -> PathBuf {
 impl Running {
     /// The broker's log stays in `target/tmp/rig/NAME/`.
     pub fn start(name: &str) -> Running {
-        let folder = fresh_folder(name);
+        Running::start_with(name, Command::new(program()))
+    }
+
+    /// Runs no job, for a test that takes a job's steps itself.
+    pub fn without_worker(name: &str) -> Running {
         let mut command = Command::new(program());
+        command.env("POLYLOG_SQL_ENABLED", "false");
+        Running::start_with(name, command)
+    }
+
+    fn start_with(name: &str, mut command: Command) -> Running {
+        let folder = fresh_folder(name);
         command.args(["serve", "--ready-json", "1", "--data-dir"]).arg(folder.join("data"));
         for door in ["--kafka", "--amqp", "--mqtt", "--rocketmq", "--http"] {
             command.args([door, "127.0.0.1:0"]);
@@ -53,6 +65,19 @@ impl Running {
         let mut lines = BufReader::new(process.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
         let ready = lines.find_map(|line| serde_json::from_str(&line).ok());
         Running { ready: ready.unwrap_or_else(|| panic!("no broker: see {}", folder.display())), process, folder }
+    }
+
+    /// The way of a worker to this broker, as `guest`.
+    pub fn broker(&self) -> Broker {
+        let addresses = Addresses {
+            api_url: format!("http://{}", self.ready["http"].as_str().unwrap()),
+            kafka: self.ready["kafka"][0]["address"].as_str().unwrap().to_owned(),
+            kafka_uses_tls: false,
+            kafka_ignores_leaders: false,
+            ca_file: None,
+        };
+        let password = Secret("guest".to_owned());
+        Broker::new(&addresses, Credentials::Password { user: "guest".to_owned(), password }).unwrap()
     }
 
     /// Logs in as `guest` over PostgreSQL's protocol, as soon as the worker listens.
