@@ -63,6 +63,12 @@ fn main() -> std::io::Result<()> {
     for (target, name, seed) in remoting() {
         put(target, name, &seed)?;
     }
+    put("schema_text", "avro", br##"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R"]}]}"##)?;
+    put("schema_text", "protobuf", br##"message M { map<bool, M> a = 1; oneof o { string b = 2 [default = "x"]; } }"##)?;
+    put("schema_text", "json", br##"{"anyOf":[{"items":{"$ref":"#"}},{"pattern":"^(?!a)b+"}]}"##)?;
+    put("schema_body", "json", br##"{"a":[1,[0.5]],"b":{"a":[]},"cc":"x"}"##)?;
+    put("schema_body", "avro", &[20, 2, 2, 4, 0])?;
+    put("schema_body", "protobuf", &[10, 2, 16, 1, 26, 4, 8, 1, 18, 0, 34, 1, 97])?;
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
     put("wal_frame", "slot", &slot(&plain))?;

@@ -84,16 +84,19 @@ impl<'a> Sides<'a> {
             if self.covers_listed(reader, written, findings) {
                 return;
             }
+            let is_union = |node: &usize| self.writer.nodes[*node].branches().is_some();
             // Versions of a schema are alike, so the union in the nearest place is the most likely counterpart.
-            let unions = written.nodes.iter().filter(|node| self.writer.nodes[**node].branches().is_some());
-            match unions.min_by_key(|node| node.abs_diff(reader)) {
-                None => self.constraints(reader, written, findings),
-                Some(union) => {
-                    let is_union = self.reader.nodes[reader].branches().is_some();
-                    if is_union || !findings.trial(|trial| self.constraints(reader, written, trial)) {
-                        self.covers_branches(reader, written, *union, findings);
-                    }
-                }
+            let Some(union) = written.nodes.iter().copied().filter(is_union).min_by_key(|node| node.abs_diff(reader))
+            else {
+                return self.constraints(reader, written, findings);
+            };
+            // Each split of a union multiplies the cases, so a proof without a split comes first.
+            let mut unsplit = written.clone();
+            if self.reader.nodes[reader].branches().is_some() {
+                unsplit.nodes.retain(|node| !is_union(node));
+            }
+            if !findings.trial(|trial| self.constraints(reader, &unsplit, trial)) {
+                self.covers_branches(reader, written, union, findings);
             }
         });
     }

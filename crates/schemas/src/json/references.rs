@@ -20,14 +20,18 @@ const DATA: [&str; 4] = ["enum", "const", "default", "examples"];
 #[derive(Clone)]
 struct Scope {
     url: Rc<str>,
+    /// The address of the schema that has this URL.
+    root: usize,
     /// Drafts 4 to 7 ignore the keywords beside a `$ref`.
     ignores_siblings: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Index<'a> {
-    /// By URL, and by `URL#anchor`.
+    /// By URL. A referenced schema appears under its name and under its `$id`.
     targets: BTreeMap<String, Item<'a>>,
+    /// By the root of their scope and by name.
+    anchors: BTreeMap<(usize, String), Item<'a>>,
     /// The dynamic anchors of the outermost schema. `$recursiveAnchor` has the empty name.
     outermost: BTreeMap<&'a str, Item<'a>>,
     /// By the address of an object that refers.
@@ -43,10 +47,9 @@ impl<'a> Index<'a> {
         let draft = root.get("$schema").and_then(Item::as_text).unwrap_or_default();
         let ignores_siblings = ["draft-04", "draft-06", "draft-07"].iter().any(|old| draft.contains(old));
         self.targets.insert(url.clone(), root);
-        let mut scope = Scope { url: url.into(), ignores_siblings };
+        let mut scope = Scope { url: url.into(), root: root.address(), ignores_siblings };
         self.enter(root, &mut scope)?;
-        let outermost = name.is_none().then(|| scope.url.clone());
-        self.scan(root, &scope, outermost.as_deref())
+        self.scan(root, &scope, name.is_none().then_some(scope.root))
     }
 
     /// Follows the `$id` of an object, which draft 4 calls `id`.
@@ -56,22 +59,22 @@ impl<'a> Index<'a> {
         let (url, anchor) = id.split_once('#').unwrap_or((id, ""));
         if !url.is_empty() {
             scope.url = join(&scope.url, url)?.into();
-            self.targets.entry(scope.url.to_string()).or_insert(item);
+            scope.root = self.targets.entry(scope.url.to_string()).or_insert(item).address();
         }
         if !anchor.is_empty() {
-            self.targets.insert(format!("{}#{anchor}", scope.url), item);
+            self.anchors.insert((scope.root, anchor.to_owned()), item);
         }
         Ok(())
     }
 
     /// The depth of the JSON text bounds the recursion.
-    fn scan(&mut self, item: Item<'a>, scope: &Scope, outermost: Option<&str>) -> Result<(), ParseError> {
+    fn scan(&mut self, item: Item<'a>, scope: &Scope, outermost: Option<usize>) -> Result<(), ParseError> {
         let mut inside: Vec<_> = item.items().collect();
-        let is_outermost = outermost == Some(&scope.url);
+        let is_outermost = outermost == Some(scope.root);
         for (key, value) in item.entries() {
             match (key, value.as_text()) {
                 ("$anchor" | "$dynamicAnchor", Some(anchor)) => {
-                    self.targets.insert(format!("{}#{anchor}", scope.url), item);
+                    self.anchors.insert((scope.root, anchor.to_owned()), item);
                     if is_outermost && key == "$dynamicAnchor" {
                         self.outermost.insert(anchor, item);
                     }
@@ -105,11 +108,11 @@ impl<'a> Index<'a> {
             url = join("", name)?;
         }
         let fragment = unescape(fragment);
-        let target = match fragment.strip_prefix('/') {
-            Some(pointer) => self.targets.get(&url).copied().and_then(|root| self.follow(root, pointer)),
-            None if fragment.is_empty() => self.targets.get(&url).copied(),
-            None => self.targets.get(&format!("{url}#{fragment}")).copied(),
-        };
+        let target = self.targets.get(&url).copied().and_then(|root| match fragment.strip_prefix('/') {
+            Some(pointer) => self.follow(root, pointer),
+            None if fragment.is_empty() => Some(root),
+            None => self.anchors.get(&(root.address(), fragment.clone())).copied(),
+        });
         let Some(target) = target else {
             let reason = format!("neither the schema nor one of its references has {}", Short(reference));
             return Err(ParseError::Unresolved(reason));

@@ -103,10 +103,13 @@ enum Kind {
 pub(crate) fn parse(text: &str, references: &[Source]) -> Result<(Protobuf, String), ParseError> {
     // The libraries assert properties of descriptors that only protoc guarantees. `shape` checks the known ones.
     let compiled = std::panic::catch_unwind(|| {
-        let given = load::load(text, references)?;
-        let canonical = print::print(&given, Order::Declared)?;
+        let mut file = load::load(text, references)?;
+        let mut canonical = print::print(&file, Order::Declared)?;
         // Compiling the canonical text makes a schema behave alike before and after the registry has stored it.
-        let file = if canonical == text { given } else { load::load(&canonical, references)? };
+        if canonical != text {
+            file = load::load(&canonical, references)?;
+            canonical = print::print(&file, Order::Declared)?;
+        }
         Ok((Protobuf::new(file), canonical))
     });
     compiled.unwrap_or_else(|_| Err(ParseError::Malformed("the descriptor contradicts itself".to_owned())))
