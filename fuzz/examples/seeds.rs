@@ -63,8 +63,9 @@ fn main() -> std::io::Result<()> {
     for (target, name, seed) in remoting() {
         put(target, name, &seed)?;
     }
-    put("schema_text", "avro", br##"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R"]}]}"##)?;
-    put("schema_text", "protobuf", br##"message M { map<bool, M> a = 1; oneof o { string b = 2 [default = "x"]; } }"##)?;
+    let linked_list = br#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R"]}]}"#;
+    put("schema_text", "avro", linked_list)?;
+    put("schema_text", "protobuf", br##"message M { map<bool, M> a = 1; oneof o { bytes b = 2 [default = "x"]; } }"##)?;
     put("schema_text", "json", br##"{"anyOf":[{"items":{"$ref":"#"}},{"pattern":"^(?!a)b+"}]}"##)?;
     put("schema_body", "json", br##"{"a":[1,[0.5]],"b":{"a":[]},"cc":"x"}"##)?;
     put("schema_body", "avro", &[20, 2, 2, 4, 0])?;

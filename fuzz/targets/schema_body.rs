@@ -6,7 +6,8 @@ use libfuzzer_sys::fuzz_target;
 use schemas::{Format, Schema, identify};
 use std::sync::LazyLock;
 
-const AVRO: &str = r#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","boolean","int","double","string",
+const AVRO: &str = r#"{"type":"record","name":"R","fields":[{"name":"a","type":[
+    "null","boolean","int","double","string",
     {"type":"long","logicalType":"timestamp-millis"},{"type":"bytes","logicalType":"decimal","precision":9,"scale":2},
     {"type":"enum","name":"E","symbols":["A"]},{"type":"fixed","name":"F","size":16,"logicalType":"uuid"},
     {"type":"map","values":{"type":"array","items":"null"}},{"type":"array","items":"R"},"R"]}]}"#;

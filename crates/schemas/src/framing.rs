@@ -42,7 +42,7 @@ impl<'a> Payload<'a> {
     }
 }
 
-/// Splits a value into its schema's id and its payload. `header` is the value of `VALUE_HEADER`, and wins over a prefix.
+/// Splits a value into its schema's id and its payload. `header` is the value of `VALUE_HEADER`, and comes first.
 ///
 /// No JSON or Protobuf body starts with the byte 0 or 1. A bare Avro body can, and then looks like a framed value.
 pub fn identify<'a>(value: &'a [u8], header: Option<&'a [u8]>) -> (Option<SchemaId>, Payload<'a>) {

@@ -179,11 +179,13 @@ impl<'a> Sides<'a> {
     }
 
     fn union(self, reader: usize, branches: &[usize], written: &Written, findings: &mut Findings) {
-        if !findings.proceed(branches.len()) {
+        if !findings.proceed(branches.len() * written.nodes.len().max(1)) {
             return;
         }
-        let candidates: Vec<_> =
+        let mut candidates: Vec<_> =
             branches.iter().filter(|one| written.types & !self.reader.nodes[**one].types == 0).collect();
+        // Trying the nearest branch first keeps the comparison of large, similar unions short.
+        candidates.sort_by_cached_key(|one| written.nodes.iter().map(|node| node.abs_diff(**one)).min());
         let is_only_overlap =
             branches.iter().filter(|one| written.types & self.reader.nodes[**one].types != 0).count() == 1;
         match candidates[..] {
@@ -224,9 +226,9 @@ impl<'a> Sides<'a> {
             }
             _ => None,
         };
-        let theirs = self.nodes(written).find_map(|node| counterpart(node, findings)).unwrap_or([ANYTHING; 2]);
-        for (step, reader, writer) in [("then", then, theirs[0]), ("else", otherwise, theirs[1])] {
-            let narrowed = self.narrow(written, [writer], findings);
+        let theirs: Vec<_> = self.nodes(written).filter_map(|node| counterpart(node, findings)).collect();
+        for (side, (step, reader)) in [("then", then), ("else", otherwise)].into_iter().enumerate() {
+            let narrowed = self.narrow(written, theirs.iter().map(|branches| branches[side]), findings);
             findings.at(step, |inner| self.covers(reader, &narrowed, inner));
         }
     }
@@ -414,7 +416,7 @@ fn applying(schema: &Json, objects: &Objects, name: &str, findings: &mut Finding
     nodes
 }
 
-/// What a node and its subschemas in place evaluate, as pairs of a keyword and its argument.
+/// The keywords, with their arguments, by which a node and its subschemas in place evaluate items and properties.
 fn evaluating(schema: &Json, start: usize, findings: &mut Findings) -> BTreeSet<(&'static str, String)> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![start]);
     while let Some(node) = pending.pop().map(|node| &schema.nodes[node]) {

@@ -21,7 +21,7 @@ const LOOK_AROUNDS_MAX: usize = 16;
 const GROUP_DEPTH_MAX: u32 = 40;
 const SPACES: &str = r"\t-\r \xA0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000\uFEFF";
 
-/// What the patterns of one schema may still take. A schema that needs more is refused.
+/// The room that is left for the patterns of one schema. A schema that needs more is refused.
 pub(super) struct Room {
     count: usize,
     text_bytes: usize,

@@ -9,6 +9,7 @@ use crate::errors::{ParseError, Short};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DynamicMessage, Value};
+use std::collections::BTreeSet;
 
 /// Both bounds count over a schema and its references. The parser keeps about 200 bytes for each token.
 const TOKENS_MAX: usize = 300_000;
@@ -17,13 +18,16 @@ const DEFINITIONS_MAX: usize = 20_000;
 const LEVELS_MAX: usize = 32;
 /// The linker compares each field with each reserved range.
 const RANGES_MAX: usize = 500;
+/// The linker searches an enum's values for each field that states a default. Counts over the references too.
+const ENUM_DEFAULTS_MAX: usize = 500;
 /// The parser copies the options of an `extensions` statement for each of its ranges.
 const EXTENSION_COMMAS_MAX: usize = 16;
 
-/// What a schema and its references may still hold.
+/// The room that is left for a schema and its references.
 pub(super) struct Room {
     tokens: usize,
     definitions: usize,
+    enum_defaults: usize,
 }
 
 fn too_complex<T>(reason: impl Into<String>) -> Result<T, ParseError> {
@@ -36,7 +40,7 @@ fn malformed<T>(reason: impl Into<String>) -> Result<T, ParseError> {
 
 impl Room {
     pub(super) fn new() -> Room {
-        Room { tokens: TOKENS_MAX, definitions: DEFINITIONS_MAX }
+        Room { tokens: TOKENS_MAX, definitions: DEFINITIONS_MAX, enum_defaults: ENUM_DEFAULTS_MAX }
     }
 
     fn take_token(&mut self) -> Result<(), ParseError> {
@@ -73,7 +77,7 @@ impl Room {
             extension_commas.take_if(|(level, _)| depth < *level || (depth == *level && token == ";"));
             if depth > LEVELS_MAX || name_parts > LEVELS_MAX || name_bytes > NAME_BYTES_MAX {
                 return too_complex(format!(
-                    "brackets and dotted names have at most {LEVELS_MAX} levels, and names at most {NAME_BYTES_MAX} bytes"
+                    "brackets or a name have over {LEVELS_MAX} levels, or a name has over {NAME_BYTES_MAX} bytes"
                 ));
             }
             if extension_commas.is_some_and(|(_, count)| count > EXTENSION_COMMAS_MAX) {
@@ -111,6 +115,9 @@ impl Room {
         let mut scope = String::new();
         for part in file.package().split('.').filter(|_| !file.package().is_empty()) {
             scope = self.define(&scope, part)?;
+        }
+        if file.dependency.iter().collect::<BTreeSet<_>>().len() < file.dependency.len() {
+            return malformed("a file is imported twice");
         }
         let is_import = |index: &i32| usize::try_from(*index).is_ok_and(|index| index < file.dependency.len());
         if !file.public_dependency.iter().chain(&file.weak_dependency).all(is_import) {
@@ -187,11 +194,26 @@ impl Room {
     fn check_field(&mut self, scope: &str, field: &FieldDescriptorProto, oneof_count: usize) -> Result<(), ParseError> {
         self.define(scope, field.name())?;
         check_name(field.type_name()).and(check_name(field.extendee()))?;
+        if field.default_value.is_some() && field.type_name.is_some() {
+            let Some(left) = self.enum_defaults.checked_sub(1) else {
+                return too_complex(format!("at most {ENUM_DEFAULTS_MAX} fields of enums may state a default"));
+            };
+            self.enum_defaults = left;
+        }
+        if field.r#type() == Type::Bytes && !is_escaped_bytes(field.default_value()) {
+            return malformed(format!("the default of the field {} has a bad escape", field.name()));
+        }
         if field.oneof_index.is_some_and(|index| !usize::try_from(index).is_ok_and(|index| index < oneof_count)) {
             return malformed(format!("the field {} names no oneof of its message", field.name()));
         }
         Ok(())
     }
+}
+
+/// The linker panics on an octal escape above 255, and on a hexadecimal escape with other letters than ASCII.
+fn is_escaped_bytes(default: &str) -> bool {
+    let is_too_high = |escape: &str| matches!(escape.as_bytes(), [b'4'..=b'7', b'0'..=b'7', b'0'..=b'7', ..]);
+    default.is_ascii() && !default.split(r"\\").any(|piece| piece.split('\\').skip(1).any(is_too_high))
 }
 
 fn is_map_entry(message: &DescriptorProto) -> bool {

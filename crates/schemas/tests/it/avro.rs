@@ -27,14 +27,17 @@ pub fn order() -> Vec<u8> {
 
 #[test]
 fn the_canonical_text_is_the_text_of_javas_library() {
-    let text = r#"{"fields": [{"z": 1, "default": "é", "type": {"type": "string"}, "name": "a", "order": "ascending", "b": 2},
+    let text = r#"{"fields": [{"z": 1, "default": "é", "type": {"type": "string"}, "name": "a",
+        "order": "ascending", "b": 2},
         {"name": "self", "type": ["null", "shop.Order"], "aliases": ["me"]},
         {"name": "other", "type": {"symbols": ["X"], "name": "far.Kind", "type": "enum"}}],
-        "aliases": ["shop.Old", "far.Older"], "owner": "us", "doc": "An order", "name": "shop.Order", "type": "record"}"#;
+        "aliases": ["shop.Old", "far.Older"], "owner": "us", "doc": "An order",
+        "name": "shop.Order", "type": "record"}"#;
     let schema = parse(Format::Avro, text);
     let expected = concat!(
         r#"{"type":"record","name":"Order","namespace":"shop","doc":"An order","fields":["#,
-        r#"{"name":"a","type":"string","default":"é","z":1,"b":2},{"name":"self","type":["null","Order"],"aliases":["me"]},"#,
+        r#"{"name":"a","type":"string","default":"é","z":1,"b":2},"#,
+        r#"{"name":"self","type":["null","Order"],"aliases":["me"]},"#,
         r#"{"name":"other","type":{"type":"enum","name":"Kind","namespace":"far","symbols":["X"]}}],"#,
         r#""owner":"us","aliases":["far.Older","Old"]}"#
     );
@@ -83,7 +86,8 @@ fn a_value_is_decoded_with_its_logical_types() {
     let schema = parse(Format::Avro, ORDER);
     let line = json!({"article": "tea", "price": "-12.34"});
     let expected = json!({"id": 7, "at": "2023-11-14T22:13:20.123Z", "day": "1970-01-02", "state": "PAID",
-        "lines": [line, line], "flags": {"a": true}, "key": "abababab-abab-abab-abab-abababababab", "mixed": -2, "next": null});
+        "lines": [line, line], "flags": {"a": true}, "key": "abababab-abab-abab-abab-abababababab",
+        "mixed": -2, "next": null});
     assert_eq!(schema.to_json(Payload::Bare(&order())).unwrap(), expected);
     assert_eq!(
         outline(&schema.row_type()),

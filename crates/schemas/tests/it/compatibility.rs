@@ -73,7 +73,8 @@ fn avro_follows_schema_resolution() {
         ([]) => ([],namespace:other) | ok | ok;;
         ([]) => {type:record,name:S,fields:[]} | NAME_MISMATCH | NAME_MISMATCH;;
         ([]) => {type:record,name:S,aliases:[R],fields:[]} | ok | NAME_MISMATCH;;
-        ([{name:n,type:[null,R]},{name:a,type:int}]) => ([{name:n,type:[null,R]},{name:a,type:long}]) | ok | TYPE_MISMATCH;;
+        ([{name:n,type:[null,R]},{name:a,type:int}]) => ([{name:n,type:[null,R]},{name:a,type:long}])
+            | ok | TYPE_MISMATCH;;
         ([]) => [([{name:a,type:int}],namespace:x),([],namespace:y)] | ok | ok;;";
     check(Format::Avro, table, avro);
 }
@@ -103,7 +104,8 @@ fn protobuf_follows_confluents_rules() {
         map<string, M> a = 1; => map<int32, M> a = 1; | FIELD_SCALAR_KIND_CHANGED | FIELD_SCALAR_KIND_CHANGED;;
         M a = 1; message N {} => N a = 1; message N {} | FIELD_NAMED_TYPE_CHANGED | FIELD_NAMED_TYPE_CHANGED;;
         message A {} => message B {} message A {} | ok | MESSAGE_REMOVED;;
-        message A { bool a = 1; } => message A { string a = 1; } | FIELD_SCALAR_KIND_CHANGED | FIELD_SCALAR_KIND_CHANGED;;
+        message A { bool a = 1; } => message A { string a = 1; }
+            | FIELD_SCALAR_KIND_CHANGED | FIELD_SCALAR_KIND_CHANGED;;
         oneof o { bool a = 1; } => oneof o { bool a = 1; bool b = 2; } | ok | ONEOF_FIELD_REMOVED;;
         oneof o { bool a = 1; } => oneof p { bool a = 1; } | ok | ok;;
         oneof o { bool a = 1; } => oneof p { M a = 1; } | FIELD_KIND_CHANGED | FIELD_KIND_CHANGED;;
@@ -149,10 +151,12 @@ fn a_json_schema_must_accept_all_that_the_writer_accepts() {
         {closed} => {properties:{a:{type:string}},closed} | ok | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL;;
         {closed} => {properties:{a:false},closed} | ok | ok;;
         {closed} => {} | ok | ADDITIONAL_PROPERTIES_REMOVED;;
-        {additionalProperties:{type:integer}} => {additionalProperties:{type:number}} | ok | ADDITIONAL_PROPERTIES_NARROWED;;
+        {additionalProperties:{type:integer}} => {additionalProperties:{type:number}}
+            | ok | ADDITIONAL_PROPERTIES_NARROWED;;
         {additionalProperties:{type:integer}} => {properties:{a:{type:number}}} | ok | TYPE_NARROWED;;
         {patternProperties:{^a:{type:integer}},closed} => {properties:{ab:{type:number}}} | ok | TYPE_NARROWED;;
-        {patternProperties:{^a:{type:integer}}} => {patternProperties:{^a:{type:number}}} | ok | PATTERN_PROPERTIES_NARROWED;;
+        {patternProperties:{^a:{type:integer}}} => {patternProperties:{^a:{type:number}}}
+            | ok | PATTERN_PROPERTIES_NARROWED;;
         {properties:{a:{}},required:[a]} => {properties:{a:{}}} | ok | REQUIRED_ATTRIBUTE_ADDED;;
         {properties:{a:{}}} => {properties:{a:{default:1}},required:[a]} | ok | ok;;
         {maxProperties:1} => {maxProperties:2} | ok | MAX_PROPERTIES_DECREASED;;
@@ -170,7 +174,9 @@ fn a_json_schema_must_accept_all_that_the_writer_accepts() {
         {allOf:[{minLength:1},{maxLength:2}]} => {allOf:[{maxLength:2}]} | ok | MIN_LENGTH_ADDED;;
         {allOf:[{minLength:1},{maxLength:2}]} => {minLength:1,maxLength:2} | ok | ok;;
         {not:{type:number}} => {not:{type:integer}} | ok | NOT_TYPE_EXTENDED;;
-        {if:{required:[a]},then:{required:[b,c]}} => {if:{required:[a]},then:{required:[b]}} | ok | REQUIRED_ATTRIBUTE_ADDED;;
+        {if:{required:[a]},then:{required:[b,c]}} => {if:{required:[a]},then:{required:[b]}}
+            | ok | REQUIRED_ATTRIBUTE_ADDED;;
+        {if:{},then:{if:{},then:{minimum:1}}} => {} | ok | MINIMUM_ADDED;;
         {allOf:[{properties:{a:{}}}],unevaluatedProperties:false}
             => {allOf:[{properties:{a:{},b:{}}}],unevaluatedProperties:false} | ok | UNEVALUATED_NARROWED;;
         {properties:{n:{$ref:#},a:{type:integer}}} => {properties:{n:{$ref:#},a:{type:number}}} | ok | TYPE_NARROWED;;

@@ -127,6 +127,9 @@ fn json_graphs_of_any_length_compare_and_expand_within_bounds() {
     let link = |next| json!({"anyOf": [{"type": "null"}, {"patternProperties": {"a": next}}]});
     let long_chain = parse(Format::Json, &chain(1000, json!({}), link));
     assert!(long_chain.incompatibilities(&long_chain)[0].starts_with("TOO_COMPLEX"));
+    let kinds = join(600, ",", |index| format!(r#"{{"properties":{{"kind":{{"const":{index}}}}}}}"#));
+    let wide = parse(Format::Json, &format!(r#"{{"oneOf":[{kinds}]}}"#));
+    assert_eq!(wide.incompatibilities(&wide), [""; 0]);
     let unions =
         join(30, ",", |index| format!(r#"{{"anyOf":[{{"required":["a{index}"]}},{{"required":["b{index}"]}}]}}"#));
     let product = parse(Format::Json, &format!(r#"{{"allOf":[{unions}]}}"#));
@@ -159,6 +162,7 @@ fn protobuf_texts_cannot_make_the_libraries_recurse_or_copy() {
         format!("{OPTIONS} option (deep) = {{ o {} }};", nest("< o /* > */ ", "<>", ">", 10_000)),
         format!("{OPTIONS} option (deep){} = {{}};", " . o".repeat(10_000)),
         format!("{OPTIONS} option (deep){} = {{}};", ".(o)".repeat(10_000)),
+        format!("message M {{ {} }}", join(501, "", |index| format!("optional E f{index} = 1 [default = A];"))),
         format!("package {long}; message M {{}}"),
         format!("extend {long} {{ optional bool a = 1; }}"),
         format!("message M {{ extensions {} [a = '{long}']; }}", join(5000, ",", |index| index.to_string())),

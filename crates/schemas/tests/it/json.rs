@@ -15,7 +15,8 @@ pub const ORDER: &str = r##"{"title": "Order", "type": "object", "required": ["i
         "flags": {"type": "object", "additionalProperties": {"type": "boolean"}},
         "mixed": {"type": ["integer", "string"]},
         "next": {"$ref": "#"}},
-    "$defs": {"line": {"properties": {"price": {"type": "number", "multipleOf": 0.01}, "code": {"pattern": "^\\d+$"}}}}}"##;
+    "$defs": {"line": {"properties": {"price": {"type": "number", "multipleOf": 0.01},
+        "code": {"pattern": "^\\d+$"}}}}}"##;
 
 #[test]
 fn the_canonical_text_keeps_the_order_and_the_normalized_text_sorts() {
@@ -51,8 +52,8 @@ fn an_invalid_value_names_its_field() {
 fn columns_follow_the_order_of_the_properties() {
     assert_eq!(
         outline(&parse(Format::Json, ORDER).row_type()),
-        "{id Long, at Timestamp, state Text, lines [{price Double, code Json}], note Text, flags <Boolean>, mixed Json, \
-        next Json}"
+        "{id Long, at Timestamp, state Text, lines [{price Double, code Json}], note Text, flags <Boolean>, \
+        mixed Json, next Json}"
     );
     let joined = r#"{"allOf": [{"properties": {"b": {"type": "string"}}}, {"properties": {"a": {"type": "object"}}}]}"#;
     assert_eq!(outline(&parse(Format::Json, joined).row_type()), "{b Text, a Json}");

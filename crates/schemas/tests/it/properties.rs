@@ -211,15 +211,18 @@ proptest! {
     fn the_library_decodes_each_valid_protobuf_message(changes in changes()) {
         static MESSAGE: LazyLock<(Schema, prost_reflect::MessageDescriptor)> = LazyLock::new(|| {
             let text = "syntax='proto3'; message M { uint64 a = 1; repeated sint32 b = 3; map<sint32, N> c = 4;
-                repeated N d = 5; N e = 6; oneof o { string f = 10; int32 g = 11; } } message N { string a = 1; float b = 2; }";
+                repeated N d = 5; N e = 6; oneof o { string f = 10; int32 g = 11; } }
+                message N { string a = 1; float b = 2; }";
             let (schema, mut pool) = (parse(Format::Protobuf, text), prost_reflect::DescriptorPool::new());
-            pool.decode_file_descriptor_proto(&BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap()[..]).unwrap();
+            let file = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
+            pool.decode_file_descriptor_proto(&file[..]).unwrap();
             (schema, pool.get_message_by_name("M").unwrap())
         });
         let ((schema, message), body) = (&*MESSAGE, changed(&protobuf::order(), &changes));
         if verdict(schema, &body) == "valid" {
             // The library's bytes hold each field once, so our decoder must merge as the library does.
-            let merged = prost::Message::encode_to_vec(&prost_reflect::DynamicMessage::decode(message.clone(), &body[..]).unwrap());
+            let decoded = prost_reflect::DynamicMessage::decode(message.clone(), &body[..]).unwrap();
+            let merged = prost::Message::encode_to_vec(&decoded);
             prop_assert_eq!(schema.to_json(Payload::Bare(&body)), schema.to_json(Payload::Bare(&merged)));
         }
     }
@@ -237,7 +240,8 @@ proptest! {
                 Ok(schema) => {
                     let again = parse(schema.format(), schema.canonical());
                     prop_assert_eq!(again.canonical(), schema.canonical());
-                    prop_assert_eq!((again.row_type(), again.to_json(Payload::Bare(body))), (schema.row_type(), schema.to_json(Payload::Bare(body))));
+                    prop_assert_eq!(again.row_type(), schema.row_type());
+                    prop_assert_eq!(again.to_json(Payload::Bare(body)), schema.to_json(Payload::Bare(body)));
                     prop_assert_eq!(schema.incompatibilities(&again), [""; 0]);
                 }
             }

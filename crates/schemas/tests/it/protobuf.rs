@@ -3,10 +3,13 @@
 
 use crate::avro::Projection;
 use crate::{delimited, outline, parse, varint, verdict};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use schemas::{Format, ParseError, Payload, Schema, Source};
 use serde_json::json;
 
-pub const ORDER: &str = r#"syntax = "proto3";
+pub const ORDER: &str = concat!(
+    r#"syntax = "proto3";
 package shop;
 
 import "google/protobuf/timestamp.proto";
@@ -33,7 +36,8 @@ message Order {
   .google.protobuf.Timestamp at = 7;
   .google.protobuf.StringValue note = 8;
   optional bool is_gift = 9;
-  .confluent.type.Decimal total = 12 [(confluent.field_meta) = { params: { key: "precision", value: "9" }, params: { key: "scale", value: "2" } }];
+  .confluent.type.Decimal total = 12 [(confluent.field_meta) = { params: { key: "precision", value: "9" },"#,
+    r#" params: { key: "scale", value: "2" } }];
   .shop.Order next = 13;
 
   oneof payment {
@@ -56,7 +60,8 @@ enum State {
 service Shop {
   rpc Place(stream .shop.Order) returns (.shop.Order.Receipt);
 }
-"#;
+"#
+);
 
 pub const LEGACY: &str = r#"syntax = "proto2";
 
@@ -115,10 +120,20 @@ fn a_text_and_its_descriptor_are_the_same_schema() {
 
 #[test]
 fn layout_comments_and_javas_spelling_of_maps_do_not_count() {
-    let plain = "syntax='proto3'; package p; // a\n message A { oneof o { B b = 3; } map<string,int32> my_map = 1; } message B {}";
+    let plain = "syntax='proto3'; package p; // a\n message A { oneof o { B b = 3; }
+        map<string,int32> my_map = 1; } message B {}";
     let java = r#"syntax = "proto3"; package p; message A { repeated .p.A.MyMapEntry my_map = 1 [json_name = "myMap"];
-        oneof o { .p.B b = 3; } message MyMapEntry { option map_entry = true; string key = 1; int32 value = 2; } } message B {}"#;
+        oneof o { .p.B b = 3; }
+        message MyMapEntry { option map_entry = true; string key = 1; int32 value = 2; } } message B {}"#;
     assert_eq!(parse(Format::Protobuf, plain).canonical(), parse(Format::Protobuf, java).canonical());
+}
+
+#[test]
+fn a_map_in_an_option_may_be_a_list_in_any_order() {
+    let (precision, scale) = (r#"{ key: "precision", value: "9" }"#, r#"{ key: "scale", value: "2" }"#);
+    let listed = ORDER.replace(&format!("{precision}, params: {scale}"), &format!("[{scale}, {precision}]"));
+    assert_ne!(listed, ORDER);
+    assert_eq!(parse(Format::Protobuf, &listed).canonical(), ORDER);
 }
 
 #[test]
@@ -146,8 +161,8 @@ fn an_import_is_a_reference_or_a_known_file() {
     let missing = ParseError::Unresolved("user.proto: no reference supplies the import base/id.proto".to_owned());
     assert_eq!(Schema::parse(Format::Protobuf, text, &references[1..]).unwrap_err(), missing);
 
-    let files = "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text money \
-        month phone_number postal_address quaternion timeofday";
+    let files = "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text \
+        money month phone_number postal_address quaternion timeofday";
     let imports: String = files.split(' ').map(|file| format!("import 'google/type/{file}.proto';")).collect();
     let text = format!(
         "syntax='proto3'; {imports} import 'confluent/types/decimal.proto'; import 'google/protobuf/api.proto';
@@ -167,6 +182,7 @@ fn a_malformed_schema_is_refused_with_a_reason() {
         ("message A { optional int32 a = 1; optional int32 b = 1; }", "already used"),
         ("message A { option map_entry = true; }", "a map's entry"),
         ("import 'etc/passwd';", "no reference supplies"),
+        ("import 'a'; import 'a';", "imported twice"),
         ("import 'default';", "imports itself"),
     ] {
         let error = Schema::parse(Format::Protobuf, text, &[]).unwrap_err().to_string();
@@ -175,11 +191,24 @@ fn a_malformed_schema_is_refused_with_a_reason() {
 }
 
 #[test]
+fn a_descriptor_with_a_bad_escape_is_refused_before_the_linker_panics() {
+    for default in [r"\400", r"\x0é"] {
+        let field = [delimited(1, "a"), vec![24, 1, 32, 1, 40, 12], delimited(7, default)].concat();
+        let file = BASE64_STANDARD.encode(delimited(4, [delimited(1, "M"), delimited(2, field)].concat()));
+        let error = Schema::parse(Format::Protobuf, &file, &[]).unwrap_err();
+        assert_eq!(error.to_string(), "M: the default of the field a has a bad escape");
+    }
+    parse(Format::Protobuf, r"message M { optional bytes a = 1 [default = 'é\\400']; }");
+}
+
+#[test]
 fn fields_merge_and_absent_scalars_give_their_defaults() {
     let schema = parse(Format::Protobuf, ORDER);
     let line = |article: &str| json!({"article": article, "weight": 0.0});
-    let expected = json!({"id": u64::MAX, "state": "PAID", "counts": [-1, 1, 2], "by_place": {"-1": line("y"), "1": line("x")},
-        "lines": [line("a"), line("b")], "best": {"article": "merged", "weight": 0.1}, "at": "1970-01-01T00:01:00.000001Z",
+    let expected = json!({"id": u64::MAX, "state": "PAID", "counts": [-1, 1, 2],
+        "by_place": {"-1": line("y"), "1": line("x")},
+        "lines": [line("a"), line("b")], "best": {"article": "merged", "weight": 0.1},
+        "at": "1970-01-01T00:01:00.000001Z",
         "note": "", "coupon": 5, "total": "12.34"});
     assert_eq!(verdict(&schema, order()), "valid");
     assert_eq!(schema.to_json(Payload::Bare(&order())).unwrap(), expected);
@@ -192,8 +221,8 @@ fn fields_merge_and_absent_scalars_give_their_defaults() {
     assert_eq!(
         outline(&schema.row_type()),
         format!(
-            "{{id Decimal(20,0), state Text, counts [Int], by_place <{line}>, lines [{line}], best {line}, at Timestamp, \
-            note Text, is_gift Boolean, card Text, coupon Int, total Decimal(9,2), next Json}}"
+            "{{id Decimal(20,0), state Text, counts [Int], by_place <{line}>, lines [{line}], best {line}, \
+            at Timestamp, note Text, is_gift Boolean, card Text, coupon Int, total Decimal(9,2), next Json}}"
         )
     );
 }
