@@ -98,11 +98,12 @@ impl Output {
     /// Rows without a key share one partition, which keeps their order.
     pub fn rows(&mut self, rows: &continuous::Rows, key: Option<&[usize]>) -> Result<(), Failure> {
         let encoder = Encoder::new(&rows.batch, key, self.encoding)?;
-        let mut parts = std::mem::take(&mut self.parts);
-        for (row, event_time) in rows.event_times.iter().enumerate() {
+        // With its event time, a result from old records could fall to the topic's retention before anybody has read it.
+        let (mut parts, now_ms) = (std::mem::take(&mut self.parts), now_ms());
+        for row in 0..rows.batch.num_rows() {
             encoder.encode(row, &mut parts);
             let record = Outgoing {
-                timestamp_ms: parts.timestamp_ms.unwrap_or(*event_time).max(0),
+                timestamp_ms: parts.timestamp_ms.unwrap_or(now_ms).max(0),
                 key: parts.has_key.then_some(&parts.key),
                 value: (parts.has_value && !rows.is_deletion).then_some(&parts.value),
                 headers: (parts.header_count, &parts.headers),
