@@ -24,9 +24,17 @@ impl Description {
     }
 }
 
-/// The table of the protocols that a node serves.
+/// A part without a protocol, which keeps its state in one coordinator on every shard.
 #[derive(Clone, Copy)]
-pub struct Heads(pub &'static [Description]);
+pub struct Service {
+    pub coordinator: fn() -> Box<dyn Coordinator>,
+    /// The command that makes the coordinator forget a namespace.
+    pub purge: fn() -> Command,
+}
+
+/// The tables of the protocols and of the services that a node runs.
+#[derive(Clone, Copy)]
+pub struct Heads(pub &'static [Description], pub &'static [Service]);
 
 impl Heads {
     pub fn protocols(self) -> impl Iterator<Item = &'static Protocol> {
@@ -38,14 +46,15 @@ impl Heads {
         Settings::LIST.iter().chain(self.protocols().flat_map(|protocol| protocol.settings))
     }
 
-    /// Makes the coordinators of all heads for one shard.
+    /// Makes the coordinators of all heads and services for one shard.
     pub fn coordinators(self, values: &Values) -> Vec<Box<dyn Coordinator>> {
-        self.0.iter().flat_map(|head| (head.coordinators)(values)).collect()
+        let services = self.1.iter().map(|service| (service.coordinator)());
+        self.0.iter().flat_map(|head| (head.coordinators)(values)).chain(services).collect()
     }
 
-    /// The commands that make all heads forget a namespace.
+    /// The commands that make all heads and services forget a namespace.
     pub fn purges(self) -> Vec<Command> {
-        self.0.iter().filter_map(|head| (head.purge)()).collect()
+        self.0.iter().filter_map(|head| (head.purge)()).chain(self.1.iter().map(|service| (service.purge)())).collect()
     }
 }
 

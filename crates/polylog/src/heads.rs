@@ -43,6 +43,7 @@ pub const HEADS: Heads = Heads(
         }
         heads
     },
+    crate::services::SERVICES,
 );
 
 /// Returns the table's column for `admin-http`.

@@ -9,6 +9,7 @@ mod arguments;
 mod heads;
 mod planted;
 mod serve;
+mod services;
 
 /// This build's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -452,11 +452,14 @@ mod tests {
     use super::*;
     use crate::heads::Description;
 
-    const HEADS: Heads = Heads(&[
-        Description::of::<head_kafka::Kafka>(),
-        Description::of::<head_amqp::Amqp>(),
-        Description::of::<head_rocketmq::RocketMq>(),
-    ]);
+    const HEADS: Heads = Heads(
+        &[
+            Description::of::<head_kafka::Kafka>(),
+            Description::of::<head_amqp::Amqp>(),
+            Description::of::<head_rocketmq::RocketMq>(),
+        ],
+        &[],
+    );
 
     fn load_file(text: &str) -> Result<Loaded, String> {
         let sources = Sources { file: Some((Path::new("polylog.toml"), text)), ..Sources::default() };

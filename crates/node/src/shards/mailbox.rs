@@ -628,7 +628,7 @@ pub mod tests {
         shard.hello(clock.now(), epochs);
         let health = Arc::new(Health::default());
         let parts = Parts {
-            loaded: crate::settings::load(Heads(&[]), &Default::default()).unwrap(),
+            loaded: crate::settings::load(Heads(&[], &[]), &Default::default()).unwrap(),
             clock,
             metrics: Arc::new(Metrics::default()),
             failure: Failure::new(health.clone()),
@@ -638,7 +638,7 @@ pub mod tests {
             fetch_bytes_max: 1 << 20,
             schemas: crate::validation::SchemaCache::new(1 << 20),
         };
-        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[])));
+        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[], &[])));
         settings.storage = crate::settings::StorageMode::Memory;
         let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![Some(shard)]);
         node.health.ready();

@@ -5,7 +5,7 @@ use super::Findings;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The workspace crates that each crate may depend on. A head is any crate named `head-…`.
+/// The workspace crates that each crate may depend on. Heads are named `head-…`, and services `service-…`.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("storage", &["model"]),
@@ -16,12 +16,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("schemas", &[]),
     ("sql-api", &[]),
     ("head", &["model", "kernel", "contract", "kafka-wire"]),
-    ("ops", &["sql-api", "model", "kernel", "contract"]),
+    ("service", &["model", "kernel", "contract", "sql-api"]),
+    ("ops", &["model", "kernel", "contract", "service", "schemas", "sql-api"]),
     ("console", &["sql-api", "ops"]),
     ("secrets", &["model", "kernel", "contract", "ops"]),
     ("s3", &["model", "storage", "ops", "secrets"]),
-    ("node", &["sql-api", "model", "storage", "kernel", "cluster", "contract", "ops", "secrets", "s3"]),
-    ("admin-http", &["sql-api", "model", "kernel", "cluster", "contract", "head", "ops", "console", "secrets", "node"]),
+    ("node", &["sql-api", "model", "storage", "kernel", "cluster", "contract", "service", "schemas", "ops", "secrets", "s3"]),
+    (
+        "admin-http",
+        &["sql-api", "model", "kernel", "cluster", "contract", "head", "service", "schemas", "ops", "console", "secrets", "node"],
+    ),
     ("kafka-client", &["model", "kafka-wire"]),
     ("cli", &["sql-api", "model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),
     ("repair", &["model", "storage", "kernel", "cluster", "head", "ops", "secrets", "s3"]),
@@ -35,6 +39,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "cluster",
             "contract",
             "head",
+            "service",
             "ops",
             "secrets",
             "s3",
@@ -44,7 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "repair",
         ],
     ),
-    ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "ops"]),
+    ("sim", &["checker", "model", "storage", "kernel", "cluster", "contract", "head", "service", "ops"]),
     ("checker", &["model"]),
     ("rig", &["model", "checker"]),
     ("bench", &["rig", "model", "checker"]),
@@ -62,7 +67,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[("node", &["head"]), ("polylog", &["kafka-client", "rig"])];
 
 /// Crates that must be deterministic.
-const PURE: &[&str] = &["model", "kernel", "contract", "head", "kafka-wire"];
+const PURE: &[&str] = &["model", "kernel", "contract", "head", "service", "kafka-wire"];
 
 /// Packages that bring a clock, a socket, threads or randomness.
 const UNREACHABLE: &[&str] = &[
@@ -125,7 +130,10 @@ fn allowed<'a>(table: &[(&str, &'a [&'a str])], name: &str) -> Option<&'a [&'a s
 }
 
 fn role(name: &str) -> &str {
-    if name.starts_with("head-") { "head" } else { name }
+    match name.split_once('-') {
+        Some((role @ ("head" | "service"), _)) => role,
+        _ => name,
+    }
 }
 
 /// Checks the transitive normal dependencies of the pure crates.

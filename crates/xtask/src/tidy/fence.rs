@@ -5,8 +5,9 @@
 use super::source::{code_only, find_word, without_tests};
 use super::{Findings, Text};
 
-/// Folders that are fenced. A head is any `crates/head-…`.
-const FENCED: &[&str] = &["crates/model/", "crates/kernel/", "crates/cluster/", "crates/contract/", "crates/head-"];
+/// Folders that are fenced. The last two stand for every head and every service.
+const FENCED: &[&str] =
+    &["crates/model/", "crates/kernel/", "crates/cluster/", "crates/contract/", "crates/head-", "crates/service-"];
 
 /// Forbidden names and their replacements.
 const FORBIDDEN: &[(&str, &str)] = &[

@@ -1,0 +1,11 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The table of the services in this binary. A service keeps state for each namespace, and has no client of its own.
+//!
+//! The node and the offline tools get these coordinators together with those of the heads (`heads.rs`).
+
+use node::heads::Service;
+
+#[rustfmt::skip]
+pub const SERVICES: &[Service] = &[
+    Service { coordinator: service_schemas::coordinator, purge: service_schemas::purge },
+];
