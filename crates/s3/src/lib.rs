@@ -20,3 +20,4 @@ mod xml;
 pub use connect::Purpose;
 pub use driver::{Driver, StoreBlobs, now_us};
 pub use handle::{Options, Store};
+pub use location::is_url;

@@ -64,6 +64,11 @@ impl fmt::Display for Location {
     }
 }
 
+/// True for `s3://NAME` or `s3://NAME/PREFIX` with names that every store accepts.
+pub fn is_url(url: &str) -> bool {
+    Location::parse(url, None).is_ok()
+}
+
 fn host(endpoint: &str) -> Option<String> {
     // The S3 client parses the address with both libraries, and panics if one library objects.
     let (url, _) = (reqwest::Url::parse(endpoint).ok()?, endpoint.parse::<http::Uri>().ok()?);

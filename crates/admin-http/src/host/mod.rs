@@ -230,6 +230,10 @@ impl Host for NodeHost {
         Box::pin(node::own_records::trace::flush(&self.node))
     }
 
+    fn tables_url(&self) -> String {
+        self.node.newest_settings().loaded.tables_url.clone()
+    }
+
     fn is_tracing(&self) -> bool {
         self.node.own_records.is_tracing()
     }

@@ -77,6 +77,10 @@ contract::declare_settings! {
         Kind::Count { min: 0, max: 1_000_000_000 }, "2355", None,
         "Price of one TiB for a month, for the cost estimate.";
 
+    tables_url: String = "tables.url", Kind::Text, "", None,
+        "Where topics are kept as Iceberg tables: a folder, or s3://NAME/PREFIX outside bucket.url, with the endpoint, \
+         region and credentials of that bucket. Empty = the folder tables in data_dir.";
+
     #[scope(Live)]
     connections_max: Option<u64> = "connections.max", Kind::CountOrAuto { min: 1, max: 10_000_000 }, "auto", None,
         "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts a connection \

@@ -10,6 +10,7 @@ pub mod file;
 mod list;
 mod mode;
 pub mod show;
+mod tables;
 
 pub use list::Settings;
 pub use mode::StorageMode;
@@ -176,6 +177,8 @@ pub struct Loaded {
     /// The proxies in front of every HTTP address.
     pub http_proxies: Proxies,
     pub egress_allow: Vec<Network>,
+    /// The setting `tables.url` as `file:///…` or `s3://…`, without a final slash.
+    pub tables_url: String,
     /// The address and the files of HTTPS.
     pub https: Option<(SocketAddr, TlsFiles)>,
     /// The values of the node's and the heads' settings.
@@ -257,12 +260,22 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
     let egress_allow = Proxies::read(&settings.egress_allow)
         .map_err(|why| SettingsError { place: "egress.allow".to_owned(), why })?
         .networks;
+    let tables_url = tables::url(&settings).map_err(|why| SettingsError { place: "tables.url".to_owned(), why })?;
     let https = https(&settings)?;
     check_public_url(&settings.http_public_url)?;
     read_clusters(&settings.console_clusters)
         .map_err(|why| SettingsError { place: CLUSTERS_SETTING.to_owned(), why })?;
-    let mut loaded =
-        Loaded { heads, settings, listeners: Vec::new(), http_proxies, egress_allow, https, values, sources };
+    let mut loaded = Loaded {
+        heads,
+        settings,
+        listeners: Vec::new(),
+        http_proxies,
+        egress_allow,
+        tables_url,
+        https,
+        values,
+        sources,
+    };
     for protocol in heads.protocols() {
         loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);
     }

@@ -136,6 +136,9 @@ pub trait Host: Send + Sync {
     /// Stores the trace of this node's shards now, within the node's budget.
     fn store_trace(&self) -> Pending<'_, ()>;
 
+    /// The setting `tables.url` as `file:///…` or `s3://…`, without a final slash.
+    fn tables_url(&self) -> String;
+
     /// The value of the setting `trace.enabled`.
     fn is_tracing(&self) -> bool;
 

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The folder of a topic's Iceberg table: `TABLES_URL/NAMESPACE/TOPIC-ID`.
+//!
+//! Invariants: ids alone keep folders apart, so a recreated topic or namespace never meets older files. A name only
+//! helps a person to find the folder, and gives a path nothing but letters, digits, `-` and `_`.
+//! Must not know: the contents of a table.
+
+use super::Scope;
+use model::{NamespaceId, TopicId};
+
+/// The name of the namespace `/`, as a folder and in the REST catalog.
+pub const DEFAULT_NAME: &str = "default";
+/// A file system allows 255 bytes for a name, and the id needs 23.
+const NAME_LETTERS_MAX: usize = 100;
+
+/// Returns the URL of the folder, `file:///…` or `s3://…`, without a final slash. Checks no right.
+pub fn location(scope: &Scope, topic: &str, id: TopicId) -> String {
+    format!("{}/{}", scope.host.tables_url(), folder(&scope.name, scope.ctx.namespace, topic, id))
+}
+
+fn folder(namespace: &str, namespace_id: NamespaceId, topic: &str, id: TopicId) -> String {
+    let topic = plain(topic);
+    if namespace_id == NamespaceId::DEFAULT {
+        return format!("{DEFAULT_NAME}/{topic}-{id}");
+    }
+    format!("{}-{}/{topic}-{id}", plain(namespace), namespace_id.0)
+}
+
+fn plain(name: &str) -> String {
+    let letters = name.chars().take(NAME_LETTERS_MAX);
+    letters.map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_leads_to_the_folder_of_another_namespace() {
+        let id = TopicId([0; 16]);
+        assert_eq!(folder("/", NamespaceId::DEFAULT, "orders", id), format!("default/orders-{id}"));
+        assert_eq!(folder("default", NamespaceId(7), "orders", id), format!("default-7/orders-{id}"));
+        assert_eq!(folder("../a", NamespaceId(7), "../%2e é", id), format!("___a-7/____2e__-{id}"));
+    }
+}
