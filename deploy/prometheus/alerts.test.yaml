@@ -13,6 +13,9 @@ tests:
       - { series: 'polylog_traffic_of_yesterday_percent{name="b"}', values: 300+0x30 }
       - { series: 'polylog_user_throttled{user="a"}', values: 1+0x30 }
       - { series: 'polylog_user_throttled{user="b"}', values: _x18 1+0x9 }
+      - { series: 'polylog_sql_job_state{kind="sink",name="a",state="failed"}', values: 1+0x30 }
+      - { series: 'polylog_sql_job_state{kind="sink",name="b",state="running"}', values: 1+0x30 }
+      - { series: 'polylog_sql_job_state{kind="table",name="c",state="waiting"}', values: 1+0x30 }
       - { series: 'polylog_cluster_shards{job="a",served="nowhere"}', values: 1+0x30 }
       - { series: 'polylog_cluster_shards{job="b",served="here"}', values: 1+0x30 }
       - { series: 'polylog_cluster_nodes{job="a",state="dead"}', values: 1+0x30 }
@@ -59,6 +62,16 @@ tests:
         exp_alerts:
           - exp_labels: { rule: user-throttled, severity: warning, user: a }
             exp_annotations: { summary: "User a is throttled" }
+      - alertname: PolylogSqlJobFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: sql-job-failed, severity: warning, kind: sink, name: a, state: failed }
+            exp_annotations: { summary: "The sink a has failed" }
+      - alertname: PolylogSqlJobWaiting
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: sql-job-waiting, severity: warning, kind: table, name: c }
+            exp_annotations: { summary: "The table c does not run" }
       - alertname: PolylogShardUnserved
         eval_time: 20m
         exp_alerts:

@@ -34,6 +34,18 @@ groups:
         labels: { rule: user-throttled, severity: warning }
         annotations:
           summary: "User {{ $labels.user }} is throttled"
+      - alert: PolylogSqlJobFailed
+        expr: polylog_sql_job_state{state="failed"} > 0
+        for: 0s
+        labels: { rule: sql-job-failed, severity: warning }
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} has failed"
+      - alert: PolylogSqlJobWaiting
+        expr: max by (job, vhost, kind, name) (polylog_sql_job_state{state=~"waiting|starting"}) > 0
+        for: 300s
+        labels: { rule: sql-job-waiting, severity: warning }
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} does not run"
       - alert: PolylogShardUnserved
         expr: min by (job) (polylog_cluster_shards{served="nowhere"}) > 0
         for: 30s

@@ -37,6 +37,7 @@ mod metrics;
 mod pages;
 mod plug;
 mod server;
+mod sql_jobs;
 mod turns;
 mod v1;
 

@@ -53,7 +53,8 @@ impl Server {
     pub fn new(plugs: Vec<Plug>, values: &Values, health: Arc<Health>, metrics: Arc<Metrics>, about: About) -> Server {
         let endpoints: Vec<_> = v1::ENDPOINTS.iter().chain(plugs.iter().flat_map(|plug| plug.endpoints)).collect();
         let operations = endpoints.iter().map(|endpoint| &endpoint.operation).collect();
-        let exporters = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
+        let mut exporters: Vec<_> = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
+        exporters.push(Box::<crate::sql_jobs::JobExporter>::default());
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
         let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
         let mut routes = own.route("/", get(front)).with_state(pages.clone());

@@ -8,4 +8,5 @@ use node::heads::Service;
 #[rustfmt::skip]
 pub const SERVICES: &[Service] = &[
     Service { coordinator: service_schemas::coordinator, purge: service_schemas::purge },
+    Service { coordinator: service_sql::coordinator, purge: service_sql::purge },
 ];

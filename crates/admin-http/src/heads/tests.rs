@@ -2,7 +2,7 @@
 //! Keeps `docs/user/metrics.md` and the Grafana dashboard in step with the metrics of the node and of all heads.
 
 use super::{amqp, kafka, mqtt, rocketmq};
-use crate::exporter::Scrape;
+use crate::exporter::{Exporter, Scrape};
 use contract::Head;
 use contract::settings::{Declaration, Value, Values};
 use kernel::shard::ShardFigures;
@@ -35,6 +35,7 @@ fn full() -> String {
     let pages = [
         metrics.text(levels.clone()),
         kafka::metrics::tests::example(),
+        crate::sql_jobs::tests::example(),
         amqp::metrics::text(&metrics, &levels),
         mqtt::totals::text(Arc::new(vec![("/".into(), Default::default())])),
         rocketmq::census::text(Some(&rocketmq::census::tests::census(1))),
@@ -247,6 +248,7 @@ async fn families_do_not_depend_on_what_has_happened() {
     for exporter in [kafka::PLUG, amqp::PLUG, mqtt::PLUG, rocketmq::PLUG].iter().filter_map(|plug| plug.exporter) {
         fresh += &exporter(&values).text(&scrape).await.unwrap();
     }
+    fresh += &crate::sql_jobs::JobExporter::default().text(&scrape).await.unwrap();
     let fresh: Vec<String> = families(&fresh).into_keys().collect();
     assert_eq!(fresh, families(&full()).into_keys().collect::<Vec<_>>());
 }

@@ -118,6 +118,10 @@ pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue w
 pub const OPERATOR: Group = &[Parameter::of::<bool>("operator", "Selects operator policies.")];
 pub const NODE: Group = &[Parameter::of::<u32>("node", "The node's id. The default is the answering node.")];
 pub const USER: Group = &[Parameter::of::<String>("user", "Only this user.")];
+pub const OWNER: Group = &[Parameter::of::<String>(
+    "owner",
+    "The user as whom the operator's token acts. The default is the namespace's only administrator.",
+)];
 pub const QUEUE: Group = &[Parameter::of::<String>("queue", "Only this queue.")];
 pub const PROTOCOL: Group = &[Parameter::of::<String>("protocol", "Only this protocol.")];
 pub const REASON: Group = &[Parameter::of::<String>("reason", "The text that the client gets.")];

@@ -31,6 +31,7 @@ use ops::admin::queries::{NewSqlQuery, SqlFetch, SqlPage};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
+use ops::admin::sql_jobs::{Name, SqlWorker, Steer};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
@@ -40,6 +41,7 @@ use ops::advisor::Advice;
 use ops::alerts::{Alert, AlertRule, AlertSilence};
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
+use sql_api::job::{Assignments, Definition, Heartbeat, Object};
 use sql_api::worker::{Grant, Login};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
@@ -216,6 +218,49 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Stops a job, or answers 409 if the job has ended.
     cancel_job: POST "/v1/jobs/{id}/cancel", Manage, [NAMESPACE] -> Job =
         call.admin()?.cancel_job(call.namespace(), call.name()).await;
+
+    /// Lists SQL's sources, sinks and views, and the tables of topics.
+    sql_objects: GET "/v1/sql/objects", Connect, [NAMESPACE, LIST] -> Page<Object> =
+        call.admin()?.sql_objects(call.namespace(), &call.query()?).await;
+    /// Describes a source, a sink or a view.
+    sql_object: GET "/v1/sql/objects/{name}", Connect, [NAMESPACE] -> Object =
+        call.admin()?.sql_object(call.namespace(), &Name::statement(call.name())).await;
+    /// Stores a statement that a SQL worker has compiled, or answers 409 if the name exists.
+    create_sql_object: PUT "/v1/sql/objects/{name}", Connect, [NAMESPACE, OWNER] (definition: Definition) -> Object =
+        call.admin()?.create_sql_object(call.namespace(), call.name(), definition, call.text("owner")).await;
+    /// Drops a source, or a job with its state. A job's output and errors stay.
+    drop_sql_object: DELETE "/v1/sql/objects/{name}", Connect, [NAMESPACE] =
+        call.admin()?.drop_sql_object(call.namespace(), &Name::statement(call.name())).await;
+    /// Pauses a sink or a view.
+    pause_sql_job: POST "/v1/sql/objects/{name}/pause", Connect, [NAMESPACE] -> Object =
+        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Pause).await;
+    /// Resumes a paused or failed sink or view.
+    resume_sql_job: POST "/v1/sql/objects/{name}/resume", Connect, [NAMESPACE] -> Object =
+        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Resume).await;
+    /// Discards the state of a sink or a view, which then reads its inputs again.
+    replay_sql_job: POST "/v1/sql/objects/{name}/replay", Connect, [NAMESPACE] -> Object =
+        call.admin()?.steer_sql_job(call.namespace(), &Name::statement(call.name()), Steer::Replay).await;
+    /// Lists the workers that run SQL jobs.
+    sql_workers: GET "/v1/sql/workers", Connect, [LIST] -> Page<SqlWorker> =
+        call.admin()?.sql_workers(&call.query()?).await;
+    /// Takes a SQL worker's report, and answers with the worker's jobs.
+    sql_heartbeat: POST "/v1/sql/workers/{name}/heartbeat", Work, [] (heartbeat: Heartbeat) -> Assignments =
+        call.admin()?.sql_heartbeat(call.name(), heartbeat).await;
+    /// Describes the job that keeps a topic as an Iceberg table. `definition.plan` is the table's folder.
+    topic_table: GET "/v1/topics/{name}/table", Connect, [NAMESPACE] -> Object =
+        call.admin()?.sql_object(call.namespace(), &Name::table(call.name())).await;
+    /// Keeps a topic as an Iceberg table, from its first offset.
+    enable_table: PUT "/v1/topics/{name}/table", Connect, [NAMESPACE, OWNER] -> Object =
+        call.admin()?.enable_table(call.namespace(), call.name(), call.text("owner")).await;
+    /// Stops keeping a topic's table. The files stay.
+    disable_table: DELETE "/v1/topics/{name}/table", Connect, [NAMESPACE] =
+        call.admin()?.drop_sql_object(call.namespace(), &Name::table(call.name())).await;
+    /// Pauses the job of a topic's table.
+    pause_table: POST "/v1/topics/{name}/table/pause", Connect, [NAMESPACE] -> Object =
+        call.admin()?.steer_sql_job(call.namespace(), &Name::table(call.name()), Steer::Pause).await;
+    /// Resumes the paused or failed job of a topic's table.
+    resume_table: POST "/v1/topics/{name}/table/resume", Connect, [NAMESPACE] -> Object =
+        call.admin()?.steer_sql_job(call.namespace(), &Name::table(call.name()), Steer::Resume).await;
 
     /// Lists open transactions with their ages and partitions.
     transactions: GET "/v1/transactions", Manage, [ANY_NAMESPACE, LIST] -> Page<Transaction> =

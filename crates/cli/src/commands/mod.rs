@@ -30,6 +30,7 @@ mod rocketmq_acl;
 mod rule;
 pub mod settings;
 mod sql;
+mod sql_job;
 mod status;
 mod topic;
 mod trace;
@@ -62,6 +63,9 @@ pub enum Command {
     /// List and abort open transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
+    /// List, pause, resume, replay and drop the jobs of SQL
+    #[command(subcommand)]
+    SqlJob(sql_job::SqlJobCommand),
     /// Create, list, describe, purge and delete queues
     #[command(subcommand)]
     Queue(queue::QueueCommand),
@@ -131,7 +135,7 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["message", "sql"], "Find and follow messages; query them with SQL"),
+    Row::new(Task::Messages, &["message", "sql", "sql-job"], "Find messages, query them, steer SQL jobs"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
@@ -156,6 +160,7 @@ impl Command {
             Command::Topic(command) => command.run(),
             Command::Group(command) => command.run(),
             Command::Transaction(command) => command.run(),
+            Command::SqlJob(command) => command.run(),
             Command::Queue(command) => command.run(),
             Command::DeadLetters(command) => command.run(),
             Command::Exchange(command) => command.run(),

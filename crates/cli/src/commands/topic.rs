@@ -32,6 +32,9 @@ pub enum TopicCommand {
     Trim(Trim),
     /// Delete topics and all their records
     Delete(Delete),
+    /// Keep a topic as an Iceberg table
+    #[command(subcommand)]
+    Table(super::sql_job::TableCommand),
 }
 
 #[derive(Args, Debug)]
@@ -136,6 +139,7 @@ impl TopicCommand {
             TopicCommand::Alter(alter) => alter.run(),
             TopicCommand::Trim(trim) => trim.run(),
             TopicCommand::Delete(delete) => delete.run(),
+            TopicCommand::Table(table) => table.run(),
         }
     }
 }

@@ -10,6 +10,7 @@ mod data;
 mod input;
 mod jobs;
 mod settings;
+mod sql_jobs;
 mod trace;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
@@ -134,6 +135,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .iter()
         .chain(access::ACTIONS)
         .chain(jobs::ACTIONS)
+        .chain(sql_jobs::ACTIONS)
         .chain(alerts::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
@@ -312,6 +314,7 @@ fn section_of(page: &str) -> &str {
         "queue" => "queues",
         "exchange" => "routing",
         "group" => "groups",
+        "sql-job" => "sql-jobs",
         "user" => "access",
         list => list,
     }

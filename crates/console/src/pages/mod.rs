@@ -20,6 +20,7 @@ mod quotas;
 mod routing;
 mod search;
 mod settings;
+mod sql_jobs;
 mod start;
 mod topics;
 mod trace;
@@ -54,6 +55,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "dead-letters" => dead_letters::list(view).await,
         "letters" => dead_letters::letters(view).await,
         "job" => dead_letters::job(view).await,
+        "sql-jobs" => sql_jobs::list(view).await,
+        "sql-job" => sql_jobs::one(view).await,
+        "table" => sql_jobs::table(view).await,
         "transactions" => transactions::list(view).await,
         "advisor" => advisor::show(view).await,
         "clients" => clients::list(view).await,

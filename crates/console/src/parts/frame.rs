@@ -30,6 +30,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("groups", ("Groups", "消费组"), lu::LuUsers, "groups"),
             ("dead-letters", ("Dead letters", "死信"), lu::LuMailWarning, "letter_sources"),
             ("transactions", ("Transactions", "事务"), lu::LuArrowLeftRight, "transactions"),
+            ("sql-jobs", ("SQL jobs", "SQL 作业"), lu::LuWorkflow, "sql_objects"),
             ("clients", ("Clients", "客户端"), lu::LuPlug, "connections"),
             ("trace", ("Traces", "消息轨迹"), lu::LuFootprints, "traces"),
             ("advisor", ("Advisor", "诊断"), lu::LuStethoscope, "advice"),

@@ -56,6 +56,7 @@ mod rights;
 pub mod rules;
 mod scope;
 pub mod settings;
+pub mod sql_jobs;
 pub mod table_folders;
 pub mod topics;
 pub mod trace;

@@ -102,6 +102,8 @@ impl State {
             InRate => format!("gets {value} messages a second"),
             TrafficPercent => format!("has {value} % of yesterday's traffic"),
             DeadLetters => format!("got new dead letters: {value}"),
+            SqlJobFailed => "has failed".to_owned(),
+            SqlJobWaiting => "does not run".to_owned(),
             ShardUnserved => "has no serving node".to_owned(),
             TakeOvers => format!("changed its owner {value} times in ten minutes"),
             NodeLost => "is lost".to_owned(),

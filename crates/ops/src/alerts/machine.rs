@@ -47,6 +47,10 @@ pub enum ObjectKind {
     Topic,
     /// A queue.
     Queue,
+    /// A sink or a view of SQL.
+    Job,
+    /// The job that keeps a topic as a table.
+    Table,
     /// A user.
     User,
     /// A node.
@@ -163,6 +167,8 @@ impl ObjectKind {
             ObjectKind::Group => "group",
             ObjectKind::Topic => "topic",
             ObjectKind::Queue => "queue",
+            ObjectKind::Job => "job",
+            ObjectKind::Table => "table",
             ObjectKind::User => "user",
             ObjectKind::Node => "node",
             ObjectKind::Shard => "shard",

@@ -48,7 +48,9 @@ impl Readings {
         let (vhost, name) = (("vhost", object.namespace.clone()), object.name.clone());
         let labels = match object.kind {
             ObjectKind::Group => vec![vhost, ("group", name), ("protocol", object.protocol.clone())],
-            ObjectKind::Topic | ObjectKind::Queue => vec![vhost, ("kind", object.kind.word().into()), ("name", name)],
+            ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Job | ObjectKind::Table => {
+                vec![vhost, ("kind", object.kind.word().into()), ("name", name)]
+            }
             ObjectKind::User | ObjectKind::Shard => vec![(object.kind.word(), name)],
             ObjectKind::Node => Vec::new(),
         };

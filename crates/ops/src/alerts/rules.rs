@@ -51,6 +51,10 @@ series! {
     TrafficPercent "traffic_percent" false,
     /// The dead letters that a topic or a queue got in five minutes.
     DeadLetters "dead_letters" false,
+    /// 1 while a SQL job or the job of a table has failed.
+    SqlJobFailed "sql_job_failed" false,
+    /// 1 while a SQL job or the job of a table waits or starts.
+    SqlJobWaiting "sql_job_waiting" false,
     /// 1 while no node serves a shard.
     ShardUnserved "shard_unserved" false,
     /// The changes of a shard's owner in ten minutes, except for drains and stops.
@@ -184,6 +188,8 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("dead-letters", DeadLetters, 0.0, 0, Warning),
         ("traffic-surge", TrafficPercent, 300.0, 300, Warning),
         ("user-throttled", Throttled, 0.0, 300, Warning),
+        ("sql-job-failed", SqlJobFailed, 0.0, 0, Warning),
+        ("sql-job-waiting", SqlJobWaiting, 0.0, 300, Warning),
         ("shard-unserved", ShardUnserved, 0.0, 30, Critical),
         ("node-lost", NodeLost, 0.0, 30, Critical),
         ("shard-flapping", TakeOvers, 2.0, 0, Warning),

@@ -9,11 +9,13 @@ use super::trends::{DiskTrend, TakeOvers};
 use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
 use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
+use crate::admin::sql_jobs::Cells;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
 use kernel::browse::Browse;
 use kernel::{Command, Reply};
 use model::ShardId;
+use sql_api::job::{self, Definition, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -97,7 +99,7 @@ pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: O
     }
 }
 
-/// Reads all groups, topics and queues. Returns the kinds and namespaces that a lost shard has hidden.
+/// Reads all groups, topics, queues and SQL jobs. Returns the kinds and namespaces that a lost shard has hidden.
 pub(super) async fn read_objects(
     host: &Arc<dyn Host>,
     cluster: &Cluster,
@@ -127,7 +129,29 @@ pub(super) async fn read_objects(
         }
         hidden.extend([ObjectKind::Topic, ObjectKind::Group].map(|kind| (kind, name.to_string())));
     }
+    let (cells, mut lost) = (Cells::of(host), BTreeSet::new());
+    for cell in cells.shards() {
+        if !is_served(cluster, cell) || silent.contains(&cell) || read_jobs(&cells, cell, observe).await.is_err() {
+            lost.insert(cell);
+        }
+    }
+    for (name, _) in catalog.access.namespaces().filter(|(_, it)| lost.contains(&catalog.cell(it.id))) {
+        hidden.extend([ObjectKind::Job, ObjectKind::Table].map(|kind| (kind, name.to_string())));
+    }
     hidden
+}
+
+async fn read_jobs(cells: &Cells, cell: ShardId, observe: Observer<'_>) -> Result<()> {
+    for (namespace, job) in cells.jobs(cell).await? {
+        let Definition { kind, topic, inputs: mut topics, .. } = job.definition;
+        topics.push(topic);
+        let fits = topics.iter().map(|topic| topic.len() + 3).sum::<usize>() <= TOPICS_BYTES_MAX;
+        let kind = if kind == job::Kind::Table { ObjectKind::Table } else { ObjectKind::Job };
+        let object = Object { topics: fits.then_some(topics), ..Object::new(kind, &namespace, &job.name) };
+        observe(Series::SqlJobFailed, &object, flag(job.state == Some(State::Failed)));
+        observe(Series::SqlJobWaiting, &object, flag(matches!(job.state, Some(State::Waiting | State::Starting))));
+    }
+    Ok(())
 }
 
 async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {

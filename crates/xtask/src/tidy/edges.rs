@@ -21,10 +21,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("console", &["sql-api", "ops"]),
     ("secrets", &["model", "kernel", "contract", "ops"]),
     ("s3", &["model", "storage", "ops", "secrets"]),
-    ("node", &["sql-api", "model", "storage", "kernel", "cluster", "contract", "service", "schemas", "ops", "secrets", "s3"]),
+    (
+        "node",
+        &["sql-api", "model", "storage", "kernel", "cluster", "contract", "service", "schemas", "ops", "secrets", "s3"],
+    ),
     (
         "admin-http",
-        &["sql-api", "model", "kernel", "cluster", "contract", "head", "service", "schemas", "ops", "console", "secrets", "node"],
+        &[
+            "sql-api", "model", "kernel", "cluster", "contract", "head", "service", "schemas", "ops", "console",
+            "secrets", "node",
+        ],
     ),
     ("kafka-client", &["model", "kafka-wire"]),
     ("cli", &["sql-api", "model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),

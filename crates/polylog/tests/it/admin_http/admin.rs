@@ -105,6 +105,7 @@ const UNAUDITED: &[&str] = &[
     "declare_exchange",
     "bind",
     "unbind",
+    "sql_heartbeat",
     "test_routing",
     "check_access",
     "sql_login",

@@ -13,3 +13,4 @@ mod https;
 mod looks;
 pub mod management;
 mod messages;
+mod sql_jobs;

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+//! SQL's sources, sinks and views, and the Iceberg tables of topics.
+//!
+//! Owns: the operations on these objects, and the bounds of a definition. Must not know: SQL, or how a job runs.
+//!
+//! `rights.rs` decides who may create, see and steer an object. `workers.rs` takes heartbeats. `cell.rs` asks the
+//! coordinator of `service-sql`.
+
+mod cell;
+mod rights;
+mod workers;
+
+pub use cell::{Cells, NamespacedJob};
+pub use service_sql::message::{Name, errors_topic, state_topic};
+pub use workers::SqlWorker;
+
+use super::error::optional;
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Scope, table_folders, topics};
+use kernel::auth::Action;
+use kernel::{Command, Reply};
+use model::TopicId;
+use model::limits::TOPIC_NAME_BYTES_MAX;
+use service_sql::message::{Fixed, Request, Shown, Verb};
+use sql_api::job::{Definition, Kind, Object, State};
+use sql_api::worker::STATEMENT_BYTES_MAX;
+
+/// Kafka allows 249 letters for a topic, and the longest suffix is `.errors`.
+const NAME_BYTES_MAX: usize = 242;
+/// A larger definition is refused.
+const PLAN_BYTES_MAX: usize = 1 << 20;
+const INPUTS_MAX: usize = 64;
+
+impl Row for Object {
+    const PLURAL: &'static str = "objects";
+}
+
+/// A change of a job that keeps its definition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Steer {
+    Pause,
+    Resume,
+    /// Discards the job's state, so that the job reads its inputs again.
+    Replay,
+}
+
+/// The word for a kind in sentences, labels and the audit log.
+pub fn noun(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Source => "source",
+        Kind::Sink => "sink",
+        Kind::View => "view",
+        Kind::Table => "table",
+    }
+}
+
+/// The word for a state, as `/v1` spells it.
+pub fn state_word(state: State) -> &'static str {
+    match state {
+        State::Waiting => "waiting",
+        State::Starting => "starting",
+        State::Running => "running",
+        State::Paused => "paused",
+        State::Failed => "failed",
+    }
+}
+
+/// The statement with which DuckDB reads the table in this folder.
+pub fn duckdb_line(location: &str) -> String {
+    format!("SELECT * FROM iceberg_scan('{}');", location.trim_start_matches("file://").replace('\'', "''"))
+}
+
+/// The expression with which PyIceberg reads the table in this folder.
+pub fn pyiceberg_line(location: &str) -> String {
+    format!("pyiceberg.table.StaticTable.from_metadata({location:?}).scan().to_arrow()")
+}
+
+impl Admin {
+    /// Lists the sources, sinks, views and tables that the caller may see, without their plans.
+    pub async fn sql_objects(&self, namespace: &str, query: &Query) -> Result<Page<Object>> {
+        let scope = self.enter_as_client(namespace)?;
+        let (all, mut selector) = (cell::objects(&scope, &Request::List).await?, Selector::new(query)?);
+        for shown in all.iter().filter(|shown| self.sees(&scope, shown)) {
+            selector.offer(Key { detail: noun(shown.object.definition.kind), ..Key::named(&shown.object.name) }, shown);
+        }
+        Ok(selector.finish().map(|shown| located(&scope, shown.clone())))
+    }
+
+    /// # Errors
+    /// `NotFound` also for an object that the caller may not see.
+    pub async fn sql_object(&self, namespace: &str, name: &Name) -> Result<Object> {
+        let scope = self.enter_as_client(namespace)?;
+        Ok(located(&scope, self.find_sql_object(&scope, name).await?))
+    }
+
+    /// Stores a source, a sink or a view, which the caller then owns. Only the operator names another `user`.
+    ///
+    /// # Errors
+    /// `Forbidden` without the rights that the object needs. `Conflict` if the name exists, or memory is lacking.
+    pub async fn create_sql_object(
+        &self,
+        namespace: &str,
+        name: &str,
+        definition: Definition,
+        user: Option<&str>,
+    ) -> Result<Object> {
+        let (author, scope) = self.author(namespace, user)?;
+        check_definition(name, &definition)?;
+        rights::check_creation(&scope, name, &definition)?;
+        let kind = definition.kind;
+        author.store_sql_object(&scope, name, definition, None).await?;
+        self.audit_sql(&scope, kind, name, "created");
+        self.sql_object(namespace, &Name::statement(name)).await
+    }
+
+    /// Starts the job that keeps a topic as a table. A topic's existing job stays, unless its owner was deleted.
+    ///
+    /// # Errors
+    /// `Forbidden` without the rights to read and to configure the topic. `Conflict` in a cluster without a bucket.
+    pub async fn enable_table(&self, namespace: &str, topic: &str, user: Option<&str>) -> Result<Object> {
+        let ((author, scope), name) = (self.author(namespace, user)?, Name::table(topic));
+        let id = topics::find(&scope, topic)?.id;
+        let (inputs, (statement, plan)) = (vec![topic.to_owned()], Default::default());
+        let definition = Definition { kind: Kind::Table, statement, topic: topic.to_owned(), inputs, plan };
+        rights::check_creation(&scope, topic, &definition)?;
+        if self.host.catalog().nodes().is_cluster() && !self.has_tables_in_bucket() {
+            return Err(AdminError::conflict("a cluster keeps its tables in a bucket: set tables.url to s3://…"));
+        }
+        match optional(self.find_sql_object(&scope, &name).await)? {
+            Some(known) if !known.is_orphan && known.topic_id == Some(id.0) => return Ok(located(&scope, known)),
+            Some(stale) => cell::steer(&scope, &stale.object, Verb::Drop).await?,
+            None => {}
+        }
+        author.store_sql_object(&scope, topic, definition, Some(id)).await?;
+        self.audit_sql(&scope, Kind::Table, topic, "created");
+        let stored = self.find_sql_object(&scope, &name).await?;
+        // A deletion of the topic just before the table was stored has not ended the table.
+        if scope.catalog().by_id(&scope.ctx, id).is_none() {
+            cell::steer(&scope, &stored.object, Verb::Drop).await?;
+            return Err(AdminError::not_found("topic", topic));
+        }
+        Ok(located(&scope, stored))
+    }
+
+    /// # Errors
+    /// `Forbidden` for all but the owner and administrators. `Invalid` for a source.
+    pub async fn steer_sql_job(&self, namespace: &str, name: &Name, steer: Steer) -> Result<Object> {
+        let scope = self.enter_as_client(namespace)?;
+        let shown = self.find_own_sql_object(&scope, name).await?;
+        let (verb, change) = match steer {
+            _ if shown.object.definition.kind == Kind::Source => {
+                return Err(AdminError::invalid(format!("{:?} is a source, and a source does not run", name.text)));
+            }
+            _ if shown.is_orphan => return Err(AdminError::conflict(shown.object.reason.unwrap_or_default())),
+            Steer::Pause => (Verb::Pause, "paused"),
+            Steer::Resume => (Verb::Resume, "resumed"),
+            Steer::Replay => (Verb::Replay { id: self.new_sql_id() }, "replayed"),
+        };
+        cell::steer(&scope, &shown.object, verb).await?;
+        self.audit_sql(&scope, shown.object.definition.kind, &name.text, change);
+        self.sql_object(namespace, name).await
+    }
+
+    /// Removes an object. A job's output, its errors and a table's files stay.
+    ///
+    /// The state topic goes too, unless the owner has lost the right to delete that topic.
+    ///
+    /// # Errors
+    /// `Forbidden` for all but the owner and administrators.
+    pub async fn drop_sql_object(&self, namespace: &str, name: &Name) -> Result<()> {
+        let scope = self.enter_as_client(namespace)?;
+        let Shown { object, .. } = self.find_own_sql_object(&scope, name).await?;
+        cell::steer(&scope, &object, Verb::Drop).await?;
+        self.audit_sql(&scope, object.definition.kind, &name.text, "dropped");
+        if !matches!(object.definition.kind, Kind::Sink | Kind::View) {
+            return Ok(());
+        }
+        let scope = if self.administers_sql() { scope.acting_as(self.trusted(namespace)) } else { scope };
+        let (catalog, state) = (scope.catalog(), state_topic(&name.text));
+        let topic = catalog.by_name(&scope.ctx, &state).filter(|_| scope.ctx.allows_topic(&state, Action::Delete));
+        let Some(topic) = topic else { return Ok(()) };
+        match scope.ask(Command::DeleteTopic { topic: topic.id }).await? {
+            Reply::Deleted(deleted) => optional(deleted.map_err(AdminError::from)).map(drop),
+            _ => Err(AdminError::wrong_reply()),
+        }
+    }
+
+    async fn store_sql_object(
+        &self,
+        scope: &Scope,
+        name: &str,
+        definition: Definition,
+        topic: Option<TopicId>,
+    ) -> Result<()> {
+        let (owner, created_at_ms) = (self.as_owner().await?, self.host.now().wall_ms as i64);
+        let fixed = Fixed { owner, address: self.address, created_at_ms, definition, topic_id: topic.map(|id| id.0) };
+        cell::create(scope, name, self.new_sql_id(), fixed).await
+    }
+
+    async fn find_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
+        let found = cell::objects(scope, &Request::Get(name.clone())).await?.pop();
+        let noun = if name.is_table { "table of the topic" } else { "source, sink or view" };
+        found.filter(|shown| self.sees(scope, shown)).ok_or_else(|| AdminError::not_found(noun, &name.text))
+    }
+
+    async fn find_own_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
+        let shown = self.find_sql_object(scope, name).await?;
+        self.check_steering(scope, &shown).map(|()| shown)
+    }
+
+    /// A random id of 52 bits, which a JSON number holds exactly.
+    fn new_sql_id(&self) -> u64 {
+        (u128::from_le_bytes(self.host.random_bytes()) >> 76) as u64
+    }
+
+    fn has_tables_in_bucket(&self) -> bool {
+        !self.host.tables_url().starts_with("file:")
+    }
+
+    fn audit_sql(&self, scope: &Scope, kind: Kind, name: &str, change: &str) {
+        self.trusted(&scope.name).requester().changed(format_args!("SQL {} {name}", noun(kind)), change);
+    }
+}
+
+/// Adds a table's folder. The folder is not stored, because a data directory can move.
+fn located(scope: &Scope, shown: Shown) -> Object {
+    let Shown { mut object, topic_id, .. } = shown;
+    if let Some(id) = topic_id {
+        object.definition.plan = table_folders::location(scope, &object.name, TopicId(id));
+        if let Some(status) = &mut object.status {
+            status.location = Some(object.definition.plan.clone());
+        }
+    }
+    object
+}
+
+fn is_plain_name(name: &str, bytes_max: usize) -> bool {
+    (1..=bytes_max).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+}
+
+fn check_definition(name: &str, definition: &Definition) -> Result<()> {
+    let Definition { kind, statement, topic, inputs, plan } = definition;
+    let (is_job, is_topic) = (*kind != Kind::Source, |name: &str| (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len()));
+    let fault = if *kind == Kind::Table {
+        "a table belongs to its topic: use PUT /v1/topics/{name}/table".to_owned()
+    } else if is_job && !is_plain_name(name, NAME_BYTES_MAX) {
+        format!("a job's name has 1 to {NAME_BYTES_MAX} letters, digits, dots, underscores and dashes")
+    } else if !(is_topic(name) && is_topic(topic) && inputs.iter().all(|input| is_topic(input))) {
+        format!("the name of a source or a topic has 1 to {TOPIC_NAME_BYTES_MAX} bytes")
+    } else if statement.len() > STATEMENT_BYTES_MAX || plan.len() > PLAN_BYTES_MAX {
+        format!("a statement has at most {STATEMENT_BYTES_MAX} bytes, and a plan {PLAN_BYTES_MAX} bytes")
+    } else if inputs.len() > INPUTS_MAX {
+        format!("a job reads at most {INPUTS_MAX} topics")
+    } else if is_job && inputs.contains(topic) {
+        format!("the job would read its own output {topic:?} without end")
+    } else if is_job && [state_topic(name), errors_topic(name)].contains(topic) {
+        format!("the job needs the topic {topic:?} for itself")
+    } else {
+        return Ok(());
+    };
+    Err(AdminError::invalid(fault))
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Heartbeats, and the list of workers.
+//!
+//! Owns: whose jobs a worker may run, and the walk of one heartbeat through all cells.
+//! Must not know: how a cell chooses a worker.
+//!
+//! Invariant: a worker stops each job that an answer lacks. A heartbeat therefore fails, after reaching the other
+//! cells, if the cell of a reported job does not answer.
+
+use super::cell::{self, Cells};
+use super::is_plain_name;
+use crate::admin::grants::Worker;
+use crate::admin::listing::{Key, Row, Selector};
+use crate::admin::{Admin, AdminError, ErrorKind, Page, Query, Result, Right, Scope};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use model::ShardId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use service_sql::message::{Answer, Assigned, Beat, Heard, Reported, Request, WorkerId};
+use sql_api::job::{Assignment, Assignments, Heartbeat};
+use std::collections::BTreeMap;
+
+const NAME_BYTES_MAX: usize = 128;
+/// A worker gets at most this many jobs, and a heartbeat with twice as many reports is refused.
+const JOBS_MAX: u32 = 1024;
+
+/// A process that runs SQL jobs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SqlWorker {
+    /// The name. A worker for one user has the suffix `@USER`.
+    pub name: String,
+    /// The only user whose jobs the worker runs; null for all users.
+    pub user: Option<String>,
+    /// False after a few missed heartbeats. A silent worker leaves the list after ten minutes.
+    pub alive: bool,
+    /// The time since the last heartbeat.
+    pub silent_ms: u64,
+    /// The jobs of all namespaces that the worker holds.
+    pub job_count: u32,
+    /// The most jobs that the worker takes.
+    pub jobs_max: u32,
+    /// The worker reaches the place of the tables.
+    pub keeps_tables: bool,
+}
+
+impl Row for SqlWorker {
+    const PLURAL: &'static str = "workers";
+}
+
+impl Admin {
+    /// Lists the workers that may run the caller's jobs. A monitoring user sees all workers.
+    pub async fn sql_workers(&self, query: &Query) -> Result<Page<SqlWorker>> {
+        self.require(Right::Connect)?;
+        // Every heartbeat reaches the cell of the default namespace.
+        let heard = match cell::ask_as_broker(&Scope::system(&self.host, DEFAULT_NAMESPACE)?, &Request::Workers).await?
+        {
+            Answer::Workers(heard) => heard,
+            other => return Err(cell::error_of(other)),
+        };
+        let (sees_all, mut selector) = (self.has(Right::Monitor) || self.administers_sql(), Selector::new(query)?);
+        for Heard { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in heard {
+            let (name, user) = (worker.to_string(), worker.user.map(|owner| owner.name));
+            if sees_all || user.as_deref().is_none_or(|user| *user == *self.user) {
+                let row = SqlWorker {
+                    name: name.clone(),
+                    user,
+                    alive: is_alive,
+                    silent_ms,
+                    job_count,
+                    jobs_max,
+                    keeps_tables,
+                };
+                selector.offer(Key::named(&name), row);
+            }
+        }
+        Ok(selector.finish())
+    }
+
+    /// Takes a worker's report, and returns the worker's jobs with fresh grants.
+    ///
+    /// # Errors
+    /// `Conflict` if another worker has taken the name. `Unavailable` if the cell of a reported job does not answer.
+    pub async fn sql_heartbeat(&self, name: &str, heartbeat: Heartbeat) -> Result<Assignments> {
+        let is_shared = !matches!(self.worker()?, Worker::Of(_));
+        if !is_plain_name(&name.replace(':', "-"), NAME_BYTES_MAX) || heartbeat.jobs.len() > 2 * JOBS_MAX as usize {
+            return Err(AdminError::invalid(format!(
+                "a worker's name has 1 to {NAME_BYTES_MAX} letters, digits and marks of \"._-:\", \
+                 and a worker has at most {JOBS_MAX} jobs"
+            )));
+        }
+        let user = if is_shared { None } else { Some(self.as_owner().await?) };
+        let mut beat = Beat {
+            worker: WorkerId { name: name.to_owned(), user },
+            instance: heartbeat.instance,
+            jobs_max: heartbeat.jobs_max.min(JOBS_MAX),
+            jobs_elsewhere: 0,
+            keeps_tables: self.has_tables_in_bucket()
+                || (is_shared && heartbeat.is_local && !self.host.catalog().nodes().is_cluster()),
+            reports: Vec::new(),
+        };
+        let (cells, mut unasked) = (Cells::of(&self.host), self.reports_by_cell(heartbeat));
+        let (mut jobs, mut failure) = (Vec::new(), None);
+        for (shard, door) in &cells.doors {
+            beat.reports = unasked.remove(shard).unwrap_or_default();
+            let living_count = unasked.values().flatten().filter(|report| report.end.is_none()).count();
+            beat.jobs_elsewhere = (jobs.len() + living_count) as u32;
+            let error = match cell::ask_as_broker(door, &Request::Heartbeat(beat.clone())).await {
+                Ok(Answer::Assigned(assigned)) => {
+                    jobs.extend(assigned.into_iter().filter_map(|job| self.assignment(&cells, job)));
+                    continue;
+                }
+                Ok(other) => cell::error_of(other),
+                Err(error) => error,
+            };
+            if error.kind != ErrorKind::Unavailable || !beat.reports.is_empty() {
+                failure = Some(error);
+            }
+        }
+        failure.map_or(Ok(Assignments { jobs }), Err)
+    }
+
+    fn reports_by_cell(&self, heartbeat: Heartbeat) -> BTreeMap<ShardId, Vec<Reported>> {
+        let (catalog, mut by_cell) = (self.host.catalog(), BTreeMap::<_, Vec<_>>::new());
+        for report in heartbeat.jobs {
+            let Some(namespace) = catalog.access.namespace(&report.namespace) else { continue };
+            let reported = Reported::new(namespace.id.0, report);
+            by_cell.entry(catalog.cell(namespace.id)).or_default().push(reported);
+        }
+        by_cell
+    }
+
+    /// `None` if the namespace or the owner has just been deleted.
+    fn assignment(&self, cells: &Cells, job: Assigned) -> Option<Assignment> {
+        let Assigned { namespace, name, id, kind, owner, address } = job;
+        let grant = self.job_grant(&owner, cells.name(namespace)?, address).ok()?;
+        Some(Assignment { name, id, kind, grant })
+    }
+}

@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The effect of one heartbeat: the worker's reports reach their jobs, and free jobs get a worker.
+//!
+//! Owns: the choice of a worker, and the pause after a crash. Must not know: the stored form, or who sent the heartbeat.
+//!
+//! Invariants:
+//! - A job stays with a live worker that runs the job. A free job goes to the fitting worker with the fewest jobs.
+//! - Only a job's holder can report on the job, so a repeated heartbeat changes nothing more.
+//! - A heartbeat writes a note only when a job ends, restarts or moves.
+
+use crate::message::{Assigned, Beat, Reported, WorkerId};
+use crate::store::{Entry, Halt, Holder, Key, Run, Steering, Store};
+use crate::workers::Workers;
+use kernel::auth::Access;
+use kernel::coordinator::{LogRoom, Note};
+use sql_api::job::{End, Status};
+use std::collections::BTreeMap;
+
+/// The pause after the first crash. Each further crash doubles the pause, up to [`PAUSE_US_MAX`].
+pub(crate) const PAUSE_US_MIN: u64 = 500_000;
+pub(crate) const PAUSE_US_MAX: u64 = 30_000_000;
+
+/// One heartbeat, which [`Workers::hear`] has entered.
+pub(crate) struct Round<'a> {
+    pub now_us: u64,
+    pub beat: &'a Beat,
+    pub workers: &'a Workers,
+    pub access: &'a Access,
+    pub log_room: LogRoom,
+}
+
+/// A job with its steering after the heartbeat.
+struct Draft<'a> {
+    key: &'a Key,
+    entry: &'a mut Entry,
+    steering: Steering,
+    /// The heartbeat lists a living process of the job.
+    is_reported: bool,
+}
+
+/// The number of jobs that each worker holds in this cell.
+type Loads = BTreeMap<WorkerId, u32>;
+
+impl Round<'_> {
+    /// Returns the worker's jobs, and adds the notes of the jobs that have changed.
+    pub fn run(&self, store: &mut Store, notes: &mut Vec<Note>) -> Vec<Assigned> {
+        let reports: BTreeMap<_, _> = self.beat.reports.iter().map(|it| ((it.namespace, it.id), it)).collect();
+        let jobs = store.entries.iter_mut().filter(|(_, entry)| entry.is_job());
+        let drafts = jobs.map(|(key, entry)| {
+            let report = reports.get(&(key.namespace.0, entry.steering.id)).copied();
+            self.take_report(key, entry, report)
+        });
+        let mut drafts: Vec<Draft> = drafts.collect();
+        self.share(&mut drafts);
+        let mut assigned = Vec::new();
+        for Draft { key, entry, mut steering, .. } in drafts {
+            // On a full disk every job stays where the job is.
+            if self.log_room != LogRoom::Ample {
+                steering.clone_from(&entry.steering);
+            }
+            if steering != entry.steering {
+                notes.push(key.steer(&steering));
+            }
+            if self.is_held_here(&steering) && self.may_run(key, entry, &steering) {
+                let (kind, owner) = (entry.fixed.definition.kind, entry.fixed.owner.name.clone());
+                let (name, address) = (key.name.text.clone(), entry.fixed.address);
+                assigned.push(Assigned { namespace: key.namespace.0, name, id: steering.id, kind, owner, address });
+            }
+        }
+        assigned
+    }
+
+    fn is_held_here(&self, steering: &Steering) -> bool {
+        steering.holder.as_ref().is_some_and(|holder| holder.worker == self.beat.worker)
+    }
+
+    fn may_run(&self, key: &Key, entry: &Entry, steering: &Steering) -> bool {
+        steering.halt.is_none()
+            && entry.run.not_before_us <= self.now_us
+            && entry.fixed.owner.may_enter(self.access, key.namespace)
+    }
+
+    fn take_report<'a>(&self, key: &'a Key, entry: &'a mut Entry, report: Option<&Reported>) -> Draft<'a> {
+        let (mut steering, run) = (entry.steering.clone(), &mut entry.run);
+        let is_reported = report.is_some_and(|report| report.end.is_none());
+        if let Some(holder) = steering.holder.as_mut().filter(|holder| holder.worker == self.beat.worker) {
+            if std::mem::replace(&mut holder.instance, self.beat.instance) != self.beat.instance {
+                restart(&mut steering, run, format!("the worker {} started again", self.beat.worker));
+            }
+            match report.and_then(|report| report.status.as_ref()) {
+                Some(status) => self.take_status(run, status),
+                None => run.since = None,
+            }
+            match report.and_then(|report| report.end.as_ref()) {
+                Some(End::Crashed(reason)) => {
+                    let pause_us = (PAUSE_US_MIN << run.crash_count.min(16)).min(PAUSE_US_MAX);
+                    (run.crash_count, run.not_before_us) = (run.crash_count.saturating_add(1), self.now_us + pause_us);
+                    restart(&mut steering, run, reason.clone());
+                    steering.holder = None;
+                }
+                Some(End::Failed(reason)) => {
+                    // The pause matters only on a full disk, which cannot store the failure.
+                    (run.since, run.not_before_us) = (None, self.now_us + PAUSE_US_MAX);
+                    steering =
+                        Steering { halt: Some(Halt::Failed), reason: Some(reason.clone()), holder: None, ..steering };
+                }
+                None => {}
+            }
+        }
+        Draft { key, entry, steering, is_reported }
+    }
+
+    fn take_status(&self, run: &mut Run, status: &Status) {
+        let (since_us, committed_at_ms) = *run.since.get_or_insert((self.now_us, status.committed_at_ms));
+        if status.committed_at_ms != committed_at_ms || self.now_us - since_us >= PAUSE_US_MAX {
+            run.crash_count = 0;
+        }
+        run.status = Some(status.clone());
+    }
+
+    /// Takes jobs from workers that cannot run them, and finds workers for the free jobs.
+    fn share(&self, drafts: &mut [Draft]) {
+        let Some(here) = self.workers.by_id.get(&self.beat.worker) else { return };
+        let mut loads = Loads::new();
+        // Running jobs come first, so a worker that lowers its limit gives up only jobs that have not started.
+        drafts.sort_by_key(|draft| !draft.is_reported);
+        for Draft { key, entry, steering, is_reported } in drafts.iter_mut() {
+            let Some(holder) = &steering.holder else { continue };
+            let load = loads.entry(holder.worker.clone()).or_default();
+            let has_room = *is_reported || load.saturating_add(here.jobs_elsewhere) < here.jobs_max;
+            let fits = holder.worker != self.beat.worker || (has_room && here.reaches(&entry.fixed));
+            if fits && self.may_run(key, entry, steering) {
+                *load += 1;
+            } else {
+                (steering.holder, entry.run.since) = (None, None);
+            }
+        }
+        for draft in drafts.iter_mut().filter(|draft| self.may_run(draft.key, draft.entry, &draft.steering)) {
+            let is_lost = |holder: &Holder| self.workers.is_lost(self.now_us, &holder.worker, &self.beat.worker);
+            if draft.steering.holder.as_ref().is_none_or(is_lost)
+                && let Some(holder) = self.choose(draft, &loads)
+            {
+                *loads.entry(holder.worker.clone()).or_default() += 1;
+                if let Some(lost) = draft.steering.holder.replace(holder) {
+                    restart(
+                        &mut draft.steering,
+                        &mut draft.entry.run,
+                        format!("the worker {} fell silent", lost.worker),
+                    );
+                }
+            }
+        }
+    }
+
+    fn choose(&self, draft: &Draft, loads: &Loads) -> Option<Holder> {
+        let fixed = &draft.entry.fixed;
+        let ranked = self.workers.serving(self.now_us, fixed).filter_map(|(id, worker)| {
+            let load = loads.get(id).copied().unwrap_or(0).saturating_add(worker.jobs_elsewhere);
+            let is_here = *id == self.beat.worker;
+            let rank = (!(is_here && draft.is_reported), load, !is_here);
+            (load < worker.jobs_max && worker.reaches(fixed)).then_some((rank, id, worker.instance))
+        });
+        ranked.min().map(|(_, id, instance)| Holder { worker: id.clone(), instance })
+    }
+}
+
+fn restart(steering: &mut Steering, run: &mut Run, reason: String) {
+    (steering.restarts, steering.reason, run.since) = (steering.restarts.saturating_add(1), Some(reason), None);
+}

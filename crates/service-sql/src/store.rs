@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The objects of a cell, and their notes.
+//!
+//! Owns: the stored form, and the price of an object. Must not know: why an object changes.
+//!
+//! ```text
+//! key:   kind u8 | namespace u64, big-endian | is_table u8 | name
+//! value: kind 0: `Fixed` as JSON; kind 1: `Steering` as JSON
+//! ```
+//! An object is two notes, so that a pause or a move does not write the statement again. Kind 0 precedes kind 1.
+
+use crate::message::{Fixed, Name, OWNER_MARK, Owner, WorkerId, json};
+use bytes::Bytes;
+use kernel::auth::Access;
+use kernel::coordinator::Note;
+use model::NamespaceId;
+use serde::{Deserialize, Serialize};
+use sql_api::job::{Kind, Status};
+use std::collections::BTreeMap;
+
+const FIXED: u8 = 0;
+const STEERING: u8 = 1;
+/// An object's entry, its steering with a reason of 1 KiB, and its status with a remark of 1 KiB.
+const OBJECT_BYTES: u64 = 4096;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub namespace: NamespaceId,
+    pub name: Name,
+}
+
+/// The durable part of an object that changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Steering {
+    pub id: u64,
+    pub halt: Option<Halt>,
+    /// The cause of a failure, or of the last restart.
+    pub reason: Option<String>,
+    /// Durable, so that a new owner of the shard leaves a healthy job where the job runs.
+    pub holder: Option<Holder>,
+    pub restarts: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Halt {
+    Paused,
+    Failed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Holder {
+    pub worker: WorkerId,
+    pub instance: u64,
+}
+
+/// The volatile part of a job.
+#[derive(Debug, Default)]
+pub(crate) struct Run {
+    pub status: Option<Status>,
+    /// The first status of the present process: its arrival, and its time of the last commit.
+    pub since: Option<(u64, Option<i64>)>,
+    /// The crashes without a healthy run between them.
+    pub crash_count: u32,
+    pub not_before_us: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub fixed: Fixed,
+    pub steering: Steering,
+    pub run: Run,
+    bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    pub entries: BTreeMap<Key, Entry>,
+    pub bytes: u64,
+}
+
+impl Owner {
+    pub(crate) fn is_deleted(&self, access: &Access) -> bool {
+        let present = access.user(&self.name).and_then(|account| account.settings.get(OWNER_MARK));
+        present.is_none_or(|present| **present != *self.mark)
+    }
+
+    pub(crate) fn may_enter(&self, access: &Access, namespace: NamespaceId) -> bool {
+        !self.is_deleted(access) && access.principal(namespace, &self.name).is_some()
+    }
+}
+
+impl Entry {
+    pub fn is_job(&self) -> bool {
+        self.fixed.definition.kind != Kind::Source
+    }
+}
+
+impl Key {
+    fn encode(&self, kind: u8) -> Bytes {
+        let Name { is_table, text } = &self.name;
+        [&[kind][..], &self.namespace.0.to_be_bytes(), &[u8::from(*is_table)], text.as_bytes()].concat().into()
+    }
+
+    fn decode(key: &[u8]) -> Option<(u8, Key)> {
+        let (kind, rest) = key.split_first()?;
+        let (namespace, rest) = rest.split_first_chunk()?;
+        let (is_table, text) = rest.split_first()?;
+        let name = Name { is_table: *is_table == 1, text: str::from_utf8(text).ok()?.to_owned() };
+        Some((*kind, Key { namespace: NamespaceId(u64::from_be_bytes(*namespace)), name }))
+    }
+
+    pub fn fix(&self, fixed: &Fixed) -> Note {
+        Note { key: self.encode(FIXED), value: Some(json(fixed)) }
+    }
+
+    pub fn steer(&self, steering: &Steering) -> Note {
+        Note { key: self.encode(STEERING), value: Some(json(steering)) }
+    }
+
+    pub fn remove(&self) -> [Note; 2] {
+        [STEERING, FIXED].map(|kind| Note { key: self.encode(kind), value: None })
+    }
+}
+
+/// The memory of a note. The fixed part pays for all parts that grow later, so no heartbeat lacks room.
+pub(crate) fn price(key: &[u8], value: &[u8]) -> u64 {
+    if key.first() == Some(&FIXED) { OBJECT_BYTES + (key.len() + value.len()) as u64 } else { 0 }
+}
+
+/// False for a note of a newer version.
+pub(crate) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
+    match Key::decode(key) {
+        Some((FIXED, _)) => value.is_none_or(|value| serde_json::from_slice::<Fixed>(value).is_ok()),
+        Some((STEERING, _)) => value.is_none_or(|value| serde_json::from_slice::<Steering>(value).is_ok()),
+        _ => false,
+    }
+}
+
+impl Store {
+    pub fn within(&self, namespace: NamespaceId) -> impl Iterator<Item = (&Key, &Entry)> {
+        let entries = self.entries.range(Key { namespace, name: Name::default() }..);
+        entries.take_while(move |(key, _)| key.namespace == namespace)
+    }
+
+    pub fn apply(&mut self, note: &Note) {
+        match (Key::decode(&note.key), &note.value) {
+            (Some((FIXED, key)), value) => {
+                self.bytes -= self.entries.remove(&key).map_or(0, |before| before.bytes);
+                if let Some(value) = value
+                    && let Ok(fixed) = serde_json::from_slice(value)
+                {
+                    let bytes = price(&note.key, value);
+                    self.bytes += bytes;
+                    self.entries
+                        .insert(key, Entry { fixed, steering: Steering::default(), run: Run::default(), bytes });
+                }
+            }
+            (Some((STEERING, key)), Some(value)) => {
+                if let Some(entry) = self.entries.get_mut(&key)
+                    && let Ok(steering) = serde_json::from_slice(value)
+                {
+                    entry.steering = steering;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.entries.iter().for_each(|(key, entry)| emit(key.fix(&entry.fixed)));
+        self.entries.iter().for_each(|(key, entry)| emit(key.steer(&entry.steering)));
+    }
+
+    pub fn note(&self, key: &[u8]) -> Option<Bytes> {
+        let (kind, key) = Key::decode(key)?;
+        let entry = self.entries.get(&key)?;
+        Some(if kind == FIXED { json(&entry.fixed) } else { json(&entry.steering) })
+    }
+}
