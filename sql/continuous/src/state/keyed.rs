@@ -56,11 +56,9 @@ impl Keyed {
     }
 
     pub fn put(&mut self, key: &[u8], value: &[u8], due: i64) {
-        let was_present = self.remove(key).is_some();
+        self.remove(key);
         let key = Key::from(key);
-        if !was_present {
-            self.changed.entry(key.clone()).or_insert(false);
-        }
+        self.changed.entry(key.clone()).or_insert(false);
         if due != NEVER {
             self.due.insert((due, key.clone()));
         }

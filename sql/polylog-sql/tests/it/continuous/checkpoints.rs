@@ -105,6 +105,16 @@ fn an_epoch_writes_its_changes_and_a_base_bounds_their_sum() {
 }
 
 #[test]
+fn a_key_that_changes_twice_in_its_first_epoch_survives_a_restart() {
+    let mut driver = Driver::plain("SELECT id, sum(v) OVER (ORDER BY ts) FROM a");
+    (1..4).for_each(|second| driver.push(A, &at(&[(second, 1, 1)])));
+    driver.commit();
+    driver.restart();
+    driver.drain();
+    assert_eq!(driver.result(), ["1 1", "2 2", "3 3"]);
+}
+
+#[test]
 fn a_slow_join_keeps_few_chunks() {
     let mut driver = Driver::plain("SELECT a.id FROM a JOIN b ON a.ts = b.ts");
     for second in 0..200 {

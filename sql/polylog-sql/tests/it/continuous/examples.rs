@@ -97,6 +97,15 @@ fn a_new_key_without_values_has_null_results_beside_an_old_key() {
     assert_eq!(driver.result(), ["1 11 6", "2 null null"]);
 }
 
+/// DataFusion 54's own `min` fails this test, so the oracle cannot check it.
+#[test]
+fn a_frame_whose_last_value_has_left_has_no_minimum() {
+    let mut driver = Driver::plain("SELECT id, min(nullif(v, 0)) OVER (ORDER BY ts ROWS 1 PRECEDING) FROM a");
+    driver.push(A, &at(&[(1, 1, 5), (2, 1, 0), (3, 1, 0), (4, 1, 7), (5, 1, 8)]));
+    driver.drain();
+    assert_eq!(driver.result(), ["1 5", "2 5", "3 null", "4 7", "5 7"]);
+}
+
 #[test]
 fn a_view_of_windows_has_the_window_in_its_key() {
     for windows in ["TUMBLE(a, ts, INTERVAL '5' SECOND)", "SESSION(a, ts, INTERVAL '5' SECOND)"] {

@@ -223,7 +223,7 @@ fn windows_over_the_results_of_windows_equal_the_query() {
 fn rolling_aggregates_equal_the_query() {
     check(
         Late::Behind,
-        "SELECT id, sum(v) OVER w, min(s) OVER w, count(*) FILTER (WHERE v > 9) OVER w FROM a \
+        "SELECT id, sum(v) OVER w, max(s) OVER w, count(*) FILTER (WHERE v > 9) OVER w FROM a \
          WINDOW w AS (PARTITION BY k ORDER BY ts, id DESC ROWS BETWEEN 2 PRECEDING AND CURRENT ROW)",
     );
     check(
