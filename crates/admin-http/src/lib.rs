@@ -14,6 +14,7 @@
 //! | `pages.rs`, `about.rs`, `health.rs`, `metrics.rs` | the state that handlers share, and the node's own reports |
 //! | `v1/` | the endpoints that belong to no head, and the form of a table of endpoints |
 //! | `console/` | the console's logins and headers, and its way to the endpoints |
+//! | `iceberg.rs` | the REST catalog of the topics' tables |
 //! | `host/` | the running node as `ops::admin` sees it |
 //! | `plug.rs`, `exporter.rs` | the form in which a head brings dialects, endpoints, a foreign API and metrics |
 //! | [`heads`] | one folder with one [`Plug`] for each protocol |
@@ -31,6 +32,7 @@ pub mod heads;
 mod health;
 mod host;
 mod https;
+mod iceberg;
 mod listener;
 mod login;
 mod metrics;

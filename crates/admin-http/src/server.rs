@@ -12,7 +12,7 @@ use crate::https::HttpsListener;
 use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
-use crate::{body, console, guard, login, turns, v1};
+use crate::{body, console, guard, iceberg, login, turns, v1};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
@@ -57,7 +57,7 @@ impl Server {
         exporters.push(Box::<crate::sql_jobs::JobExporter>::default());
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
         let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
-        let mut routes = own.route("/", get(front)).with_state(pages.clone());
+        let mut routes = own.merge(iceberg::router()).route("/", get(front)).with_state(pages.clone());
         for api in plugs.iter().filter_map(|plug| plug.foreign_api) {
             routes = routes.merge((api.router)(pages.clone()));
         }

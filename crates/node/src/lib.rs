@@ -20,6 +20,7 @@ pub mod process;
 pub mod quotas;
 pub mod settings;
 pub mod shards;
+pub mod table_files;
 pub mod validation;
 
 pub use node::{Node, Parts};

@@ -49,6 +49,8 @@ pub enum Presence {
 pub struct Supervisor {
     /// `None` if SQL is disabled.
     program: Option<PathBuf>,
+    /// Leads the worker to the bucket of `tables.url`.
+    environment: Vec<(&'static str, String)>,
     metrics: Arc<Metrics>,
     socket: Mutex<Option<String>>,
     is_stopping: Mutex<bool>,
@@ -77,6 +79,7 @@ impl Supervisor {
         Supervisor {
             // A bare name would make the system search PATH.
             program: settings.sql_enabled.then(|| Path::new(".").join(program)),
+            environment: settings.store_environment(),
             metrics,
             socket: Mutex::default(),
             is_stopping: Mutex::default(),
@@ -156,6 +159,7 @@ impl Supervisor {
         let mut command = Command::new(program);
         command.arg("supervised").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         command.env_remove(ADMIN_PASSWORD).env_remove("POLYLOG_LOGIN").env_remove("NOTIFY_SOCKET");
+        command.envs(self.environment.iter().cloned());
         // In its own group, the worker gets no Ctrl-C from the node's terminal.
         let mut child = command.process_group(0).spawn().map_err(|error| format!("{}: {error}", program.display()))?;
         tracing::info!(pid = child.id(), "started the SQL worker");

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The folder of a topic's Iceberg table: `TABLES_URL/NAMESPACE/TOPIC-ID`.
+//! The folder of a topic's Iceberg table: `TABLES_URL/NAMESPACE/TOPIC-ID`, and the REST catalog's namespaces.
 //!
 //! Invariants: ids alone keep folders apart, so a recreated topic or namespace never meets older files. A name only
 //! helps a person to find the folder, and gives a path nothing but letters, digits, `-` and `_`.
 //! Must not know: the contents of a table.
 
-use super::Scope;
+use super::{Admin, Result, Right, Scope};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::{NamespaceId, TopicId};
+use std::collections::BTreeMap;
 
 /// The name of the namespace `/`, as a folder and in the REST catalog.
 pub const DEFAULT_NAME: &str = "default";
@@ -16,6 +18,26 @@ const NAME_LETTERS_MAX: usize = 100;
 /// Returns the URL of the folder, `file:///…` or `s3://…`, without a final slash. Checks no right.
 pub fn location(scope: &Scope, topic: &str, id: TopicId) -> String {
     format!("{}/{}", scope.host.tables_url(), folder(&scope.name, scope.ctx.namespace, topic, id))
+}
+
+impl Admin {
+    /// The namespaces in which the caller has a permission, by their names in the REST catalog.
+    ///
+    /// The namespace `/` has the name `default`, unless the caller has another namespace of that name.
+    pub fn catalog_namespaces(&self) -> Result<BTreeMap<String, String>> {
+        let (user, catalog) = (self.require(Right::Connect)?, self.host.catalog());
+        let permitted = catalog.access.namespaces().filter(|(name, namespace)| {
+            let is_granted = self.granted_namespace().is_none_or(|granted| *granted == ***name);
+            is_granted && (self.is_operator() || catalog.access.principal(namespace.id, user).is_some())
+        });
+        let mut names: BTreeMap<_, _> = permitted.map(|(name, _)| (name.to_string(), name.to_string())).collect();
+        if !names.contains_key(DEFAULT_NAME)
+            && let Some(root) = names.remove(DEFAULT_NAMESPACE)
+        {
+            names.insert(DEFAULT_NAME.to_owned(), root);
+        }
+        Ok(names)
+    }
 }
 
 fn folder(namespace: &str, namespace_id: NamespaceId, topic: &str, id: TopicId) -> String {
