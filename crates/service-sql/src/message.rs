@@ -7,10 +7,10 @@
 //! The class lets the shard tell a question from a change without parsing the request.
 
 use bytes::Bytes;
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sql_api::job::{Definition, End, Kind, Object, Report, Status};
 use std::fmt;
-use std::net::IpAddr;
 
 /// The setting of an account that tells the account from an earlier account of the same name.
 pub const OWNER_MARK: &str = "sql.owner";

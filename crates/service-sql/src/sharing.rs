@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The effect of one heartbeat: the worker's reports reach their jobs, and free jobs get a worker.
 //!
-//! Owns: the choice of a worker, and the pause after a crash. Must not know: the stored form, or who sent the heartbeat.
+//! Owns: the choice of a worker, and the pause after a crash. Must not know: the stored form, or any login.
 //!
 //! Invariants:
 //! - A job stays with a live worker that runs the job. A free job goes to the fitting worker with the fewest jobs.

@@ -363,15 +363,17 @@ proptest! {
                     for (worker, before) in up.iter().zip(before) {
                         prop_assert!(worker.jobs.len() <= 3);
                         let name = Some(worker.beat.worker.to_string());
-                        let held = |job: &String, id: u64| holders.get(job).is_some_and(|it| (&it.worker, it.id) == (&name, id));
+                        let held = |job: &String, id: u64| {
+                            holders.get(job).is_some_and(|it| it.worker == name && it.id == id)
+                        };
                         let has_moved = before.iter().any(|(job, id)| held(job, *id) && !worker.jobs.contains_key(job));
                         prop_assert!(!has_moved);
                     }
                 }
             }
             let halt = |state: Option<State>| state.filter(|state| matches!(state, State::Paused | State::Failed));
-            let stored: BTreeMap<_, _> = cell.objects().into_iter().map(|(name, it)| (name, (it.id, halt(it.state)))).collect();
-            prop_assert_eq!(&stored, &model);
+            let stored = cell.objects().into_iter().map(|(name, it)| (name, (it.id, halt(it.state))));
+            prop_assert_eq!(&stored.collect::<BTreeMap<_, _>>(), &model);
             prop_assert!(workers[2].jobs.keys().all(|job| user_of(job) == "bob"));
         }
         let mut running = BTreeSet::new();

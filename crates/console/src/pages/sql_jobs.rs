@@ -99,7 +99,9 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 /// The page of a table. A tab of the topic's page shows the same.
 pub async fn table(view: &View<'_>) -> Result<Screen> {
     let body = of_topic(view, view.name()).await?;
-    let line = html! { (view.t(("The Iceberg table of the topic", "Iceberg 表，来自主题"))) " " (parts::object(view, "topic", view.name())) };
+    let line = html! {
+        (view.t(("The Iceberg table of the topic", "Iceberg 表，来自主题"))) " " (parts::object(view, "topic", view.name()))
+    };
     Ok(Screen::new("sql-jobs", view.name(), body).state(line))
 }
 
@@ -117,15 +119,16 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
         found => found?,
     };
     let location = &job.definition.plan;
-    let buttons = html! { div.buttons { (button(view, "disable-table", &this)) (switch(view, &job, ["pause-table", "resume-table"])) } };
+    let buttons = html! { div.buttons {
+        (button(view, "disable-table", &this)) (switch(view, &job, ["pause-table", "resume-table"]))
+    } };
     let readers = html! { div.inside {
         p.label { (view.t(("Location", "位置"))) } (parts::command(view.look, location))
         p.label { "DuckDB" } (parts::command(view.look, &duckdb_line(location)))
         p.label { "PyIceberg" } (parts::command(view.look, &pyiceberg_line(location)))
     } };
-    Ok(
-        html! { (notices(&job)) (parts::card(view.t(("Iceberg table", "Iceberg 表")), buttons, readers)) (details(view, &job)) },
-    )
+    let table = parts::card(view.t(("Iceberg table", "Iceberg 表")), buttons, readers);
+    Ok(html! { (notices(&job)) (table) (details(view, &job)) })
 }
 
 /// The button that pauses a job, or the button that resumes the job.
@@ -183,7 +186,9 @@ fn details(view: &View, job: &Object) -> Markup {
     };
     if let Some(state) = job.state {
         let cause = job.reason.as_deref().filter(|_| matches!(state, State::Starting | State::Running));
-        let restarts = html! { (text::count(job.restarts)) @if let Some(cause) = cause { span.muted lang="en" { " · " (text::long(cause)) } } };
+        let restarts = html! {
+            (text::count(job.restarts)) @if let Some(cause) = cause { span.muted { " · " (text::long(cause)) } }
+        };
         facts.extend([
             (("Rows written", "已写行数"), figure(job, |it| text::count(it.records_out))),
             (("Last commit", "最近提交"), time(view, job, |it| it.committed_at_ms)),
