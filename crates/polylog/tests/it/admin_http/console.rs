@@ -330,6 +330,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
     producer.make_topic("paid");
     producer.open_transaction("till", "paid", &[b"x"]);
     assert!(browser.get(node, "transactions").body.contains("do/abort?name=till"));
+    broker.ok(r#"PUT /v1/sql/objects/big {"kind":"sink","statement":"a < 1","topic":"big","inputs":["paid"]}"#);
     // The action, its form, and a page that then contains a text, or lacks the text behind `!`.
     let steps = "
         abort?name=till | confirm=till | transactions | !till
@@ -343,6 +344,14 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early
         reset-group?name=g&protocol=kafka | position=earliest&topic=t | topic?name=t | name=g
         delete-group?name=g&protocol=kafka | confirm=g | groups | !name=g
+        enable-table?name=t | - | topic?name=t&tab=table | iceberg_scan
+        pause-table?name=t | - | table?name=t | Paused
+        resume-table?name=t | - | table?name=t | cargo xtask sql
+        disable-table?name=t | - | topic?name=t&tab=table | has no table
+        pause-sql-job?name=big | - | sql-jobs | Paused
+        resume-sql-job?name=big | - | sql-job?name=big | a &lt; 1
+        replay-sql-job?name=big | confirm=big | sql-job?name=big | name=big.errors
+        drop-sql-job?name=big | confirm=big | sql-jobs | No SQL jobs yet
         delete-topic?name=t | confirm=t | topics | !name=t
         create-queue | name=q&type=quorum&arguments=x-max-length%3D77 | queue?name=q&tab=settings | >77<
         create-exchange | name=e&type=topic | routing | name=e

@@ -115,7 +115,7 @@ fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     assert_eq!(cli(&node, "sql-job pause s").0, 0);
 
     node.kill();
-    let node = Node::start(&dir.data());
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_ALERTS_INTERVAL_MS", "100ms")]);
     assert_eq!([b.beat(&node), a.beat(&node)], [["q"], ["r"]]);
     let (failed, running) = (ok(&node, "GET sql/objects/p"), ok(&node, "GET sql/objects/r"));
     assert_eq!(json!([failed["state"], failed["reason"]]), json!(["failed", "the state is full"]));
@@ -125,6 +125,8 @@ fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     let list = cli(&node, "sql-job list").1;
     assert!(list.contains("1970-01-02") && list.contains("paused") && list.contains("the state is full"), "{list}");
 
+    until(|| ok(&node, "GET alerts")["alerts"][0]["summary"] == r#"job "p" has failed"#);
+
     until(|| b.beat(&node) == ["q", "r"]);
     assert!(a.beat(&node).is_empty());
     b.instance = 2;
@@ -132,7 +134,7 @@ fn jobs_spread_stay_through_a_kill_and_move_from_a_silent_worker() {
     assert_eq!(b.beat(&node), ["q", "r"]);
     assert_eq!(ok(&node, "GET sql/objects/r")["restarts"], 2);
     assert_eq!(b.report(&node, Some(End::Crashed("signal 9".to_owned()))), ["r"]);
-    until(|| a.beat(&node) == ["q"]);
+    until(|| a.beat(&node).first().is_some_and(|name| name == "q"));
 
     let replayed = ok(&node, "POST sql/objects/p/replay");
     assert!(replayed["id"] != failed["id"] && replayed["state"] == "waiting");

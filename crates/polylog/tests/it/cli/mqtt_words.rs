@@ -120,6 +120,9 @@ fn verb_outputs(cli: &Cli, connection: &str) -> Vec<(String, String)> {
 fn no_answer_and_no_log_line_has_the_exchange_or_a_swapped_character() {
     let cli = Cli::new();
     let mut pump = scene(&cli);
+    for topic in names("topic", "") {
+        cli.run(&format!("topic table enable {topic}")).ok();
+    }
     let connection = get(&cli, "/v1/connections?protocol=mqtt")["connections"][0]["id"].to_string();
     let mut texts = [endpoint_answers(&cli, &connection), verb_outputs(&cli, &connection)].concat();
     for queue in QUEUES {
