@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::{Duration, SystemTime};
 use topics::Broker;
 
-/// So many files of one size class become one file, and so many small manifests become one manifest.
+/// A merge joins so many files of one size class, and so many small manifests.
 const FAN_IN: usize = 8;
 /// A manifest with half as many files is left alone until one of its files is merged.
 const MANIFEST_FILES_MAX: usize = 512;

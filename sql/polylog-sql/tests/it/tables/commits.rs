@@ -90,7 +90,7 @@ fn a_table_has_no_record_of_an_open_or_aborted_transaction() {
         // A new producer aborts the open transaction of its id.
         let mut producer = TransactionalProducer::begin(&mut client, "writer", Duration::from_secs(60)).unwrap();
         let target = producer.target(client.topic("t").unwrap());
-        // So many bytes make the producer send before its commit.
+        // Large records make the producer send before its commit.
         let value = format!(r#"{{"n": {body}, "padding": "{}"}}"#, "x".repeat(if commits { 0 } else { 600_000 }));
         for _ in 0..if commits { 1 } else { 10 } {
             producer
