@@ -26,9 +26,17 @@ const TOKEN_BYTES_MAX: usize = 8 * 1024;
 /// A login looks this often, 50 ms apart, whether its imported password hash has been upgraded.
 const UPGRADE_LOOKS_MAX: usize = 40;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coverage {
+    WithPassword,
+    WithoutPassword,
+}
+
 pub fn sign(logins: &Logins, claim: &Claim, account: &Account) -> String {
     let text = base64::write_id(&serde_json::to_vec(claim).unwrap_or_default());
-    format!("{PREFIX}{text}.{}", signature(logins, &text, claim.basis, account))
+    // The user's next login replaces a weak hash, and that must not end a query or a job.
+    let coverage = if logins.must_upgrade(account) { Coverage::WithoutPassword } else { Coverage::WithPassword };
+    format!("{PREFIX}{text}.{}", signature(logins, &text, claim.basis, account, coverage))
 }
 
 /// Returns `None` for any other kind of token, and for a forged, expired or ended grant.
@@ -37,8 +45,11 @@ pub fn verify(logins: &Logins, access: &Access, token: &str, now_ms: u64) -> Opt
     let claim: Claim = serde_json::from_slice(&base64::read_id(text)?).ok()?;
     let account = access.user(&claim.user).cloned();
     // An unknown user costs a signature too, so timing reveals no names.
-    let wanted = signature(logins, text, claim.basis, account.as_deref().unwrap_or(&Account::default()));
-    let is_valid = passwords::is_same(given.as_bytes(), wanted.as_bytes())
+    let is_signed = [Coverage::WithPassword, Coverage::WithoutPassword].into_iter().any(|coverage| {
+        let wanted = signature(logins, text, claim.basis, account.as_deref().unwrap_or(&Account::default()), coverage);
+        passwords::is_same(given.as_bytes(), wanted.as_bytes())
+    });
+    let is_valid = is_signed
         && account.is_some()
         && now_ms < claim.expires_at_ms
         && access.namespace(&claim.namespace).is_some_and(|namespace| namespace.id.0 == claim.namespace_id)
@@ -82,8 +93,12 @@ pub async fn await_upgrade(node: &Node, user: &str) {
     }
 }
 
-fn signature(logins: &Logins, text: &str, basis: Basis, account: &Account) -> String {
-    let credentials = account.credentials.iter().map(|credential| &**credential);
-    let covered = credentials.filter(|it| matches!(basis, Basis::Key { .. }) || users::key_name(it).is_none());
-    logins.keyring.sign(["grant", text].into_iter().chain(covered))
+fn signature(logins: &Logins, text: &str, basis: Basis, account: &Account, coverage: Coverage) -> String {
+    let covered = account.credentials.iter().map(|credential| &**credential).filter(|credential| {
+        let is_key = users::key_name(credential).is_some();
+        if is_key { matches!(basis, Basis::Key { .. }) } else { coverage == Coverage::WithPassword }
+    });
+    // Otherwise the grant of a user without a password would outlive the user's first password.
+    let purpose = if coverage == Coverage::WithPassword { "grant" } else { "grant under a weak hash" };
+    logins.keyring.sign([purpose, text].into_iter().chain(covered))
 }

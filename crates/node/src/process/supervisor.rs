@@ -222,10 +222,12 @@ fn relay(lines: impl Read) {
         if count > LINES_A_SECOND_MAX || text.is_empty() {
             continue;
         }
-        match text.split_once(": ") {
-            Some(("error" | PROGRAM, rest)) => tracing::error!(target: "sql", "{rest}"),
-            Some(("warning", rest)) => tracing::warn!(target: "sql", "{rest}"),
-            _ => tracing::info!(target: "sql", "{text}"),
+        // The worker's own lines read `TIME LEVEL TEXT`. Any other line comes from a failure, such as a panic.
+        match text.split_once(' ').and_then(|(_, rest)| rest.trim_start().split_once(' ')) {
+            Some(("INFO", rest)) => tracing::info!(target: "sql", "{rest}"),
+            Some(("WARN", rest)) => tracing::warn!(target: "sql", "{rest}"),
+            Some(("ERROR", rest)) => tracing::error!(target: "sql", "{rest}"),
+            _ => tracing::warn!(target: "sql", "{text}"),
         }
     }
 }

@@ -15,6 +15,7 @@ use std::io::IsTerminal;
 const TABLE_BYTES_MAX: usize = 4 << 20;
 /// A table cuts a longer cell, because every row takes the width of the widest one.
 const CELL_CHARS_MAX: usize = 200;
+const LAST_CELL_CHARS_MAX: usize = 2000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -68,15 +69,18 @@ impl Printer {
     fn table(&mut self, columns: &[Column], page: &SqlPage) -> Result<(), CommandError> {
         for row in &page.rows {
             let mut cells: Vec<String> = row.iter().map(|value| cell(value).unwrap_or_else(|| "NULL".into())).collect();
-            for text in &mut cells {
-                // The only column widens no other column, and may hold a plan or a statement.
-                if let Some((at, _)) = text.char_indices().nth(CELL_CHARS_MAX).filter(|_| columns.len() > 1) {
-                    text.replace_range(at.., "…");
-                    self.has_cut = true;
-                }
-                self.waiting_bytes += size_of::<String>() + text.len();
+            // The last column widens no other column, and may hold the lines of a plan. As in psql, `+` marks a break.
+            let last = cells.pop().unwrap_or_default();
+            cells.iter_mut().for_each(|text| self.cut(text, CELL_CHARS_MAX));
+            let mut lines = last.split('\n').peekable();
+            while let Some(line) = lines.next() {
+                let mut line = line.to_owned();
+                self.cut(&mut line, LAST_CELL_CHARS_MAX);
+                line += if lines.peek().is_some() { " +" } else { "" };
+                let shown: Vec<String> = cells.iter_mut().map(std::mem::take).chain([line]).collect();
+                self.waiting_bytes += shown.iter().map(|text| size_of::<String>() + text.len()).sum::<usize>();
+                self.waiting.push(shown);
             }
-            self.waiting.push(cells);
         }
         let is_due = page.next_page.is_none() || self.waiting_bytes >= TABLE_BYTES_MAX;
         let lacks_heading = page.tag.is_some() && !self.has_heading;
@@ -87,6 +91,13 @@ impl Printer {
         self.waiting.drain(..).for_each(|cells| table.add(cells.into_iter()));
         (self.waiting_bytes, self.has_heading) = (0, true);
         self.output.text(&table.to_text())
+    }
+
+    fn cut(&mut self, text: &mut String, chars_max: usize) {
+        if let Some((at, _)) = text.char_indices().nth(chars_max) {
+            text.replace_range(at.., "…");
+            self.has_cut = true;
+        }
     }
 
     fn csv(&mut self, columns: &[Column], rows: &[Vec<Value>]) -> Result<(), CommandError> {

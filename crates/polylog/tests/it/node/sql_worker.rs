@@ -136,6 +136,17 @@ fn a_grant_reads_as_its_user_administers_nothing_and_dies_with_the_password() {
 }
 
 #[test]
+fn the_first_login_replaces_the_hash_of_guest_and_keeps_the_grant_of_its_query() {
+    let (stand_in, launch) = StandIn::start();
+    let socket = Socket::bind(&launch);
+    ok(&stand_in, r#"POST /v1/sql/queries {"statement":"SELECT 1","wait_ms":0}"#);
+    stand_in.node.logged(&[("object", "user guest"), ("message", "3 removed")]);
+    // A later change of the registry returns only after the new hash is in force.
+    add_user(&stand_in, "ann", &[]);
+    assert_eq!(call(door(&launch), &socket.accept().0.grant.token.0, "POST /v1/sql/token").0, 200);
+}
+
+#[test]
 fn no_worker_lends_loopback_to_guest_or_serves_a_foreign_user() {
     let (stand_in, launch) = StandIn::start();
     add_user(&stand_in, "root", &["administrator"]);

@@ -15,7 +15,7 @@ use std::process::Command;
 const SCRIPT: &str = r#"#!/bin/sh
 read -r launch
 printf '%s %s\n' $$ "$launch" > "$0.new" && mv "$0.new" "$0.launch"
-printf 'warning: hello\033[2J\n' >&2
+printf '2026-01-01T00:00:00Z  WARN hello\033[2J\n' >&2
 read -r never
 "#;
 
