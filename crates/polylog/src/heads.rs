@@ -9,6 +9,8 @@ use contract::Head;
 use node::heads::{Description, Heads};
 use node::net::accept::{self, Serve};
 use node::net::grpc::WithGrpc;
+use sql_api::worker::Addresses;
+use std::net::SocketAddr;
 
 #[rustfmt::skip]
 pub const TABLE: &[Row] = &[
@@ -45,6 +47,15 @@ pub const HEADS: Heads = Heads(
     },
     crate::services::SERVICES,
 );
+
+/// The protocol through which SQL workers read and write records.
+pub const SQL_LINK: &str = "kafka";
+
+/// The way of the node's own SQL worker to its private listeners. The node forwards to the owners of partitions.
+pub fn private_addresses(link: SocketAddr, http: SocketAddr) -> Addresses {
+    let (kafka, api_url) = (link.to_string(), format!("http://{http}"));
+    Addresses { api_url, kafka, kafka_uses_tls: false, kafka_ignores_leaders: true, ca_file: None }
+}
 
 /// Returns the table's column for `admin-http`.
 pub fn plugs() -> Vec<Plug> {

@@ -375,7 +375,7 @@ impl Gate {
             Some(_) if who.namespace.as_deref() != Some(namespace) => {
                 return Err(refuse(LoginFailure::NoAccess, Refusal::NoAccess));
             }
-            Some(address) => principal.with_address(address).with_labels(ops::admin::grants::PROTOCOL, namespace),
+            Some(address) => principal.with_address(address).with_labels(ops::admin::claims::PROTOCOL, namespace),
         };
         Ok(Arc::new(Ctx { principal, namespace: id, holder: self.holder }))
     }

@@ -14,7 +14,7 @@ use contract::users;
 use kernel::auth::Access;
 use kernel::auth::facts::Account;
 use model::base64;
-use ops::admin::grants::{Basis, Claim};
+use ops::admin::claims::{Basis, Claim};
 use secrets::passwords;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -7,45 +7,18 @@
 //! - A grant opens one namespace and only the operations of [`Right::Connect`], whatever the user's tags are.
 //! - A grant carries the address of its client, so a worker lends nobody the trust of loopback.
 
+use super::claims::{Basis, Claim};
 use super::rights::Proof;
 use super::{Admin, AdminError, ErrorKind, Result, Right};
 use contract::users::{GUEST, NAMESPACE_SETTING};
 use kernel::auth::access::is_administrator;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use serde::{Deserialize, Serialize};
 use sql_api::worker::{Grant, Login, Secret};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-/// The protocol under which the log names the holder of a grant.
-pub const PROTOCOL: &str = "sql";
 /// An open connection outlives a changed password by at most this time.
 const LIFETIME_MS: u64 = 120_000;
-
-/// The signed part of a grant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    pub user: String,
-    pub namespace: String,
-    /// A later namespace of the same name has another id.
-    pub namespace_id: u64,
-    /// Rules with a source compare this address, in place of the worker's.
-    pub address: IpAddr,
-    /// In Unix milliseconds.
-    pub expires_at_ms: u64,
-    pub basis: Basis,
-}
-
-/// The reason for a grant, which decides how the grant ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Basis {
-    /// The holder renews the grant until the user's password changes.
-    Password,
-    /// An access key or a token. Any change of the user's keys ends the grant, and so does this Unix millisecond.
-    Key { ends_at_ms: u64 },
-    /// The holder cannot renew the grant. Only a heartbeat brings the next grant.
-    Job,
-}
 
 /// A caller in the role of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]

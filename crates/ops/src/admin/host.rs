@@ -4,12 +4,12 @@
 //! Owns: the traits. Must not know: how the node reaches a shard or a connection. A host checks no rights.
 
 use super::Result;
+use super::claims::{Basis, Claim};
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
-use super::grants::{Basis, Claim};
 use super::labels::Label;
 use super::limits::Reading;
-use super::queries::Queries;
+use super::query_page::SqlPage;
 use super::settings::report::NodeSettings;
 use crate::alerts::Outlet;
 use crate::api::shapes::NodeAnswer;
@@ -24,6 +24,7 @@ use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
+use sql_api::query::Request;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -171,6 +172,18 @@ pub trait Host: Send + Sync {
     fn message_dialects(&self) -> &[Box<dyn MessageDialect>];
 
     fn key_dialects(&self) -> &[Box<dyn KeyDialect>];
+}
+
+/// The open queries of this node. `owner` is the caller's name, and a foreign query counts as missing.
+pub trait Queries: Send + Sync {
+    /// Hands the statement to the node's worker. The first page has the number 0.
+    fn start<'a>(&'a self, id: &'a str, owner: &'a Arc<str>, from: IpAddr, request: Request)
+    -> Pending<'a, Result<()>>;
+
+    /// Dropping the future cancels the query, because its rows would be lost.
+    fn fetch<'a>(&'a self, id: &'a str, owner: &'a str, page: u64, wait_ms: u64) -> Pending<'a, Result<SqlPage>>;
+
+    fn cancel(&self, id: &str, owner: &str) -> Result<()>;
 }
 
 /// A short-lived connection to the shards. A link's commands time out a few seconds after the link opened.

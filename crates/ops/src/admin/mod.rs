@@ -20,6 +20,7 @@ pub mod alerts;
 pub mod answering;
 pub mod audit;
 pub mod bindings;
+pub mod claims;
 pub mod cluster;
 pub mod connections;
 pub mod consoles;
@@ -48,6 +49,7 @@ mod own_records;
 pub mod permissions;
 pub mod policies;
 pub mod queries;
+mod query_page;
 pub mod questions;
 pub mod queues;
 mod quota_use;
@@ -109,7 +111,7 @@ impl Admin {
     }
 
     /// Acts as the holder of a SQL grant, which the HTTP layer has verified.
-    pub fn of_grant(host: Arc<dyn Host>, claim: grants::Claim) -> Admin {
+    pub fn of_grant(host: Arc<dyn Host>, claim: claims::Claim) -> Admin {
         let admin = Admin::new(host, claim.user.as_str().into(), claim.address);
         Admin { proof: Proof::Grant(Arc::new(claim)), ..admin }
     }

@@ -8,16 +8,15 @@
 //! - A query's id names its node, so any node of a cluster serves the next page.
 //! - Pages have numbers, so a client that has lost a page gets an error instead of a shorter result.
 
-use super::grants::Basis;
-use super::host::Pending;
+pub use super::query_page::SqlPage;
+
+use super::claims::Basis;
 use super::questions::Question;
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use sql_api::query::{Column, Failure, Progress, Request};
+use sql_api::query::Request;
 use sql_api::worker::STATEMENT_BYTES_MAX;
-use std::net::IpAddr;
-use std::sync::Arc;
 
 /// A request waits at most this long, and by default: proxies and clients often give up after 30 s.
 const WAIT_MS_MAX: u64 = 20_000;
@@ -46,37 +45,6 @@ pub struct SqlFetch {
     pub page: u64,
     /// The longest wait for the end or for a full page. The default is the most: 20,000.
     pub wait_ms: Option<u64>,
-}
-
-/// The rows that a query has produced since the previous page.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SqlPage {
-    /// Names the query on every node.
-    pub id: String,
-    /// Absent until the worker has planned the query, and for a statement without a result.
-    pub columns: Option<Vec<Column>>,
-    /// One value for each column. A page may have no rows while the query runs.
-    pub rows: Vec<Vec<serde_json::Value>>,
-    /// The latest figures.
-    pub progress: Progress,
-    /// Absent on the last page, which has either `tag` or `failure`.
-    pub next_page: Option<u64>,
-    /// PostgreSQL's command tag of a success, such as `SELECT 3`.
-    pub tag: Option<String>,
-    /// The reason that the statement failed. Earlier rows are then an incomplete result.
-    pub failure: Option<Failure>,
-}
-
-/// The open queries of this node. `owner` is the caller's name, and a foreign query counts as missing.
-pub trait Queries: Send + Sync {
-    /// Hands the statement to the node's worker. The first page has the number 0.
-    fn start<'a>(&'a self, id: &'a str, owner: &'a Arc<str>, from: IpAddr, request: Request)
-    -> Pending<'a, Result<()>>;
-
-    /// Dropping the future cancels the query, because its rows would be lost.
-    fn fetch<'a>(&'a self, id: &'a str, owner: &'a str, page: u64, wait_ms: u64) -> Pending<'a, Result<SqlPage>>;
-
-    fn cancel(&self, id: &str, owner: &str) -> Result<()>;
 }
 
 impl Admin {

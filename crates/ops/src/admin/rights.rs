@@ -7,7 +7,7 @@
 //! Owns: the meaning of tags, and the only way for a caller to obtain a [`Scope`].
 //! Must not know: how a secret is verified.
 
-use super::grants::{self, Claim};
+use super::claims::{self, Claim};
 use super::{Admin, AdminError, Result, Scope};
 use kernel::auth::Principal;
 use kernel::auth::access::{ADMINISTRATOR, SUPERUSER, is_disabled};
@@ -140,7 +140,7 @@ impl Admin {
     }
 
     fn protocol(&self) -> &'static str {
-        if matches!(self.proof, Proof::Login) { PROTOCOL } else { grants::PROTOCOL }
+        if matches!(self.proof, Proof::Login) { PROTOCOL } else { claims::PROTOCOL }
     }
 
     /// Like [`Admin::enter`], but the audit line also names a caller who otherwise acts as the broker itself.

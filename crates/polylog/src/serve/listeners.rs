@@ -119,7 +119,7 @@ fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<
     let (mut sockets, mut skipped) = (Vec::new(), None);
     for listener in loaded.listeners_of(protocol.name) {
         let mut listener = listener.clone();
-        if protocol.name == super::sql::LINK_PROTOCOL {
+        if protocol.name == crate::heads::SQL_LINK {
             listener.login.grants = Grants::Admitted;
         }
         match Bound::bind(protocol, &listener) {

@@ -4,7 +4,7 @@
 //! The private listeners are plain sockets on loopback, so the worker reaches the node whatever the operator's
 //! listeners demand. They admit only grants and the worker's token, and open only when a worker first starts.
 
-use crate::heads::TABLE;
+use crate::heads::{SQL_LINK, TABLE, private_addresses};
 use admin_http::Server;
 use contract::settings::Values;
 use node::net::accept::Shared;
@@ -16,9 +16,6 @@ use sql_api::worker::{Addresses, Launch, Postgres, Secret};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The protocol through which workers read and write records.
-pub const LINK_PROTOCOL: &str = "kafka";
 
 /// The state of SQL at the node's start.
 pub struct Started {
@@ -85,9 +82,9 @@ fn wanted_address(loaded: &Loaded) -> Option<SocketAddr> {
 
 fn open_doors(values: &Values, server: &Server, shared: &Arc<Shared>) -> Result<Addresses, String> {
     let _inside = shared.node.runtime.enter();
-    let row = TABLE.iter().find(|row| row.head.protocol.name == LINK_PROTOCOL).ok_or("the binary lacks Kafka")?;
+    let row = TABLE.iter().find(|row| row.head.protocol.name == SQL_LINK).ok_or("the binary lacks Kafka")?;
     let listener = Listener {
-        protocol: LINK_PROTOCOL,
+        protocol: SQL_LINK,
         name: "<sql>".to_owned(),
         bind: (Ipv4Addr::LOCALHOST, 0).into(),
         advertise: None,
@@ -98,7 +95,7 @@ fn open_doors(values: &Values, server: &Server, shared: &Arc<Shared>) -> Result<
         proxies: Proxies::default(),
     };
     let bound = Bound::bind(row.head.protocol, &listener)?;
-    let (kafka, api_url) = (bound.endpoint.address.to_string(), format!("http://{}", server.listen_for_worker()?));
+    let addresses = private_addresses(bound.endpoint.address, server.listen_for_worker()?);
     (row.serve)(values, vec![bound], shared)?;
-    Ok(Addresses { api_url, kafka, kafka_uses_tls: false, kafka_ignores_leaders: true, ca_file: None })
+    Ok(addresses)
 }
