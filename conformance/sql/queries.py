@@ -36,7 +36,7 @@ def over_http():
     found = pages(broker, "SELECT city, sum(amount) AS total FROM orders GROUP BY city ORDER BY city")
     equal([row for page in found for row in page["rows"]], [["Bern", 20.0], ["Oslo", 24.0], ["Rome", 28.0]], "the rows")
     equal((found[-1]["tag"], found[-1]["progress"]["offsets_read"]), ("SELECT 3", 12), "the last page")
-    equal(pages(broker, "SELECT * FROM salaries")[-1]["failure"]["code"], "42P01", "the error for a foreign topic")
+    equal(pages(broker, "SELECT * FROM salaries")[-1]["failure"]["code"], "42501", "the error for a foreign topic")
     found = pages(broker, "SELECT value, repeat('x', 1000) FROM generate_series(1, 1000) ORDER BY value")
     expect(len(found) > 3, "a large result has several pages")
     equal([row[0] for page in found for row in page["rows"]], list(range(1, 1001)), "the rows of all pages")
@@ -53,7 +53,7 @@ def command_line():
         return ended.returncode, ended.stdout
 
     equal(run("--csv", "SELECT id, city FROM orders WHERE id < 2 ORDER BY id"), (0, "id,city\n0,Bern\n1,Oslo\n"), "CSV")
-    equal(run("--as", "ann", "SELECT * FROM salaries"), (3, ""), "the rights of another user")
+    equal(run("--as", "ann", "SELECT * FROM salaries"), (1, ""), "the rights of another user")
 
     keyboard, terminal = pty.openpty()
     process = subprocess.Popen(command, stdin=terminal, stdout=terminal, stderr=terminal)
