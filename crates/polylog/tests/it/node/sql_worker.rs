@@ -98,9 +98,10 @@ fn a_grant_reads_as_its_user_administers_nothing_and_dies_with_the_password() {
     }
 
     let admin = grant(&launch, "guest", "guest", "127.0.0.1");
-    for request in ["GET /v1/users", "GET /v1/topics", "GET /api/overview", "POST /v1/console/logins {}"] {
+    for request in ["GET /v1/users", "GET /v1/topics", "POST /v1/console/logins {}"] {
         assert_eq!([&admin, &launch.token.0].map(|token| call(public, token, request).0), [403, 403], "{request}");
     }
+    assert_eq!(call(public, &admin, "GET /api/overview").0, 401);
     assert_eq!(call(public, &admin, &login("ann", "ann", "127.0.0.1")).0, 403);
     assert_eq!(call(public, &admin, r#"POST /v1/sql/queries {"statement":"SELECT 1"}"#).0, 403);
     let mut client = log_in(private, "OAUTHBEARER", &sasl(&admin)).unwrap();
