@@ -153,7 +153,12 @@ impl SchemaProvider for Catalog {
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let Some(relation) = self.relation(name).await.map_err(external)? else { return Ok(None) };
+        let found = match self.relation(name).await {
+            // The planner also asks for the name of a table function. `resolve` has reported the denial of a table.
+            Err(failure) if failure.code == "42501" => None,
+            found => found.map_err(external)?,
+        };
+        let Some(relation) = found else { return Ok(None) };
         let schema = relation.declared.columns.schema();
         Ok(Some(Arc::new(TopicTable { shared: self.shared.clone(), relation, schema })))
     }
