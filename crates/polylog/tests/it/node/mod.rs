@@ -20,3 +20,4 @@ mod samples;
 mod sql_worker;
 mod tiered;
 pub mod tls;
+mod validation;
