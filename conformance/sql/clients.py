@@ -87,7 +87,7 @@ def settings_and_errors():
         expect(rows(connection, "SELECT version()")[0][0].startswith("PostgreSQL 14.0 (Polylog "), "the version")
         for statement, code, words in [
             ("SELEC 1", "42601", "SELEC"),
-            ("SELECT * FROM nothing", "42P01", "no topic nothing"),
+            ("SELECT * FROM orders2", "42P01", "no topic orders2"),
             ("SELECT nothing FROM orders", "42703", "nothing"),
             ("SELECT nothing()", "42883", "nothing"),
             ("SELECT 1 / (id - 3) FROM orders", "22012", "Division by zero"),

@@ -11,6 +11,7 @@ import socket
 import struct
 
 from case import equal, expect, until
+from cluster import needs_one_node
 from served import ENDLESS, WAIT_S, Served, case, children, dial, failure, rows, shared, status
 
 STARTUP = struct.pack("!ii", 18, 3 << 16) + b"user\0ann\0\0"
@@ -22,8 +23,8 @@ SORT = "SELECT repeat('x', 1000) || value AS text FROM generate_series(1, {}) OR
 def bystander(broker):
     """Another session is in the middle of a result during the block. That session, the worker and the broker go on."""
     worker_id = broker.worker_id
-    with broker.connect("guest") as other:
-        stream = other.cursor().stream("SELECT value, repeat('x', 10000) FROM generate_series(1, 1000)")
+    statement = "SELECT value, repeat('x', 10000) FROM generate_series(1, 1000)"
+    with broker.connect("guest") as other, contextlib.closing(other.cursor().stream(statement)) as stream:
         equal(next(stream)[0], 1, "the bystander's first row")
         yield
         equal([row[0] for row in stream], list(range(2, 1001)), "the bystander's other rows")
@@ -63,7 +64,7 @@ def hostile_statements():
                 (f"COPY (SELECT 1) TO '{target}'", "42501", "no files"),
                 (f"EXPLAIN ANALYZE COPY (SELECT 1) TO '{target}'", "0A000", "not supported"),
                 ("CREATE EXTERNAL TABLE x STORED AS CSV LOCATION '/etc/passwd'", "0A000", ""),
-                ("SELECT * FROM '/etc/passwd'", "42P01", "no topic"),
+                ("SELECT * FROM 'orders/../../../../../etc/passwd'", "42P01", "no topic"),
                 ("SELECT 1 AS a INTO x", "0A000", "not supported"),
                 ("INSERT INTO orders VALUES (1)", "25006", "only reads"),
                 ("SET datafusion.runtime.memory_limit = '100G'", "42501", "engine"),
@@ -75,16 +76,21 @@ def hostile_statements():
         with broker.connect() as connection:
             fails(connection, "SELECT length(repeat('x', 1500000000))", "53200", "memory limit of 1 GiB")
         # These statements fit the limit on text. The build decides whether stack, memory or time runs out first.
-        for statement in (
+        endless = [
             "SELECT 1" + "+1" * 30_000,
             "SELECT 1" + "::int" * 13_000,
             "SELECT 1" + " UNION ALL SELECT 1" * 3400,
             "SELECT length(lpad('x', 2000000000, 'y'))",
-        ):
-            with broker.connect() as connection:
-                connection.execute("SET statement_timeout = 500")
-                code, message = failure(lambda: rows(connection, statement))
-                expect(code in ("53200", "54001", "57014", "42601") and "limit" in message, f"{statement:.40}: {code} {message}")
+        ]
+        with concurrent.futures.ThreadPoolExecutor(len(endless)) as pool:
+            list(pool.map(ends_at_a_limit, endless))
+
+
+def ends_at_a_limit(statement):
+    with shared().connect() as connection:
+        connection.execute("SET statement_timeout = 500")
+        code, message = failure(lambda: rows(connection, statement))
+    expect(code in ("53200", "54001", "57014") and "limit" in message, f"{statement:.40}: {code} {message}")
 
 
 def cancellation():
@@ -174,6 +180,7 @@ def answer_until_end(link, data):
 
 
 def small_worker():
+    needs_one_node("a node of a cluster keeps its spill files outside its data directory")
     settings = {"sql.sessions_max": 4, "sql.child_memory_bytes_max": "320MiB", "sql.spill_bytes_max": "1MiB"}
     with Served({**settings, "sql.query_ms_max": "1h"}) as broker:
         with contextlib.ExitStack() as stack:
@@ -195,11 +202,10 @@ def small_worker():
         def folders():
             return glob.glob(f"{broker.nodes[0].data_dir}/sql-scratch/*")
 
-        had_folder = bool(folders())
+        expect(folders(), "the session has a folder")
         os.kill(process_id, signal.SIGKILL)
         expect("a kill" in failure(lambda: rows(connection, "SELECT 1"))[1], "the client hears of the kill")
-        if had_folder:
-            until(lambda: not folders(), WAIT_S, "the spill files go with their session")
+        until(lambda: not folders(), WAIT_S, "the spill files go with their session")
 
         # Children end with the worker, and the worker ends with the broker.
         connection, process_id = session_of(broker)

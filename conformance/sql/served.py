@@ -34,7 +34,7 @@ def program():
 class Served(Broker):
     def __init__(self, settings=None):
         super().__init__({"sql.program": program(), **(settings or {})})
-        self.operate("PUT", "topics/orders", {})
+        self.operate("PUT", "topics/orders", {"settings": {"retention.ms": "-1"}})
         self.operate("PUT", "topics/salaries", {})
         self.add_user("ann", read="orders")
         producer = self.producer()
@@ -52,7 +52,7 @@ class Served(Broker):
 
     def producer(self, **options):
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "guest", "sasl.password": "guest"}
-        return confluent_kafka.Producer({"bootstrap.servers": self.address, **login, **options})
+        return confluent_kafka.Producer({"bootstrap.servers": self.address, "log_level": 0, **login, **options})
 
     @property
     def sql_address(self):

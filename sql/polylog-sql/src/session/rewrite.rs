@@ -51,6 +51,7 @@ pub fn fill_in_session(statement: &mut ast::Statement, settings: &Settings) -> R
                 Some(format!("PostgreSQL {SERVER_VERSION} (Polylog {})", env!("CARGO_PKG_VERSION")))
             }
             (Some("current_user" | "session_user"), []) | (Some("pg_get_userbyid"), [_]) => Some(settings.user.clone()),
+            (Some("pg_encoding_to_char"), [_]) => Some("UTF8".to_owned()),
             (Some("obj_description" | "col_description" | "shobj_description"), _) => None,
             (Some("current_setting"), [Expr::Value(name), may_be_missing @ ..]) => {
                 match name.value.clone().into_string().map(|name| settings.get(&name)) {

@@ -90,11 +90,15 @@ fn has_no_rows(select: &Select) -> bool {
         _ => ControlFlow::Continue(()),
     });
     let needs_empty_table = inner_tables(select).iter().any(|(table, _)| EMPTY_TABLES.contains(&table.as_str()));
-    needs_empty_table && aggregates.is_continue() && select.having.is_none()
+    // The parser bounds the depth of subqueries.
+    let needs_empty_query = inner_factors(select).into_iter().any(|factor| {
+        matches!(factor, TableFactor::Derived { subquery, .. } if subquery.body.as_select().is_some_and(has_no_rows))
+    });
+    (needs_empty_table || needs_empty_query) && aggregates.is_continue() && select.having.is_none()
 }
 
-/// The names and aliases of the tables from which every row of the result takes a row.
-fn inner_tables(select: &Select) -> Vec<(String, Ident)> {
+/// The tables and subqueries from which every row of the result takes a row.
+fn inner_factors(select: &Select) -> Vec<&TableFactor> {
     let mut factors = Vec::new();
     for from in &select.from {
         factors.push(&from.relation);
@@ -108,7 +112,12 @@ fn inner_tables(select: &Select) -> Vec<(String, Ident)> {
             }
         }
     }
-    let named = factors.into_iter().filter_map(|factor| {
+    factors
+}
+
+/// The names and aliases of the tables among [`inner_factors`].
+fn inner_tables(select: &Select) -> Vec<(String, Ident)> {
+    let named = inner_factors(select).into_iter().filter_map(|factor| {
         let TableFactor::Table { name, alias, .. } = factor else { return None };
         let table = parts(name).pop()?;
         let alias = alias.as_ref().map_or_else(|| Ident::new(&table), |alias| alias.name.clone());
