@@ -103,7 +103,7 @@ def publish(lake, bodies):
     from paho.mqtt import publish as mqtt
 
     host, port = lake.broker.served_at("mqtt").rsplit(":", 1)
-    mqtt.multiple([{"topic": "home/hall", "payload": body, "qos": 1} for body in bodies], hostname=host, port=int(port))
+    mqtt.multiple([{"topic": "home/hall", "payload": body, "qos": 1} for body in bodies], host, int(port), "sensor")
 
 
 def readings(lake):
@@ -116,10 +116,10 @@ def readings(lake):
     lake.await_rows("home", 4)
     wanted = [(19.0, None, '{"celsius": 19}'), (20.0, None, '{"celsius": 20}')]
     wanted += [(20.5, 80, '{"celsius": 20.5, "battery": 80}'), (None, None, "\\xff00")]
-    columns = ["celsius", "battery", "_value", "_subject", "_error"]
+    columns = ["celsius", "battery", "_value", "_key", "_error"]
     for reader, rows in lake.every_reading("home", location, token, columns):
         equal([row[:3] for row in rows], wanted, reader)
-        equal([(row[3].replace(".", "/"), bool(row[4])) for row in rows], [("home/hall", bad) for bad in (0, 0, 0, 1)], reader)
+        equal([(row[3], bool(row[4])) for row in rows], [("sensor", bad) for bad in (0, 0, 0, 1)], reader)
 
 
 def write_orders(lake):
