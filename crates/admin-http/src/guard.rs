@@ -10,7 +10,7 @@
 //! Owns: these checks, which run before every handler. Must not know: users and rights.
 
 use crate::answer::{JSON_TYPE, Refused};
-use crate::console;
+use crate::{console, registry};
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, StatusCode};
@@ -35,11 +35,8 @@ pub fn mark_public(request: &mut Request, public_url: &str) -> bool {
 /// # Errors
 /// 403 for a foreign host or origin, 415 for a change that is not JSON.
 pub fn check(method: &Method, path: &str, headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
-    if is_loopback_listener && !text(headers, "host").is_none_or(is_loopback_name) {
-        let why = "a loopback listener accepts only a loopback name as Host; behind a proxy, set http.public_url";
-        return Err(Refused::new(StatusCode::FORBIDDEN, why));
-    }
-    if method.is_safe() {
+    check_host(headers, is_loopback_listener)?;
+    if method.is_safe() || registry::owns(path) {
         return Ok(());
     }
     if is_foreign(headers) {
@@ -49,11 +46,41 @@ pub fn check(method: &Method, path: &str, headers: &HeaderMap, is_loopback_liste
     if console::owns(path) {
         return Ok(());
     }
+    check_type(method, headers, &[JSON_TYPE])
+}
+
+/// Like [`check`], for the schema registry. A request there may lack credentials, so no read may be foreign.
+///
+/// # Errors
+/// 403 for a foreign host or origin, 415 for a change in none of the `types`.
+pub fn check_registry(
+    method: &Method,
+    headers: &HeaderMap,
+    is_loopback_listener: bool,
+    types: &[&str],
+) -> Result<(), Refused> {
+    check_host(headers, is_loopback_listener)?;
+    if is_foreign(headers) {
+        return Err(Refused::new(StatusCode::FORBIDDEN, "a page of another origin cannot use the schema registry"));
+    }
+    if method.is_safe() { Ok(()) } else { check_type(method, headers, types) }
+}
+
+fn check_host(headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
+    if is_loopback_listener && !text(headers, "host").is_none_or(is_loopback_name) {
+        let why = "a loopback listener accepts only a loopback name as Host; behind a proxy, set http.public_url";
+        return Err(Refused::new(StatusCode::FORBIDDEN, why));
+    }
+    Ok(())
+}
+
+fn check_type(method: &Method, headers: &HeaderMap, types: &[&str]) -> Result<(), Refused> {
     let has_body = headers.contains_key("transfer-encoding")
         || text(headers, "content-length").is_some_and(|length| length != "0");
     let media_type = text(headers, "content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
     // Tools send PUT and DELETE without a body and without a type. A form can send neither method.
-    if (has_body || method == Method::POST) && !media_type.trim().eq_ignore_ascii_case(JSON_TYPE) {
+    if (has_body || method == Method::POST) && !types.iter().any(|known| media_type.trim().eq_ignore_ascii_case(known))
+    {
         return Err(Refused::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "a change needs Content-Type: application/json"));
     }
     Ok(())

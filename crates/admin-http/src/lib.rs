@@ -15,6 +15,7 @@
 //! | `v1/` | the endpoints that belong to no head, and the form of a table of endpoints |
 //! | `console/` | the console's logins and headers, and its way to the endpoints |
 //! | `iceberg.rs` | the REST catalog of the topics' tables |
+//! | `registry/` | Confluent's API of the schema registry |
 //! | `host/` | the running node as `ops::admin` sees it |
 //! | `plug.rs`, `exporter.rs` | the form in which a head brings dialects, endpoints, a foreign API and metrics |
 //! | [`heads`] | one folder with one [`Plug`] for each protocol |
@@ -38,6 +39,7 @@ mod login;
 mod metrics;
 mod pages;
 mod plug;
+mod registry;
 mod server;
 mod sql_jobs;
 mod turns;

@@ -9,10 +9,14 @@
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
+use bytes::Bytes;
 use contract::memory::{Budget, Charge, Exhausted, Owner};
 use contract::tasks::Shared;
+use node::Node;
 use node::net::linger;
+use node::net::listener::Endpoint;
 use node::net::proxy::{Acceptor, Incoming};
+use node::net::visitors::Visitor;
 use ops::Metrics;
 use ops::metrics::ProtocolMetrics;
 use parking_lot::Mutex;
@@ -68,6 +72,8 @@ pub struct Client {
     pub peer: SocketAddr,
     /// This node ends the connection's TLS.
     pub is_tls: bool,
+    /// The protocol's listener that has passed the connection on.
+    pub endpoint: Option<Arc<Endpoint>>,
     idle: Arc<IdleCell>,
     permits: Arc<Semaphore>,
     /// Pays for the largest head or answer so far, because the HTTP library never shrinks a connection's buffers.
@@ -118,8 +124,31 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Client {
     }
 }
 
+/// The origin of a listener's connections.
+pub enum Source {
+    Socket(Acceptor),
+    /// The listeners of a protocol pass these connections on.
+    Visitors(Arc<Node>),
+}
+
+impl Source {
+    /// Returns a socket, its peer, the bytes that have left the socket, and the listener that has passed it on.
+    async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr, Bytes, Option<Arc<Endpoint>>)> {
+        match self {
+            Source::Socket(socket) => {
+                let Incoming { stream, peer, .. } = socket.accept().await?;
+                Ok((stream, peer, Bytes::new(), None))
+            }
+            Source::Visitors(node) => {
+                let Visitor { stream, received, peer, endpoint } = node.visitors.next().await;
+                Ok((TcpStream::from_std(stream)?, peer, received, Some(endpoint)))
+            }
+        }
+    }
+}
+
 pub struct BoundedListener {
-    listener: Acceptor,
+    listener: Source,
     permits: Arc<Semaphore>,
     connections: Vec<Weak<IdleCell>>,
     metrics: Arc<Metrics>,
@@ -127,7 +156,7 @@ pub struct BoundedListener {
 }
 
 impl BoundedListener {
-    pub fn new(listener: Acceptor, metrics: Arc<Metrics>, memory: Budget) -> BoundedListener {
+    pub fn new(listener: Source, metrics: Arc<Metrics>, memory: Budget) -> BoundedListener {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         BoundedListener { listener, permits, connections: Vec::new(), metrics, memory }
     }
@@ -165,7 +194,7 @@ impl Listener for BoundedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (BoundedStream, SocketAddr) {
-        let Incoming { stream, peer, .. } = loop {
+        let (stream, peer, received, endpoint) = loop {
             match self.listener.accept().await {
                 Ok(accepted) => break accepted,
                 Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
@@ -178,22 +207,31 @@ impl Listener for BoundedListener {
         let client = Client {
             peer,
             is_tls: false,
+            endpoint,
             idle,
             permits: self.permits.clone(),
             buffers: Shared::new(self.memory.open(peer.ip(), "http").charge()),
         };
         let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
-        (BoundedStream { stream, client, timer, metrics: self.metrics.protocol("http"), _permit: permit }, peer)
+        (
+            BoundedStream { stream, received, client, timer, metrics: self.metrics.protocol("http"), _permit: permit },
+            peer,
+        )
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        match &self.listener {
+            Source::Socket(socket) => socket.local_addr(),
+            Source::Visitors(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
+        }
     }
 }
 
 /// A TCP stream that fails once its idle deadline has passed.
 pub struct BoundedStream {
     stream: TcpStream,
+    /// Bytes that precede those of the socket.
+    received: Bytes,
     pub client: Client,
     timer: Pin<Box<Sleep>>,
     metrics: Arc<ProtocolMetrics>,
@@ -228,7 +266,17 @@ impl AsyncRead for BoundedStream {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         let before = buffer.filled().len();
-        let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let outcome = if self.received.is_empty() {
+            Pin::new(&mut self.stream).poll_read(context, buffer)
+        } else {
+            let count = self.received.len().min(buffer.remaining());
+            buffer.put_slice(&self.received.split_to(count));
+            if self.received.is_empty() {
+                // An empty slice would keep its allocation.
+                self.received = Bytes::new();
+            }
+            Poll::Ready(Ok(()))
+        };
         let count = buffer.filled().len() - before;
         self.metrics.received.add(count as u64);
         if let Some(idle) = self.client.idle.lock().as_mut() {
@@ -286,7 +334,8 @@ mod tests {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = Acceptor::new(socket, "http", node::settings::Proxies::default());
         let address = socket.local_addr().unwrap();
-        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()), Budget::new("test", usize::MAX));
+        let mut listener =
+            BoundedListener::new(Source::Socket(socket), Arc::new(Metrics::default()), Budget::new("test", usize::MAX));
         let _peers = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let (mut busy, _) = listener.accept().await;
         let (mut silent, _) = listener.accept().await;

@@ -26,6 +26,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+/// The starts of the paths of `/v1` that reach the schema registry.
+const SCHEMA_PATHS: [&str; 2] = ["/v1/subjects", "/v1/schema"];
 /// The requests that walk through records.
 const SCAN_PATHS: [&str; 3] = ["/v1/search", "/v1/tail", "/console/messages"];
 /// The requests that mostly wait, for a SQL worker or for a password check.
@@ -68,6 +70,8 @@ pub struct Pages {
     /// The addresses that serve these pages without TLS.
     pub plain_http: Mutex<Vec<SocketAddr>>,
     turns: Turns,
+    /// Clients without a tag use the schema registry, and must not take the turns of administration.
+    registry_turns: Turns,
     scan_turns: Turns,
     waiting_turns: Turns,
 }
@@ -93,6 +97,7 @@ impl Pages {
             listeners: OnceLock::new(),
             plain_http: Mutex::default(),
             turns: Turns::new(),
+            registry_turns: Turns::new(),
             scan_turns: Turns::for_scans(),
             waiting_turns: Turns::for_waits(),
         }
@@ -125,8 +130,18 @@ impl Pages {
             path if WAITING_PATHS.iter().any(|it| path == *it || path.starts_with(&format!("{it}/"))) => {
                 &self.waiting_turns
             }
+            path if SCHEMA_PATHS.iter().any(|start| path.starts_with(start)) => &self.registry_turns,
             _ => &self.turns,
         };
+        self.take_turn(turns, caller, head).await
+    }
+
+    /// Like [`Pages::turn`], for Confluent's API.
+    pub async fn registry_turn(&self, caller: &Arc<str>, head: &Parts) -> Result<Turn<'_>, AdminError> {
+        self.take_turn(&self.registry_turns, caller, head).await
+    }
+
+    async fn take_turn<'a>(&self, turns: &'a Turns, caller: &Arc<str>, head: &Parts) -> Result<Turn<'a>, AdminError> {
         turns.take(caller).await.ok_or_else(|| {
             let client = self.about.memory.open_for(Owner::Administrator(caller.clone()), login::peer(head), "http");
             client.refused("a request", "HTTP turns", "refused: too many requests are running");

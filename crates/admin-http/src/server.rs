@@ -9,17 +9,17 @@ use crate::host::alerts;
 use crate::host::dialects::Dialects;
 use crate::host::history::Keeper;
 use crate::https::HttpsListener;
-use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client};
+use crate::listener::{BoundedListener, CONNECTIONS_MAX, Client, Source};
 use crate::pages::{About, Pages};
 use crate::plug::Plug;
-use crate::{body, console, guard, iceberg, login, turns, v1};
+use crate::{body, console, guard, iceberg, login, registry, turns, v1};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use axum::routing::get;
+use axum::routing::{any, get};
 use contract::NodeInfo;
 use contract::settings::Values;
 use node::Node;
@@ -57,6 +57,8 @@ impl Server {
         exporters.push(Box::<crate::sql_jobs::JobExporter>::default());
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
         let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
+        let paths = ["", "/", "/{*rest}"].map(|rest| format!("{}{rest}", registry::ROOT));
+        let own = paths.iter().fold(own, |router, path| router.route(path, any(registry::serve)));
         let mut routes = own.merge(iceberg::router()).route("/", get(front)).with_state(pages.clone());
         for api in plugs.iter().filter_map(|plug| plug.foreign_api) {
             routes = routes.merge((api.router)(pages.clone()));
@@ -119,6 +121,7 @@ impl Server {
         let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());
+        self.serve_visitors(node);
         let answering = host.clone();
         node.questions.answerer.get_or_init(|| {
             Box::new(move |question| {
@@ -132,6 +135,19 @@ impl Server {
             }
         });
         Ok(())
+    }
+
+    /// Serves only the schema registry to the clients of HTTP/1 on the ports for gRPC.
+    fn serve_visitors(&self, node: &Arc<Node>) {
+        let source = Source::Visitors(node.clone());
+        let listener = BoundedListener::new(source, self.pages.metrics.clone(), self.pages.about.memory.clone());
+        let admit = middleware::from_fn_with_state((self.pages.clone(), self.requests.clone()), admit);
+        let router: Router = Router::new().fallback(registry::serve).with_state(self.pages.clone()).layer(admit);
+        node.runtime.spawn(async move {
+            if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<Client>()).await {
+                tracing::error!(%error, "the schema registry stopped on the ports for gRPC");
+            }
+        });
     }
 
     /// Starts the watches of alerts, after `attach`. `offers` are the certificates of all listeners.
@@ -177,7 +193,7 @@ impl Server {
         }
         // The clients of a proxy name the proxy as their host.
         let is_local = is_loopback && proxies.networks.is_empty();
-        let listener = Acceptor::new(listener, "http", proxies.clone());
+        let listener = Source::Socket(Acceptor::new(listener, "http", proxies.clone()));
         let listener = BoundedListener::new(listener, self.pages.metrics.clone(), self.pages.about.memory.clone());
         let guard = move |State(pages): State<Arc<Pages>>, mut request: Request, next: Next| async move {
             let is_public = guard::mark_public(&mut request, &pages.about.public_url);

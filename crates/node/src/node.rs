@@ -67,6 +67,7 @@ pub struct Node {
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
     pub questions: Arc<Questions>,
+    pub visitors: crate::net::visitors::Visitors,
     pub loops: Loops,
     pub logins: Logins,
     pub sql_worker: Arc<Supervisor>,
@@ -100,6 +101,7 @@ impl Node {
             health: parts.health,
             failure: parts.failure,
             damage: Damage::default(),
+            visitors: Default::default(),
             own_records: OwnRecords::default(),
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,

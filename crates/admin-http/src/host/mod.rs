@@ -32,7 +32,7 @@ use node::shards::asker::{NoReply, ShardClient};
 use ops::admin::claims::{self as sql, Basis, Claim};
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
-use ops::admin::host::{Host, Link, Lock, Pending, Queries};
+use ops::admin::host::{Compiled, Host, Link, Lock, Pending, Queries};
 use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
 use ops::admin::settings::NodeSettings;
@@ -43,6 +43,7 @@ use ops::history::Recorder;
 use ops::metrics::departures::Departures;
 use queries::OpenQueries;
 use secrets::{passwords, random};
+use service_schemas::shapes::Resolved;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -166,6 +167,10 @@ impl Host for NodeHost {
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {
         let hashing = self.node.runtime.spawn_blocking(move || passwords::credentials(password.as_bytes()));
         Box::pin(async { hashing.await.map_err(|_| NoReply::Stopping.into()) })
+    }
+
+    fn compile_schema(&self, namespace: NamespaceId, resolved: &Resolved) -> Compiled {
+        self.node.schemas.compiled(namespace, resolved)
     }
 
     fn import_hash(&self, hash: &str) -> Option<Arc<str>> {

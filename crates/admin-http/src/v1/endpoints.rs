@@ -3,6 +3,7 @@
 
 use super::call::*;
 use super::records::{AUDIT, STEPS, TRACED};
+use super::schemas::{DELETED, OF_SUBJECT, PERMANENT, VERSIONS};
 use super::table::{Endpoint, Text, endpoints};
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
@@ -30,6 +31,8 @@ use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queries::{NewSqlQuery, SqlFetch, SqlPage};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::rules::{NewRule, Rule};
+use ops::admin::schemas::shapes::{DeletedVersions, NewSchema, SchemaAnswer, SchemaConfig, SchemaConfigChange};
+use ops::admin::schemas::shapes::{SchemaDiff, SchemaOutcome, SchemaVersion, SubjectAnswer, SubjectSummary};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
 use ops::admin::sql_jobs::{Name, SqlWorker, Steer};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
@@ -174,6 +177,42 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Polls a topic, a queue, an exchange or an MQTT filter for new messages.
     tail: POST "/v1/tail", Manage, [NAMESPACE] (tail: Tail) -> Tailed =
         call.admin()?.tail(call.namespace(), &tail).await;
+
+    /// Lists the subjects of the schema registry.
+    subjects: GET "/v1/subjects", Connect, [NAMESPACE, LIST, DELETED] -> Page<SubjectSummary> =
+        call.admin()?.subjects(call.namespace(), call.flag("deleted")?, &call.query()?).await;
+    /// Describes a subject with all its versions.
+    subject: GET "/v1/subjects/{name}", Connect, [NAMESPACE] -> SubjectAnswer =
+        call.admin()?.subject(call.namespace(), call.name()).await;
+    /// Deletes all versions of a subject, at first softly.
+    delete_subject: DELETE "/v1/subjects/{name}", Connect, [NAMESPACE, PERMANENT] -> DeletedVersions =
+        call.admin()?.delete_subject(call.namespace(), call.name(), None, call.flag("permanent")?).await;
+    /// Registers a schema as a subject's next version, or only checks the schema.
+    add_schema: POST "/v1/subjects/{name}/versions", Connect, [NAMESPACE] (new: NewSchema) -> SchemaOutcome = {
+        let added = call.admin()?.add_schema(call.namespace(), call.name(), new).await;
+        added.inspect(|added| call.pages.metrics.schemas_registered.add(added.created.into()))
+    };
+    /// Shows one version with its schema. The version is a number or `latest`.
+    subject_version: GET "/v1/subjects/{name}/versions/{version}", Connect, [NAMESPACE] -> SchemaVersion =
+        call.admin()?.subject_version(call.namespace(), call.name(), &call.names[1]).await;
+    /// Deletes one version, at first softly.
+    delete_subject_version: DELETE "/v1/subjects/{name}/versions/{version}", Connect, [NAMESPACE, PERMANENT]
+        -> DeletedVersions = {
+        let version = Some(call.names[1].as_str());
+        call.admin()?.delete_subject(call.namespace(), call.name(), version, call.flag("permanent")?).await
+    };
+    /// Compares two versions of a subject.
+    schema_diff: GET "/v1/subjects/{name}/diff", Connect, [NAMESPACE, VERSIONS] -> SchemaDiff =
+        call.admin()?.schema_diff(call.namespace(), call.name(), call.parsed("from")?, call.parsed("to")?).await;
+    /// Shows the schema with an id or a guid, with the texts of its references.
+    schema: GET "/v1/schemas/{id}", Connect, [NAMESPACE] -> SchemaAnswer =
+        call.admin()?.schema(call.namespace(), call.name()).await;
+    /// Shows the compatibility and the mode of a subject or of the namespace.
+    schema_config: GET "/v1/schema-config", Connect, [NAMESPACE, OF_SUBJECT] -> SchemaConfig =
+        call.admin()?.schema_config(call.namespace(), call.text("subject")).await;
+    /// Changes the compatibility and the mode of a subject or of the namespace.
+    change_schema_config: PATCH "/v1/schema-config", Connect, [NAMESPACE, OF_SUBJECT] (change: SchemaConfigChange)
+        -> SchemaConfig = call.admin()?.change_schema_config(call.namespace(), call.text("subject"), change).await;
 
     /// Lists consumer groups.
     groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST, GROUP_SORT] -> Page<GroupSummary> =

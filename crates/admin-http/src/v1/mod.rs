@@ -10,6 +10,7 @@ pub mod call;
 mod endpoints;
 mod former_paths;
 mod records;
+mod schemas;
 pub mod table;
 
 pub use endpoints::ENDPOINTS;

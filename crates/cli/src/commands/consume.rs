@@ -6,9 +6,11 @@
 //!
 //! JSON: one object per record, as `record_text.rs` defines it.
 
+use super::record_decoding::RecordDecoder;
 use super::record_text::{Format, JsonRecord, PLACEHOLDERS, unescape};
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
+use crate::remote::api::Api;
 use crate::remote::kafka::{Broker, find_topic};
 use crate::terminal::interrupt;
 use crate::terminal::output::{Output, Progress};
@@ -59,6 +61,12 @@ pub struct Consume {
     /// Text to print for a null key or value
     #[arg(long, value_name = "TEXT", default_value = "")]
     null: String,
+    /// Print keys and values that name a schema as JSON
+    #[arg(long, short = 'd')]
+    decode: bool,
+    /// HTTP address of the node, for --decode [default: port 7070 of --server]
+    #[arg(long, value_name = "ADDRESS", env = "POLYLOG_API", hide_env_values = true)]
+    api: Option<String>,
     #[command(flatten)]
     broker: Broker,
 }
@@ -67,6 +75,7 @@ pub struct Consume {
 struct Printer<'a> {
     topic: &'a str,
     format: Option<Format>,
+    decoder: Option<RecordDecoder>,
     output: Output,
     text: Vec<u8>,
     left: u64,
@@ -75,6 +84,10 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn write(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), CommandError> {
+        let decoded = self.decoder.as_mut().map(|decoder| decoder.decode(record, offset)).transpose()?;
+        let [key, value] = decoded.unwrap_or_default();
+        let (key, value) = (key.as_deref().map(str::as_bytes), value.as_deref().map(str::as_bytes));
+        let record = &Record { key: key.or(record.key), value: value.or(record.value), ..*record };
         self.left -= 1;
         self.written += 1;
         match &self.format {
@@ -96,7 +109,9 @@ impl Consume {
             Some(text) => read_position(text, now_ms).map_err(CommandError::usage),
         };
         let (from, until) = (place(&self.from, PositionArg::Earliest)?, place(&self.until, PositionArg::Latest)?);
+        let api = self.decode.then(|| Api::beside(&self.broker, self.api.clone())).transpose()?;
         let mut printer = Printer {
+            decoder: api.map(RecordDecoder::new),
             topic: &self.topic,
             format: self.format()?,
             output: Output::new(self.broker.json),

@@ -9,6 +9,7 @@ use crate::terminal::output::{Column, Output, Progress, Table, counted, facts, p
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::looks::{Matches, MessageAnswer, StoredMessage, Tailed};
 use ops::admin::messages::{Encoding, Payload};
+use ops::admin::schemas::Decoded;
 use ops::admin::trace::Trace;
 use ops::text::body;
 use ops::text::moment::{read_time, write_rfc3339};
@@ -254,6 +255,9 @@ fn print(output: &mut Output, place: &InVhost, messages: &[StoredMessage]) -> Re
 
 fn shown(payload: Option<&Payload>) -> String {
     let Some(payload) = payload else { return "-".to_owned() };
+    if let Some(Decoded { json: Some(json), truncated, .. }) = &payload.decoded {
+        return format!("{json}{}", if *truncated { "…" } else { "" });
+    }
     let mark = if payload.encoding == Encoding::Base64 { "base64:" } else { "" };
     let cut = if (payload.to_bytes().len() as u64) < payload.bytes { "…" } else { "" };
     format!("{mark}{}{cut}", payload.data)
@@ -265,6 +269,11 @@ fn time(ms: i64) -> String {
 
 fn describe(answer: &MessageAnswer) -> [String; 5] {
     let message = &answer.message;
+    let decoded = message.value.as_ref().and_then(|value| value.decoded.as_ref());
+    let schema = |it: &Decoded| match &it.error {
+        None => format!("{}, id {}", it.format, it.schema_id),
+        Some(why) => format!("{}, id {}; the body does not fit: {why}", it.format, it.schema_id),
+    };
     let position = facts([
         ("protocol", message.protocol.clone()),
         ("partition", message.partition.map(|number| number.to_string()).unwrap_or_default()),
@@ -272,6 +281,7 @@ fn describe(answer: &MessageAnswer) -> [String; 5] {
         ("time", time(message.timestamp_ms)),
         ("key", message.key.as_ref().map(|key| shown(Some(key))).unwrap_or_default()),
         ("id", message.id.clone().unwrap_or_default()),
+        ("schema", decoded.map(schema).unwrap_or_default()),
         ("state", message.state.map(|state| cell(&json!(state))).unwrap_or_default()),
         ("held by", answer.holder.as_ref().map(|it| format!("connection {}, {}", it.id, it.name)).unwrap_or_default()),
         ("due", message.due_at_ms.map(|ms| time(ms as i64)).unwrap_or_default()),
@@ -290,9 +300,13 @@ fn describe(answer: &MessageAnswer) -> [String; 5] {
     let groups = if answer.groups.is_empty() { String::new() } else { groups.to_text() };
     let missing = if answer.groups_complete { "" } else { "some groups may be missing\n" };
     let bytes = message.value.as_ref().map(Payload::to_bytes).unwrap_or_default();
-    let form = body::forms(&bytes).first().copied().unwrap_or(body::Form::Hex);
-    let mut text: String = body::show(&bytes, form).lines().map(|line| plain(line) + "\n").collect();
-    if let Some(value) = message.value.as_ref().filter(|value| (bytes.len() as u64) < value.bytes) {
+    let text = match decoded.and_then(|it| it.json.as_ref()) {
+        Some(json) => body::show(json.as_bytes(), body::Form::Json),
+        None => body::show(&bytes, body::forms(&bytes).first().copied().unwrap_or(body::Form::Hex)),
+    };
+    let mut text: String = text.lines().map(|line| plain(line) + "\n").collect();
+    let is_cut = |value: &&Payload| (bytes.len() as u64) < value.bytes || decoded.is_some_and(|it| it.truncated);
+    if let Some(value) = message.value.as_ref().filter(is_cut) {
         text += &format!("(the start of {}; --raw prints all)\n", ops::text::bytes(value.bytes));
     }
     [position, pairs("PROPERTY", properties.collect()), pairs("HEADER", headers.collect()), groups + missing, text]

@@ -25,9 +25,11 @@ mod produce;
 mod queue;
 mod quota;
 pub mod ready;
+mod record_decoding;
 mod record_text;
 mod rocketmq_acl;
 mod rule;
+mod schema;
 pub mod settings;
 mod sql;
 mod sql_job;
@@ -57,6 +59,9 @@ pub enum Command {
     /// Create, list, describe, alter, trim and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
+    /// List, show, compare, register and check schemas
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -135,7 +140,8 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["message", "sql", "sql-job"], "Find messages, query them, steer SQL jobs"),
+    Row::new(Task::Messages, &["message", "schema"], "Find and follow messages; manage their schemas"),
+    Row::new(Task::Messages, &["sql", "sql-job"], "Query topics, and steer SQL jobs"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
     Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
@@ -158,6 +164,7 @@ impl Command {
             Command::Message(command) => command.run(),
             Command::Sql(command) => command.run(),
             Command::Topic(command) => command.run(),
+            Command::Schema(command) => command.run(),
             Command::Group(command) => command.run(),
             Command::Transaction(command) => command.run(),
             Command::SqlJob(command) => command.run(),

@@ -135,6 +135,36 @@ impl NodeFlags {
 }
 
 impl Api {
+    /// The API of the node behind the flags of `consume`, in the vhost of that command's user.
+    pub fn beside(broker: &kafka::Broker, address: Option<String>) -> Result<Api, CommandError> {
+        let host = broker.server.as_deref().map(|server| split_server(server, kafka::DEFAULT_PORT)).transpose()?;
+        Ok(Api {
+            json: broker.json,
+            api: address.or(host.map(|(host, _)| format!("{host}:{DEFAULT_PORT}"))),
+            security: broker.security.clone(),
+            data_dir: None,
+            timeout: broker.timeout,
+            http: OnceCell::new(),
+            guards_login: broker.listener.guards_login(),
+            missing_nodes: RefCell::default(),
+            log_vhost: None,
+        })
+    }
+
+    /// Gets a document of the schema registry's own API, which chooses the vhost as a listener for Kafka does.
+    pub fn find_in_registry<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, CommandError> {
+        let credentials = self.security.credentials()?;
+        let answer = send(self.http()?, &Request::get(&format!("/registry/{path}")), credentials.as_ref())?;
+        match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
+            (200, Ok(body)) => parse(body).map(Some),
+            (404, Ok(body)) if body["error_code"].is_u64() => Ok(None),
+            (status, Ok(ref body)) if let Some(text) = body["message"].as_str() => {
+                Err(refusal("the schema", status, text))
+            }
+            _ => Err(self.foreign(&answer)),
+        }
+    }
+
     /// The way to a context's cluster. No address and no credential of the flags goes along.
     pub fn of_context(&self, context: super::contexts::Context) -> Api {
         let security = Security::of_token(context.token, context.ca_file.map(PathBuf::from));

@@ -9,6 +9,7 @@ mod alerts;
 mod data;
 mod input;
 mod jobs;
+mod schemas;
 mod settings;
 mod sql_jobs;
 mod trace;
@@ -44,6 +45,8 @@ pub struct Action {
     /// The fields that fill the operation's path, and the fields that fill its query.
     names: &'static [&'static str],
     parameters: &'static [&'static str],
+    /// Further parameters of the query, with their values.
+    fixed: &'static [(&'static str, &'static str)],
     body: fn(&Input) -> std::result::Result<Value, Fault>,
     /// The operation would replace an existing object, so this other operation must first find no object.
     new_by: Option<&'static str>,
@@ -51,6 +54,8 @@ pub struct Action {
     has_preview: bool,
     /// The empty form already shows the preview.
     opens_with_preview: bool,
+    /// The form asks a question, and can change nothing.
+    only_previews: bool,
     preview: fn(&View, Value) -> Result<Markup>,
     /// The object belongs to no namespace.
     is_global: bool,
@@ -69,10 +74,12 @@ const ACTION: Action = Action {
     operation: "",
     names: &["name"],
     parameters: &[],
+    fixed: &[],
     body: |_| Ok(serde_json::json!({})),
     new_by: None,
     has_preview: false,
     opens_with_preview: false,
+    only_previews: false,
     preview: moves,
     is_global: false,
     command: |_| None,
@@ -137,6 +144,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .chain(jobs::ACTIONS)
         .chain(sql_jobs::ACTIONS)
         .chain(alerts::ACTIONS)
+        .chain(schemas::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
         .find(|action| action.id == id)
@@ -183,7 +191,7 @@ pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     let (body, error) = match view.form.as_ref().map(|form| form.get("step")).or(first_step) {
         None | Some("show") => (form(&input, None, html! {}), None),
         Some(step) => {
-            let is_preview = action.has_preview && step == "preview";
+            let is_preview = action.only_previews || (action.has_preview && step == "preview");
             match (submit(&input, is_preview).await, is_preview) {
                 (Err(fault), _) => (form(&input, Some(&fault), html! {}), Some(fault.error)),
                 (Ok(answer), true) => (form(&input, None, (action.preview)(view, answer)?), None),
@@ -219,7 +227,9 @@ async fn submit(input: &Input<'_>, is_preview: bool) -> std::result::Result<Valu
         return Err(input.fault("name", ("This name is taken.", "该名称已存在。")));
     }
     let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
-    let ask = given.fold(ask(action.operation), |ask, (name, value)| ask.with(name, value));
+    let ask = given
+        .chain(action.fixed.iter().copied())
+        .fold(ask(action.operation), |ask, (name, value)| ask.with(name, value));
     let answer: Value = ask.body(body).get().await.map_err(|error| Fault { field: blame(input, &error), error })?;
     if answer["delivered"] == false {
         return Err(Fault { field: None, error: AdminError::conflict(text::plain(&answer["error"])) });
@@ -292,8 +302,11 @@ fn form(input: &Input, fault: Option<&Fault>, preview: Markup) -> Markup {
         } }
         div.buttons {
             a.button data-close href=(cancel_page(input)) { (view.t(("Cancel", "取消"))) }
-            @if action.has_preview { button.button name="step" value="preview" { (view.t(("Preview", "预览"))) } }
-            button.button.primary.danger[action.risk != Risk::None] { (view.t(action.title)) }
+            @if action.has_preview && !action.only_previews {
+                button.button name="step" value="preview" { (view.t(("Preview", "预览"))) }
+            }
+            button.button.primary.danger[action.risk != Risk::None] name=[action.only_previews.then_some("step")]
+                value=[action.only_previews.then_some("preview")] { (view.t(action.title)) }
         }
     } }
 }
@@ -315,6 +328,7 @@ fn section_of(page: &str) -> &str {
         "exchange" => "routing",
         "group" => "groups",
         "sql-job" => "sql-jobs",
+        "subject" => "schemas",
         "user" => "access",
         list => list,
     }

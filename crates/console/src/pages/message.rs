@@ -106,20 +106,31 @@ fn payload(view: &View, payload: Option<&Payload>) -> Markup {
     let forms = body::forms(&bytes);
     let wanted = forms.iter().find(|form| label(**form).0 == view.query.get("form"));
     let chosen = wanted.or(forms.first()).copied().unwrap_or(Form::Hex);
-    let choices = html! { div.ranges { @for form in forms {
-        a href=(view.here(&[("form", label(form).0)]))
-            aria-current=[(form == chosen).then_some("true")] { (label(form).1) }
-    } } };
+    let json = payload.decoded.as_ref().and_then(|decoded| Some((decoded.json.as_ref()?, decoded.truncated)));
+    let decoded = json.filter(|_| wanted.is_none());
+    let choices = html! { div.ranges {
+        @if json.is_some() {
+            a href=(view.here(&[("form", "")])) aria-current=[decoded.map(|_| "true")] { (view.t(("Decoded", "已解码"))) }
+        }
+        @for form in &forms {
+            a href=(view.here(&[("form", label(*form).0)]))
+                aria-current=[(*form == chosen && decoded.is_none()).then_some("true")] { (label(*form).1) }
+        }
+    } };
+    let lines = decoded.map_or_else(|| body::show(&bytes, chosen), |(json, _)| body::show(json.as_bytes(), Form::Json));
     let (size, part) = (ops::text::bytes(payload.bytes), ops::text::bytes(bytes.len() as u64));
     let shown = html! { div.inside {
         pre.payload tabindex="0" {
-            @for line in body::show(&bytes, chosen).split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" }
+            @for line in lines.split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" }
         }
         p.muted.small {
-            @if (bytes.len() as u64) < payload.bytes {
+            @if decoded.is_some_and(|(_, is_cut)| is_cut) {
+                (say!(view, "The start of {size}", "共 {size}，仅显示开头"))
+            } @else if decoded.is_none() && (bytes.len() as u64) < payload.bytes {
                 (say!(view, "The first {part} of {size}. The download is complete.",
                     "共 {size}，仅显示前 {part}，下载可得完整内容。"))
             } @else { (size) }
+            @if let Some(decoded) = &payload.decoded { " · " (text::schema(view, decoded)) }
         }
     } };
     parts::card(title, choices, shown)

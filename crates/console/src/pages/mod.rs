@@ -18,6 +18,7 @@ mod overview;
 mod queues;
 mod quotas;
 mod routing;
+mod schemas;
 mod search;
 mod settings;
 mod sql_jobs;
@@ -48,6 +49,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "messages" => Ok(finder::show(view).await),
         "message" => message::show(view).await,
         "sql" => Ok(workspace::show(view).await),
+        "schemas" => schemas::list(view).await,
+        "subject" => schemas::one(view).await,
+        "schema" => schemas::by_id(view).await,
         "routing" => routing::list(view).await,
         "exchange" => routing::one(view).await,
         "groups" => groups::list(view).await,

@@ -59,6 +59,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
             ("traffic", ("Traffic", "流量")),
             ("partitions", ("Partitions", "分区")),
             ("records", ("Records", "消息")),
+            ("schema", ("Schema", "Schema")),
             ("table", ("Table", "表")),
             ("names", ("Protocols", "各协议名称")),
             ("settings", ("Settings", "配置")),
@@ -67,6 +68,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let content = match tab {
         "partitions" => partitions(view, &topic),
         "records" => parts::or_failure(view, messages::records(view, &topic).await),
+        "schema" => parts::or_failure(view, super::schemas::of_topic(view, name).await),
         "table" => parts::or_failure(view, super::sql_jobs::of_topic(view, name).await),
         "names" => names(view, &topic),
         "settings" => settings(view, &topic),

@@ -19,6 +19,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("topics", ("Topics", "主题"), lu::LuLayers, "topics"),
             ("queues", ("Queues", "队列"), lu::LuInbox, "queues"),
             ("routing", ("Routing", "路由"), lu::LuRoute, "exchanges"),
+            ("schemas", ("Schemas", "Schema"), lu::LuBraces, "subjects"),
             ("messages", ("Messages", "消息"), lu::LuMailSearch, "search"),
             ("sql", ("SQL", "SQL"), lu::LuDatabase, "start_sql_query"),
         ],

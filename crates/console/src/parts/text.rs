@@ -4,6 +4,8 @@
 use crate::view::View;
 use maud::{Markup, html};
 use ops::admin::messages::{Encoding, Payload};
+use ops::admin::schemas::Decoded;
+use ops::text::body::{Form, show};
 use ops::text::moment::write_rfc3339;
 pub use ops::text::shell::is_hidden;
 use serde_json::Value;
@@ -114,15 +116,33 @@ pub fn moment(view: &View, at_ms: u64) -> Markup {
 
 /// The start of a payload, on one line.
 pub fn preview(payload: &Payload) -> Markup {
-    let start: String = payload.data.chars().take(160).collect();
+    let json = payload.decoded.as_ref().and_then(|decoded| decoded.json.as_ref());
+    let start: String = json.unwrap_or(&payload.data).chars().take(160).collect();
     html! {
-        @if payload.encoding == Encoding::Base64 { span.badge { "base64" } " " }
+        @if payload.encoding == Encoding::Base64 && json.is_none() { span.badge { "base64" } " " }
         code { (long(&start)) }
+    }
+}
+
+/// Links to the schema that a payload names, and says why the payload does not fit.
+pub fn schema(view: &View, decoded: &Decoded) -> Markup {
+    let id = decoded.schema_id.to_string();
+    html! {
+        a href=(view.link("schema", &[("name", &id)])) { (say!(view, "schema {id}", "Schema {id}")) }
+        @if let Some(why) = &decoded.error { " " (view.t(("does not fit: ", "不匹配："))) span lang="en" { (long(why)) } }
     }
 }
 
 /// A payload with its line breaks.
 pub fn body(view: &View, payload: &Payload) -> Markup {
+    if let Some(decoded @ Decoded { json: Some(json), .. }) = &payload.decoded {
+        let start = &json[..json.floor_char_boundary(BODY_CHARS_MAX)];
+        let is_cut = decoded.truncated || start.len() < json.len();
+        return html! {
+            pre { @for line in show(start.as_bytes(), Form::Json).lines() { (visible(line, usize::MAX)) "\n" } }
+            p.muted.small { @if is_cut { "… " } (ops::text::bytes(payload.bytes)) " · " (schema(view, decoded)) }
+        };
+    }
     let shown: String = payload.data.chars().take(BODY_CHARS_MAX).collect();
     let is_text = payload.encoding == Encoding::Text;
     let is_cut = shown.len() < payload.data.len() || (is_text && (shown.len() as u64) < payload.bytes);
@@ -132,6 +152,7 @@ pub fn body(view: &View, payload: &Payload) -> Markup {
         p.muted.small {
             @if is_cut { (say!(view, "The start of {size}", "共 {size}，仅显示开头")) } @else { (size) }
             @if !is_text { " · base64" }
+            @if let Some(decoded) = &payload.decoded { " · " (schema(view, decoded)) }
         }
     }
 }

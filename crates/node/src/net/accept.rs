@@ -254,7 +254,7 @@ impl AdmissionGuard {
     pub fn ended(self, end: End) {
         let (metrics, peer) = (&self.shared.node.metrics, self.entrant.memory.address());
         match end {
-            End::Closed => metrics.closed(CloseReason::Done),
+            End::Closed | End::Visits => metrics.closed(CloseReason::Done),
             End::Evicted => metrics.closed(CloseReason::Evicted),
             End::Socket(error) => {
                 metrics.closed(CloseReason::Lost);

@@ -28,6 +28,7 @@ use crate::net::proxy_header;
 use crate::net::request_memory::{self, Held, Share};
 use crate::net::tls::Tls;
 use crate::net::unsent::Unsent;
+use crate::net::visitors::{self, Visitor};
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
 use crate::shards::mailbox::ShardMailbox;
@@ -94,6 +95,8 @@ pub enum End {
     Closed,
     /// Evicted to make room.
     Evicted,
+    /// The client speaks HTTP/1, so the HTTP server takes the socket over (`visitors.rs`).
+    Visits,
     /// The socket failed.
     Socket(io::Error),
     /// A protocol violation or timeout.
@@ -228,6 +231,15 @@ impl<S: Stream> Connection<S> {
     /// Releases everything but a socket whose client may still want to read the last answer.
     #[expect(clippy::boxed_local, reason = "a task that moves the connection out of its box keeps room for it")]
     pub fn into_socket(self: Box<Self>, end: &End) -> Option<TcpStream> {
+        if let End::Visits = end {
+            let Connection { node, stream, input, driver, .. } = *self;
+            let (peer, endpoint) = (driver.arrival().peer, driver.arrival().endpoint.clone());
+            let visitor = Visitor { stream: stream.into_std().ok()?, received: input.freeze(), peer, endpoint };
+            if !node.visitors.pass(visitor) {
+                driver.memory().refused("a connection", "HTTP connections", "closed: too many connections wait");
+            }
+            return None;
+        }
         let has_said_all = self.output.is_empty() && matches!(end, End::Closed | End::Fault(_));
         has_said_all.then_some(self.stream)
     }
@@ -510,10 +522,16 @@ impl<S: Stream> Connection<S> {
 
     /// Replaces the WebSocket frames behind the first `old_bytes` of the input with their payload.
     fn open_frames(&mut self, old_bytes: usize) {
-        if self.is_silent && !self.input.is_empty() {
+        // One byte does not tell `POST` from the preface of HTTP/2.
+        if self.is_silent && !self.input.is_empty() && self.input[..] != *b"P" {
             self.is_silent = false;
             if self.input[0] == websocket::FIRST_BYTE && !S::WEBSOCKET_SUBPROTOCOLS.is_empty() {
                 self.websocket = Some(Box::new(WebSocket::new(S::WEBSOCKET_SUBPROTOCOLS)));
+            } else if visitors::opens_request(&self.input)
+                && self.tls.is_none()
+                && self.driver.arrival().endpoint.protocol.setting("grpc_bind").is_some()
+            {
+                self.closing.get_or_insert((End::Visits, self.node.clock.mono_us()));
             } else if proxy_header::is_header(&self.input) {
                 self.closing
                     .get_or_insert((End::Fault(proxy_header::UNEXPECTED.to_owned()), self.node.clock.mono_us()));

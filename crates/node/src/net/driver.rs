@@ -118,6 +118,10 @@ impl<S: Session> Driver<S> {
         &self.arrival.memory
     }
 
+    pub fn arrival(&self) -> &Arrival {
+        &self.arrival
+    }
+
     /// Call after other connections have had their turn. False means that the client must sit this turn out.
     pub fn start_turn(&mut self) -> bool {
         let memory = self.memory();

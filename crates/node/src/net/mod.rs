@@ -31,4 +31,5 @@ pub mod tls;
 pub mod tls_stream;
 pub mod unsent;
 pub mod views;
+pub mod visitors;
 pub mod websocket;

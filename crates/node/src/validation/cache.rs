@@ -10,11 +10,13 @@
 
 use kernel::check::Question;
 use model::{NamespaceId, Now};
+use ops::admin::host::Compiled as Outcome;
+use ops::admin::schemas::compile;
 use parking_lot::RwLock;
 use schemas::{Schema, SchemaId};
-use service_schemas::shapes::{Digest, Subject};
+use service_schemas::shapes::{Digest, Resolved, Subject};
 use std::collections::{BTreeMap, HashMap};
-use std::hash::RandomState;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -128,6 +130,22 @@ impl SchemaCache {
         let (schema, last_use) = compiled.schemas.get(&(namespace, version))?;
         last_use.store(self.use_count.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
         Some(schema.clone())
+    }
+
+    /// Compiles a schema for administration, which knows no version. The hash of the references stands for the version.
+    ///
+    /// # Errors
+    /// The schema does not compile.
+    pub fn compiled(&self, namespace: NamespaceId, Resolved { schema, sources }: &Resolved) -> Outcome {
+        let texts: Vec<&str> = sources.iter().map(|source| source.text.as_str()).collect();
+        let (definition, registered_at_ms) = (&schema.definition, self.hashing.hash_one(texts));
+        let version = Version { id: schema.id, number: 0, digest: definition.digest(), registered_at_ms };
+        if let Some(known) = self.schema(namespace, version) {
+            return Ok(known);
+        }
+        let compiled = Arc::new(compile(definition.format, &definition.text, sources)?);
+        self.keep_schema(namespace, version, &compiled);
+        Ok(compiled)
     }
 
     pub(super) fn keep_schema(&self, namespace: NamespaceId, version: Version, schema: &Arc<Schema>) {

@@ -24,6 +24,7 @@ use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
+use service_schemas::shapes::Resolved;
 use sql_api::query::Request;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -31,6 +32,9 @@ use std::sync::Arc;
 
 /// A boxed future. The box keeps the traits usable as objects, so no operation needs a type parameter.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A stored schema after compiling.
+pub type Compiled = Result<Arc<schemas::Schema>>;
 
 /// The node's two administrative locks. A task that needs both takes `Policies` first.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +94,9 @@ pub trait Host: Send + Sync {
 
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;
+
+    /// Compiles a stored schema on the caller's thread, unless the node's cache has the schema.
+    fn compile_schema(&self, namespace: model::NamespaceId, resolved: &Resolved) -> Compiled;
 
     /// Converts a password hash of another broker. Returns `None` for an unknown form.
     fn import_hash(&self, hash: &str) -> Option<Arc<str>>;

@@ -10,6 +10,7 @@
 use super::dialect::Envelope;
 use super::error::{denied, not_now, optional};
 use super::host::Link;
+use super::schemas::{Decoded, Decoder};
 use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
 use bytes::Bytes;
 use contract::memory::Exhausted;
@@ -81,6 +82,9 @@ pub struct Payload {
     pub encoding: Encoding,
     /// The size before truncation.
     pub bytes: u64,
+    /// The bytes as JSON, if a key or a body names a schema of the registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<Decoded>,
 }
 
 /// A message from a queue.
@@ -221,7 +225,7 @@ impl Payload {
             (Ok(text), Encoding::Text) => (text[..text.floor_char_boundary(bytes_max)].to_owned(), Encoding::Text),
             _ => (base64::write(&bytes[..bytes.len().min(bytes_max)]), Encoding::Base64),
         };
-        Payload { data, encoding, bytes: bytes.len() as u64 }
+        Payload { data, encoding, bytes: bytes.len() as u64, decoded: None }
     }
 }
 
@@ -335,7 +339,7 @@ impl Admin {
         let encoding = take.encoding.unwrap_or(Encoding::Text);
         let payload_bytes_max = take.payload_bytes_max.map_or(usize::MAX, |max| max as usize);
         let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
-        let mut holder = Leaseholder::new(&scope);
+        let (mut holder, mut decoder) = (Leaseholder::new(&scope), Decoder::new(&scope));
         let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::<Lease>::new(), 0);
         for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
             let command = match how {
@@ -351,7 +355,10 @@ impl Admin {
             let remaining = ready.saturating_sub(shown_count as u64);
             let Envelope { exchange, key, properties, body } =
                 dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
-            let payload = Payload::new(&body, encoding, payload_bytes_max);
+            let mut payload = Payload::new(&body, encoding, payload_bytes_max);
+            if let Some(record) = batch::Record::of(&delivery.record, delivery.timestamp_ms) {
+                decoder.add(&record, [None, Some(&mut payload)], payload_bytes_max).await;
+            }
             let (offset, redelivered) = (delivery.lease.handle.key, delivery.redelivered);
             let message = Message { offset, exchange, key, redelivered, remaining, properties, payload };
             bytes += json_bytes(&message);
@@ -409,7 +416,7 @@ impl Admin {
             };
             let read = read?;
             answer.end_offset = read.stable.0;
-            if answer.fill(read.pieces, read.next, limit).is_none() {
+            if answer.fill(read.pieces, read.next, limit, &mut Decoder::new(&scope)).await.is_none() {
                 return Err(AdminError::conflict(format!("the batch at offset {} is malformed", answer.next_offset)));
             }
             if !answer.records.is_empty() || answer.next_offset >= answer.end_offset || read.next == from {
@@ -425,7 +432,7 @@ impl Admin {
 
 impl Records {
     /// Decodes batches until a bound is reached. The pieces end at `next`. Returns `None` at a malformed batch.
-    fn fill(&mut self, pieces: Vec<Bytes>, next: Offset, limit: usize) -> Option<()> {
+    async fn fill(&mut self, pieces: Vec<Bytes>, next: Offset, limit: usize, decoder: &mut Decoder) -> Option<()> {
         let mut bytes = 0;
         for mut piece in pieces {
             while !piece.is_empty() {
@@ -437,7 +444,9 @@ impl Records {
                     if offset < self.next_offset {
                         continue;
                     }
-                    self.records.push(record_row(offset, &record));
+                    let mut row = record_row(offset, &record);
+                    decoder.add(&record, [row.key.as_mut(), row.value.as_mut()], ANSWER_BYTES_MAX).await;
+                    self.records.push(row);
                     self.next_offset = offset + 1;
                     bytes += record.fields.len();
                     if self.records.len() >= limit || bytes >= ANSWER_BYTES_MAX {

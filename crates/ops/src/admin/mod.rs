@@ -56,6 +56,7 @@ mod quota_use;
 mod registry;
 mod rights;
 pub mod rules;
+pub mod schemas;
 mod scope;
 pub mod settings;
 pub mod sql_jobs;

@@ -210,6 +210,11 @@ pub struct Metrics {
     pub throttles: Counter,
     /// Bytes of records that operators' searches examined.
     pub searched_bytes: Counter,
+    /// Requests to Confluent's API of the schema registry, and the failures among them other than "not found".
+    pub registry_requests: Counter,
+    pub registry_failures: Counter,
+    /// Versions that clients of this node have added to subjects.
+    pub schemas_registered: Counter,
     pub tier: tier::TierMetrics,
     /// Users that the node slows for the sake of other users.
     pub slowed_users: Gauge,

@@ -192,6 +192,12 @@ impl Scrape {
         let help = "Times that a quota or the fair share delayed a connection";
         page.counts("throttles", Measure::Count, help, one(metrics.throttles.get()))?;
         page.counts("searched", Measure::Bytes, "Records that searches examined", one(metrics.searched_bytes.get()))?;
+        let help = "Requests to the schema registry's own API";
+        page.counts("registry_requests", Measure::Count, help, one(metrics.registry_requests.get()))?;
+        let help = "Requests that the schema registry refused, other than for a missing object";
+        page.counts("registry_failures", Measure::Count, help, one(metrics.registry_failures.get()))?;
+        let help = "Versions that were added to subjects";
+        page.counts("schemas_registered", Measure::Count, help, one(metrics.schemas_registered.get()))?;
         let stored = labelled("vhost", levels.stored.iter().map(|(name, (bytes, _))| (name, *bytes)));
         page.levels("vhost_stored", Measure::Bytes, "Records on this node's shards, for a vhost with a quota", stored)?;
         let quotas = labelled("vhost", levels.stored.iter().map(|(name, (_, max))| (name, *max)));

@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("kafka-client", &["model", "kafka-wire"]),
-    ("cli", &["sql-api", "model", "kernel", "contract", "head", "ops", "secrets", "kafka-client"]),
+    ("cli", &["sql-api", "model", "kernel", "contract", "head", "schemas", "ops", "secrets", "kafka-client"]),
     ("repair", &["model", "storage", "kernel", "cluster", "head", "ops", "secrets", "s3"]),
     (
         "polylog",

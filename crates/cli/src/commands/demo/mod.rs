@@ -8,6 +8,7 @@
 //! JSON: `{console, objects: [{kind, name, story}]}`, or `{done: [names]}` after `--remove`.
 
 mod reader;
+mod schemas;
 mod shop;
 
 use crate::outcome::{CommandError, NOT_FOUND};
@@ -21,6 +22,9 @@ use shop::Shop;
 use std::sync::atomic::Ordering;
 
 const ORDERS: &str = "demo.orders";
+const ORDERS_SUBJECT: &str = "demo.orders-value";
+const SHIPMENTS: &str = "demo.shipments";
+const SHIPMENTS_SUBJECT: &str = "demo.shipments-value";
 const EVENTS: &str = "demo.events";
 const PAYMENTS: &str = "demo.payments";
 const DEAD_PAYMENTS: &str = "demo.payments.dead";
@@ -32,8 +36,11 @@ const ANALYTICS: &str = "demo-analytics";
 const ANALYTICS_ORDERS_PER_SECOND: usize = 25;
 
 /// Kind, name and story.
-const OBJECTS: [(&str, &str, &str); 8] = [
+const OBJECTS: [(&str, &str, &str); 11] = [
     ("topic", ORDERS, "orders arrive through Kafka"),
+    ("subject", ORDERS_SUBJECT, "is their JSON Schema"),
+    ("topic", SHIPMENTS, "shipments are Avro, which the console decodes"),
+    ("subject", SHIPMENTS_SUBJECT, "is their schema, in two versions"),
     ("group", BILLING, "keeps up with the orders"),
     ("group", ANALYTICS, "is too slow, so its lag grows"),
     ("exchange", EVENTS, "payments and emails arrive through AMQP"),
@@ -85,9 +92,15 @@ impl Demo {
 
 fn declare(api: &Api) -> Result<(), CommandError> {
     let send = |method, path: String, body: Value| api.call(&path, method, &path, Some(&body)).map(drop);
-    if api.find::<Value>(ORDERS, &format!("topics/{ORDERS}"))?.is_none() {
-        let settings = json!({ "retention.ms": "86400000", "retention.bytes": "8388608" });
-        send("PUT", format!("topics/{ORDERS}"), json!({ "partition_count": 3, "settings": settings }))?;
+    for (topic, partition_count) in [(ORDERS, 3), (SHIPMENTS, 1)] {
+        if api.find::<Value>(topic, &format!("topics/{topic}"))?.is_none() {
+            let settings = json!({ "retention.ms": "86400000", "retention.bytes": "8388608" });
+            send(
+                "PUT",
+                format!("topics/{topic}"),
+                json!({ "partition_count": partition_count, "settings": settings }),
+            )?;
+        }
     }
     send("PUT", format!("exchanges/{EVENTS}"), json!({ "type": "topic" }))?;
     let to_dead_letters = json!({
@@ -110,7 +123,7 @@ fn declare(api: &Api) -> Result<(), CommandError> {
 fn announce(api: &Api) -> Result<(), CommandError> {
     let console = format!("{}/console", api.address()?);
     let objects = OBJECTS.map(|(kind, name, story)| json!({ "kind": kind, "name": name, "story": story }));
-    let rows = OBJECTS.map(|(kind, name, story)| format!("  {kind:8}  {name:18}  {story}"));
+    let rows = OBJECTS.map(|(kind, name, story)| format!("  {kind:8}  {name:20}  {story}"));
     let lines = ["A small shop is open:".to_owned(), String::new()].into_iter().chain(rows);
     let last = [String::new(), format!("Watch the shop at {console}. Ctrl-C closes the shop.")];
     api.report(&json!({ "console": console, "objects": objects }), lines.chain(last))
@@ -121,6 +134,10 @@ fn remove(api: &Api) -> Result<(), CommandError> {
     let mut deleted = Vec::new();
     for (kind, name, _) in OBJECTS.into_iter().rev() {
         match api.call(&format!("{kind} {name:?}"), "DELETE", &format!("{kind}s/{name}"), None) {
+            Ok(_) if kind == "subject" => {
+                api.call(name, "DELETE", &format!("subjects/{name}?permanent=true"), None)?;
+                deleted.push(name.to_owned());
+            }
             Ok(_) => deleted.push(name.to_owned()),
             Err(CommandError { exit: NOT_FOUND, .. }) => {}
             Err(error) => return Err(error),

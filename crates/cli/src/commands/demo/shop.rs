@@ -3,7 +3,7 @@
 //!
 //! Owns: the messages and their pace. A broker without an AMQP or MQTT listener gets a shop without that part.
 
-use super::{EVENTS, ORDERS, PAYMENTS, READINGS};
+use super::{EVENTS, ORDERS, PAYMENTS, READINGS, SHIPMENTS, schemas};
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::amqp::{Message, PublishError, Publisher, short};
@@ -33,6 +33,7 @@ pub struct Shop<'a> {
     mqtt: Option<mqtt::Publisher>,
     /// Starts at the clock, so that a later run repeats no order's number.
     next_order: u64,
+    shipment_schema_id: u32,
 }
 
 impl<'a> Shop<'a> {
@@ -47,7 +48,8 @@ impl<'a> Shop<'a> {
                 tell!("polylog: the broker has no fitting {protocol} listener, so those queues stay empty");
             }
         }
-        Ok(Shop { api, client, producer, amqp, mqtt, next_order: now_ms() as u64 / 10 % 1_000_000_000 })
+        let (next_order, shipment_schema_id) = (now_ms() as u64 / 10 % 1_000_000_000, schemas::register(api)?);
+        Ok(Shop { api, client, producer, amqp, mqtt, next_order, shipment_schema_id })
     }
 
     /// Runs until the interrupt.
@@ -58,6 +60,7 @@ impl<'a> Shop<'a> {
             let wave = |seconds: f64| (round as f64 / seconds).sin();
             let order_count = if round == 0 { 120 } else { (40.0 + 14.0 * wave(23.0) + 6.0 * wave(5.0)) as u64 };
             self.sell(order_count)?;
+            self.ship(self.next_order - 1)?;
             self.measure(round)?;
             self.take(PAYMENTS, "reject", u64::from(round % REJECTION_ROUNDS == 0))?;
             self.take(PAYMENTS, "ack", 42)?;
@@ -95,6 +98,12 @@ impl<'a> Shop<'a> {
         }
         self.producer.finish(&mut self.client).map_err(of_kafka)?;
         self.amqp.as_mut().map_or(Ok(()), Publisher::flush).map_err(of_amqp)
+    }
+
+    fn ship(&self, order: u64) -> Result<(), CommandError> {
+        let value = model::base64::write(&schemas::shipment(self.shipment_schema_id, order));
+        let record = json!({ "value": value, "encoding": "base64" });
+        self.api.call(SHIPMENTS, "POST", &format!("topics/{SHIPMENTS}/records"), Some(&record)).map(drop)
     }
 
     fn announce(&mut self, number: u64, key: &str, body: &Value) -> Result<(), CommandError> {

@@ -11,6 +11,7 @@ use super::stored::{Seen, StoredMessage};
 use super::terms::Terms;
 use crate::admin::error::{denied, not_now};
 use crate::admin::messages::json_bytes;
+use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope, queues, topics};
 use bytes::Bytes;
 use kernel::auth::Action;
@@ -125,6 +126,7 @@ pub(super) struct Scan<'a> {
     admin: &'a Admin,
     scope: &'a Scope,
     terms: &'a Terms<'a>,
+    decoder: Decoder,
     count_max: usize,
     value_bytes_max: usize,
     deadline_us: u64,
@@ -147,6 +149,7 @@ impl<'a> Scan<'a> {
             admin,
             scope,
             terms,
+            decoder: Decoder::new(scope),
             count_max,
             value_bytes_max,
             deadline_us: scope.host.now().mono_us + CALL_US_MAX,
@@ -188,8 +191,23 @@ impl<'a> Scan<'a> {
         self.scanned_bytes >= SCANNED_BYTES_MAX || self.scope.host.now().mono_us >= self.deadline_us
     }
 
-    pub fn keep(&mut self, seen: &Seen) -> Result<()> {
-        let message = seen.show(&*self.scope.host, self.value_bytes_max)?;
+    /// True if the terms must also see the record's body as its schema reads that body.
+    fn needs_decoding(&self, record: &Record<'_>) -> bool {
+        self.terms.reads_body() && Decoder::names_schema(record)
+    }
+
+    async fn matches_decoded(&mut self, record: &Record<'_>, origin: Origin) -> bool {
+        let json = self.decoder.body(record).await;
+        json.is_some_and(|json| self.terms.matches_each(&Record { value: Some(json.as_bytes()), ..*record }, origin))
+    }
+
+    async fn matches(&mut self, record: &Record<'_>, origin: Origin) -> bool {
+        self.terms.matches(record, origin)
+            || (self.needs_decoding(record) && self.matches_decoded(record, origin).await)
+    }
+
+    pub async fn keep(&mut self, seen: &Seen) -> Result<()> {
+        let message = seen.show(&*self.scope.host, &mut self.decoder, self.value_bytes_max).await?;
         self.answer_bytes += json_bytes(&message);
         self.admin
             .pay_for_answer(self.answer_bytes)
@@ -204,8 +222,8 @@ impl<'a> Scan<'a> {
         let end = span.end;
         for seen in browsed.records.into_iter().map(Seen::from).take_while(|seen| seen.offset() < end) {
             self.scanned_bytes += seen.delivery.record.len() as u64;
-            if self.terms.matches(&seen.record()?, seen.delivery.origin) {
-                self.keep(&seen)?;
+            if self.matches(&seen.record()?, seen.delivery.origin).await {
+                self.keep(&seen).await?;
             }
             span.from = seen.offset() + 1;
             if self.is_full() {
@@ -231,10 +249,11 @@ impl<'a> Scan<'a> {
             }
         };
         for (header, bytes) in read.pieces.into_iter().flat_map(batches) {
-            self.scan_batch(&header, &bytes, span)?;
+            self.scan_batch(&header, &bytes, span).await?;
             // A small read may inflate to gigabytes.
             let is_compressed = header.compression() != Some(model::compression::Compression::None);
-            if span.len() == 0 || self.is_full() || (is_compressed && self.is_spent()) {
+            let is_unfinished = span.from < header.next_offset().0;
+            if span.len() == 0 || self.is_full() || is_unfinished || (is_compressed && self.is_spent()) {
                 return Ok(());
             }
         }
@@ -242,21 +261,28 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    fn scan_batch(&mut self, header: &Header, bytes: &Bytes, span: &mut Span) -> Result<()> {
+    async fn scan_batch(&mut self, header: &Header, bytes: &Bytes, span: &mut Span) -> Result<()> {
         let inflated = batch::inflate(bytes, header).unwrap_or_else(|_| {
             self.unreadable += u64::from(header.record_count.unsigned_abs());
             Bytes::new()
         });
         self.scanned_bytes += inflated.len().max(bytes.len()) as u64;
-        if self.terms.may_match(&inflated) {
+        // A batch has one producer, so its first body tells whether the terms may hide in encoded values.
+        let first = || records(&inflated, header).map(|(_, record)| record).find(|record| record.value.is_some());
+        if self.terms.may_match(&inflated) || first().is_some_and(|record| self.needs_decoding(&record)) {
             let origin = Origin::of_stored(header);
             for (offset, record) in records(&inflated, header) {
-                if (span.from..span.end).contains(&offset) && self.terms.matches(&record, origin) {
-                    self.keep(&Seen::in_topic(span.partition, offset, &record, origin))?;
+                if (span.from..span.end).contains(&offset) && self.matches(&record, origin).await {
+                    self.keep(&Seen::in_topic(span.partition, offset, &record, origin)).await?;
                     span.from = offset + 1;
                     if self.is_full() {
                         return Ok(());
                     }
+                }
+                // Decoding is far slower than scanning.
+                if (span.from..span.end).contains(&offset) && self.needs_decoding(&record) && self.is_spent() {
+                    span.from = offset + 1;
+                    return Ok(());
                 }
             }
         }
@@ -288,9 +314,9 @@ impl<'a> Scan<'a> {
         for stored in &found.records {
             self.scanned_bytes += stored.record.len() as u64;
             if let Some(record) = Record::of(&stored.record, stored.timestamp_ms)
-                && self.terms.matches(&record, stored.origin)
+                && self.matches(&record, stored.origin).await
             {
-                self.keep(&Seen::in_topic(span.partition, stored.offset.0, &record, stored.origin))?;
+                self.keep(&Seen::in_topic(span.partition, stored.offset.0, &record, stored.origin)).await?;
             }
             span.end = stored.offset.0;
             if self.is_full() {

@@ -10,6 +10,7 @@ use crate::admin::connections::Connection;
 use crate::admin::error::{not_now, optional};
 use crate::admin::groups::{GroupSummary, visible_groups};
 use crate::admin::messages::json_bytes;
+use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, Result, Scope, offsets, topics};
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
@@ -95,7 +96,8 @@ impl Admin {
     ) -> Result<MessageAnswer> {
         let scope = self.enter(namespace)?;
         let (source, seen) = at.find(&scope).await?;
-        let message = seen.show(&*self.host, value_bytes_max.unwrap_or(VALUE_BYTES_MAX))?;
+        let message =
+            seen.show(&*self.host, &mut Decoder::new(&scope), value_bytes_max.unwrap_or(VALUE_BYTES_MAX)).await?;
         self.pay_for_answer(json_bytes(&message)).map_err(|_| AdminError::unavailable("no memory for the message"))?;
         match at {
             Place::Topic { name, .. } => self.audit_view(namespace, format_args!("topic {name}")),

@@ -6,6 +6,7 @@
 use crate::admin::dialect::{Decoded, MessageDialect};
 use crate::admin::host::Host;
 use crate::admin::messages::{Encoding, MessageState, Payload, RecordHeader};
+use crate::admin::schemas::Decoder;
 use crate::admin::{AdminError, Fields, Result};
 use bytes::Bytes;
 use kernel::browse::{BrowsedRecord, Standing};
@@ -82,7 +83,13 @@ impl Seen {
     }
 
     /// The body is cut at `value_bytes_max`.
-    pub fn show(&self, host: &dyn Host, value_bytes_max: usize) -> Result<StoredMessage> {
+    pub async fn show(&self, host: &dyn Host, decoder: &mut Decoder, value_bytes_max: usize) -> Result<StoredMessage> {
+        let mut shown = self.undecoded(host, value_bytes_max)?;
+        decoder.add(&self.record()?, [shown.key.as_mut(), shown.value.as_mut()], value_bytes_max).await;
+        Ok(shown)
+    }
+
+    fn undecoded(&self, host: &dyn Host, value_bytes_max: usize) -> Result<StoredMessage> {
         let (record, origin) = (self.record()?, self.delivery.origin);
         let dialect = dialect_of(host.message_dialects(), origin);
         let Decoded { key, properties, headers } =

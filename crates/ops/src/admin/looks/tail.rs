@@ -152,7 +152,7 @@ impl Admin {
                 Err(error) => return Err(error),
             };
             let seen = Seen { partition: None, delivery: taken.delivery, standing: None };
-            scan.keep(&seen)?;
+            scan.keep(&seen).await?;
             skipped += seen.offset().saturating_sub(next);
             next = seen.offset() + 1;
         }

@@ -106,9 +106,17 @@ impl<'a> Terms<'a> {
     }
 
     pub fn matches(&self, record: &Record<'_>, origin: Origin) -> bool {
+        self.may_match(record.fields) && self.matches_each(record, origin)
+    }
+
+    /// Like [`Terms::matches`], also for a record whose body differs from its encoded fields.
+    pub fn matches_each(&self, record: &Record<'_>, origin: Origin) -> bool {
         self.times_ms.contains(&record.timestamp_ms)
-            && self.may_match(record.fields)
             && self.terms.iter().all(|term| term.matches(record, origin, self.dialects))
+    }
+
+    pub fn reads_body(&self) -> bool {
+        self.terms.iter().any(|term| matches!(term, Term::Json { .. } | Term::Text(_)))
     }
 }
 

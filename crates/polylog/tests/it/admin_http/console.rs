@@ -18,6 +18,7 @@ const LISTS: &[&str] = &[
     "topics",
     "queues",
     "routing",
+    "schemas",
     "groups",
     "transactions",
     "clients",
@@ -342,6 +343,12 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         validate-topic?name=t | validation=none | topic?name=t&tab=settings | Any record passes
         publish-topic?name=t | payload=early | topic?name=t&tab=records | early
         trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early
+        add-schema | name=t-value&format=AVRO&schema=%22int%22 | topic?name=t&tab=schema | &quot;int&quot;
+        add-schema | name=t-value&format=AVRO&schema=%22long%22 | subject?name=t-value&tab=changes | <ins>+ &quot;long
+        configure-subject?name=t-value&subject=t-value | compatibility=FULL&mode=READWRITE | schemas | FULL
+        delete-version?name=t-value&version=2 | - | subject?name=t-value&tab=versions | purge-version
+        delete-subject?name=t-value | - | schemas | !name=t-value
+        purge-subject?name=t-value | confirm=t-value | schemas?deleted=true | !name=t-value
         reset-group?name=g&protocol=kafka | position=earliest&topic=t | topic?name=t | name=g
         delete-group?name=g&protocol=kafka | confirm=g | groups | !name=g
         enable-table?name=t | - | topic?name=t&tab=table | iceberg_scan

@@ -33,7 +33,7 @@ fn the_shop_lags_and_rejects_until_ctrl_c_runs_twice_and_can_be_removed() {
         assert!(output.status.success() && text.contains(&format!("http://{}/console", cli.node.http)), "{text}");
         assert!(figure("groups/demo-analytics", "/lag_total") > 0);
     }
-    assert_eq!(cli.run("demo --remove --json").json()["done"].as_array().unwrap().len(), 8);
+    assert_eq!(cli.run("demo --remove --json").json()["done"].as_array().unwrap().len(), 11);
     assert_eq!([figure("totals", "/topics"), figure("totals", "/queues"), figure("groups", "/total")], [0; 3]);
     cli.run("demo --remove").ok();
 }

@@ -11,6 +11,7 @@ mod mqtt_sessions;
 mod mqtt_words;
 mod queues;
 mod records;
+mod schemas;
 mod sql;
 mod status;
 mod tls;

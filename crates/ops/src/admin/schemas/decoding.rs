@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A message's key or body as JSON, by the schema that the message names in a prefix or in a header.
+//!
+//! Owns: the schemas of one operation, and their bounds. Must not know: where the message lies.
+//! Invariant: decoding never fails an operation. Without a readable schema, the caller shows the plain bytes.
+
+use super::SchemaRegistry;
+use crate::admin::Scope;
+use crate::admin::messages::Payload;
+use model::batch::Record;
+use schemars::JsonSchema;
+use schemas::{KEY_HEADER, SchemaId, VALUE_HEADER};
+use serde::{Deserialize, Serialize};
+use service_schemas::requests::SchemaKey;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One operation asks for at most this many schemas, and holds at most this memory. Further messages stay undecoded.
+const SCHEMAS_MAX: usize = 256;
+const SCHEMAS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// One answer takes this much JSON. Further messages stay undecoded.
+const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// One operation spends this time on the JSON of its answer.
+const ANSWER_US_MAX: u64 = 2_000_000;
+/// A decoded key is cut at this size.
+const KEY_BYTES_MAX: usize = 4 * 1024;
+
+/// Bytes as their schema reads them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Decoded {
+    /// The id of the schema.
+    pub schema_id: u32,
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    pub format: String,
+    /// The value as JSON text, cut like the bytes; null if the bytes do not fit the schema.
+    pub json: Option<String>,
+    /// The text is only the start of the value.
+    pub truncated: bool,
+    /// The reason why the bytes do not fit the schema.
+    pub error: Option<String>,
+}
+
+pub struct Decoder {
+    registry: SchemaRegistry,
+    /// `None` stands for a schema that is missing, forbidden or unavailable.
+    known: BTreeMap<SchemaId, Option<(u32, Arc<schemas::Schema>)>>,
+    schemas_bytes: usize,
+    answer_bytes: usize,
+    spent_us: u64,
+}
+
+/// The JSON text of a payload. A JSON body keeps its order and its digits.
+///
+/// # Errors
+/// The reason why the payload does not fit the schema.
+pub fn json_of(schema: &schemas::Schema, payload: schemas::Payload<'_>) -> Result<String, String> {
+    if schema.format() != schemas::Format::Json {
+        return schema.to_json(payload).map(|value| value.to_string()).map_err(|invalid| invalid.to_string());
+    }
+    let text = str::from_utf8(payload.body()).map_err(|error| error.to_string())?;
+    serde_json::from_str::<serde::de::IgnoredAny>(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+/// The schema that `bytes`, the key or the body of `record`, name in their prefix or in the record's `header`.
+pub fn named_schema<'a>(
+    record: &Record<'a>,
+    bytes: &'a [u8],
+    header: &str,
+) -> Option<(SchemaId, schemas::Payload<'a>)> {
+    let header = record.headers().filter(|(name, _)| *name == header.as_bytes()).last().and_then(|(_, value)| value);
+    let (id, payload) = schemas::identify(bytes, header);
+    Some((id?, payload))
+}
+
+impl Decoder {
+    pub(in crate::admin) fn new(scope: &Scope) -> Decoder {
+        let registry = SchemaRegistry { scope: scope.clone() };
+        Decoder { registry, known: BTreeMap::new(), schemas_bytes: 0, answer_bytes: 0, spent_us: 0 }
+    }
+
+    /// True if the record's body seems to name a schema.
+    pub(in crate::admin) fn names_schema(record: &Record<'_>) -> bool {
+        record.value.is_some_and(|value| named_schema(record, value, VALUE_HEADER).is_some())
+    }
+
+    /// The whole body as JSON, for a search.
+    pub(in crate::admin) async fn body(&mut self, record: &Record<'_>) -> Option<String> {
+        let (id, payload) = named_schema(record, record.value?, VALUE_HEADER)?;
+        json_of(&self.schema(id).await?.1, payload).ok()
+    }
+
+    /// Adds the decoded forms to the shown key and body of `record`. The body's JSON is cut at `bytes_max`.
+    pub(in crate::admin) async fn add(
+        &mut self,
+        record: &Record<'_>,
+        [key, value]: [Option<&mut Payload>; 2],
+        bytes_max: usize,
+    ) {
+        if let Some((shown, bytes)) = key.zip(record.key) {
+            shown.decoded = self.decode(named_schema(record, bytes, KEY_HEADER), KEY_BYTES_MAX).await;
+        }
+        if let Some((shown, bytes)) = value.zip(record.value) {
+            shown.decoded = self.decode(named_schema(record, bytes, VALUE_HEADER), bytes_max).await;
+        }
+    }
+
+    async fn decode(&mut self, named: Option<(SchemaId, schemas::Payload<'_>)>, bytes_max: usize) -> Option<Decoded> {
+        let (id, payload) = named.filter(|_| self.answer_bytes < ANSWER_BYTES_MAX && self.spent_us < ANSWER_US_MAX)?;
+        let began_us = self.registry.scope.host.now().mono_us;
+        let decoded = self.schema(id).await.map(|(schema_id, schema)| {
+            let (json, error) =
+                json_of(&schema, payload).map_or_else(|why| (None, Some(why)), |json| (Some(json), None));
+            let bytes_max = bytes_max.min(ANSWER_BYTES_MAX);
+            let truncated = json.as_ref().is_some_and(|json| json.len() > bytes_max);
+            let json = json.map(|json| json[..json.floor_char_boundary(bytes_max)].to_owned());
+            Decoded { schema_id, format: schema.format().name().to_owned(), json, truncated, error }
+        });
+        self.answer_bytes += decoded.as_ref().and_then(|decoded| decoded.json.as_ref()).map_or(0, String::len);
+        self.spent_us += self.registry.scope.host.now().mono_us - began_us;
+        decoded
+    }
+
+    async fn schema(&mut self, id: SchemaId) -> Option<(u32, Arc<schemas::Schema>)> {
+        if !self.known.contains_key(&id) && self.known.len() < SCHEMAS_MAX && self.schemas_bytes < SCHEMAS_BYTES_MAX {
+            let key = match id {
+                SchemaId::Number(number) => SchemaKey::Id(number),
+                SchemaId::Guid(guid) => SchemaKey::Guid(guid),
+            };
+            let found = self.registry.compiled(key).await;
+            let found = found.ok().map(|(stored, compiled)| (stored.id, compiled));
+            self.schemas_bytes += found.as_ref().map_or(0, |(_, compiled)| compiled.memory_bytes());
+            self.known.insert(id, found);
+        }
+        self.known.get(&id)?.clone()
+    }
+}
