@@ -30,6 +30,8 @@ def psql(program):
     described = dict(line.split("|")[:2] for line in run("-c", r"\d orders"))
     equal({name: described.get(name) for name in COLUMNS}, COLUMNS, "the columns")
     equal([line.split("|")[:3] for line in run("-c", r"\l")], [["/", "ann", "UTF8"]], "the databases")
+    verbose = run("-c", r"\dt+", "-c", r"\l+", "-c", r"\d+ orders")
+    equal([line.split("|")[0] for line in verbose[:3]], ["public", "/", "id"], "the verbose lists")
     equal(run("-c", r"\dn"), ["public|ann"], "the schemas")
     script = "SELECT ';' /* ; */; SELECT $a$;$a$ -- ;\n; SELECT _timestamp, paid, amount FROM orders WHERE id = 1"
     equal(run("-c", script), [";", ";", "2026-01-01 00:00:30+00|f|1.5"], "several statements in one text")
@@ -76,6 +78,8 @@ def parameters():
         cursor = connection.execute("SELECT city, count(*), 1, 1 FROM orders GROUP BY city ORDER BY count, city")
         equal([column.name for column in cursor.description], ["city", "count", "?column?", "?column?"], "the names")
         equal(cursor.fetchone(), ("Bern", 4, 1, 1), "the first group")
+        seen = rows(connection, "SELECT DISTINCT lower(city), id / 100::int FROM orders ORDER BY lower(city) DESC LIMIT 1")
+        equal(seen, [("rome", 0)], "a distinct expression as the sort key")
 
 
 def settings_and_errors():

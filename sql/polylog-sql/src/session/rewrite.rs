@@ -34,6 +34,27 @@ pub fn name_columns(statement: &mut ast::Statement) {
             _ => {}
         }
     }
+    sort_distinct_by_names(query);
+}
+
+/// With `DISTINCT`, DataFusion finds a sort key among the named columns only by its name.
+fn sort_distinct_by_names(query: &mut ast::Query) {
+    let Some(select) = query.body.as_select().filter(|select| select.distinct == Some(ast::Distinct::Distinct)) else {
+        return;
+    };
+    let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|order| &mut order.kind) else { return };
+    for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Value(_))) {
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { expr, alias } = item
+                && alias.value.contains(MARK)
+                && (*expr == key.expr
+                    || matches!(&key.expr, Expr::Identifier(_) if name_of(expr) == name_of(&key.expr)))
+            {
+                key.expr = Expr::Identifier(alias.clone());
+                break;
+            }
+        }
+    }
 }
 
 /// Removes the marks of [`name_columns`] from a name, or from a message that quotes names.

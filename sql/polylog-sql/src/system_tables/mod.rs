@@ -29,6 +29,7 @@ use topics::Catalog;
 const SCHEMAS: [(&str, i32); 3] = [("pg_catalog", 11), ("public", PUBLIC_OID), ("information_schema", 13_000)];
 const PUBLIC_OID: i32 = 2200;
 const OWNER_OID: i32 = 10;
+const DEFAULT_TABLESPACE_OID: i32 = 1663;
 const FIRST_TOPIC_OID: i32 = 16_384;
 const UTF8_ENCODING: i32 = 6;
 
@@ -125,6 +126,7 @@ impl PgCatalog {
             }
             "pg_database" => {
                 let mut row = vec![("oid", number(1)), ("datname", text(&namespace.name)), ("datallowconn", yes)];
+                row.push(("dattablespace", number(DEFAULT_TABLESPACE_OID)));
                 row.extend([("datdba", number(OWNER_OID)), ("encoding", number(UTF8_ENCODING))]);
                 row.extend([("datcollate", text("C")), ("datctype", text("C")), ("datconnlimit", number(-1))]);
                 vec![row]

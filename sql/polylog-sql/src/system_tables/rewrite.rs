@@ -136,7 +136,14 @@ impl VisitorMut for Shortcuts {
     type Break = Infallible;
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        // `psql` asks for sizes and storage options in its verbose lists. A topic shows neither here.
+        let is_unknown = match function_name(expr).as_deref() {
+            Some("pg_size_pretty") => true,
+            Some("array_to_string") => expr.to_string().contains(".reloptions"),
+            _ => false,
+        };
         match expr {
+            _ if is_unknown => *expr = text(String::new()),
             // Grafana takes the search path apart, in a way that DataFusion cannot plan.
             Expr::InSubquery { expr: schema, subquery, negated } if subquery.to_string().contains("'\"$user\"'") => {
                 *expr = Expr::InList { expr: schema.clone(), list: vec![text("public".to_owned())], negated: *negated };
