@@ -120,7 +120,12 @@ fn renew_until_refused(broker: &Broker, front: &Front, grant: Grant) {
                 let message = "The broker no longer accepts this session's login. Connect again.";
                 return (front.tell)(News::Quit(Failure::new("28000", message)));
             }
-            Err(_) => RENEWAL_RETRY,
+            Err(refusal) => {
+                if pause != RENEWAL_RETRY {
+                    tracing::warn!("a session cannot renew its token, and tries again: {refusal}");
+                }
+                RENEWAL_RETRY
+            }
         };
     }
 }

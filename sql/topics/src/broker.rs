@@ -135,10 +135,10 @@ impl Broker {
         };
         let url = format!("{}{path}", self.0.addresses.api_url.trim_end_matches('/'));
         let head = ureq::http::Request::builder().method(method).uri(url).header("authorization", authorization);
+        // The broker wants this type for every change, also for a change without a body.
+        let head = if method == "GET" { head } else { head.header("content-type", "application/json") };
         let response = match json {
-            Some(json) => {
-                self.0.agent.run(head.header("content-type", "application/json").body(json).map_err(unanswered)?)
-            }
+            Some(json) => self.0.agent.run(head.body(json).map_err(unanswered)?),
             None if matches!(method, "GET" | "DELETE") => self.0.agent.run(head.body(()).map_err(unanswered)?),
             None => self.0.agent.run(head.body(&b""[..]).map_err(unanswered)?),
         };
