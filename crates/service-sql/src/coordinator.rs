@@ -81,7 +81,11 @@ impl SqlJobs {
             Request::Heartbeat(beat) => {
                 self.workers.hear(now_us, &beat)?;
                 let SqlJobs { store, workers, access, log_room, .. } = self;
-                Answer::Assigned(Round { now_us, beat: &beat, workers, access, log_room: *log_room }.run(store, notes))
+                let assigned = Round { now_us, beat: &beat, workers, access, log_room: *log_room }.run(store, notes);
+                if let Some(worker) = workers.by_id.get_mut(&beat.worker) {
+                    worker.job_count = beat.jobs_elsewhere.saturating_add(assigned.len() as u32);
+                }
+                Answer::Assigned(assigned)
             }
         })
     }
@@ -122,12 +126,11 @@ impl SqlJobs {
     }
 
     fn heard(&self, now_us: u64) -> Vec<Heard> {
-        let holders = || self.store.entries.values().filter_map(|entry| entry.steering.holder.as_ref());
         let workers = self.workers.by_id.iter().map(|(id, worker)| Heard {
             worker: id.clone(),
             silent_ms: worker.silent_us(now_us) / 1000,
             is_alive: worker.is_alive(now_us),
-            job_count: worker.jobs_elsewhere.saturating_add(holders().filter(|it| it.worker == *id).count() as u32),
+            job_count: worker.job_count,
             jobs_max: worker.jobs_max,
             keeps_tables: worker.keeps_tables,
         });
@@ -192,8 +195,8 @@ impl SqlJobs {
                 return waits("no worker reaches the folder of the tables; set tables.url to a bucket");
             }
             (None, Some(holder)) => return waits(&format!("the worker {} is silent", holder.worker)),
-            (None, None) if steering.reason.is_some() => State::Waiting,
-            (None, None) => return waits("the job waits for a worker with room"),
+            (None, None) if serving().any(|(_, it)| it.reaches(fixed) && it.job_count < it.jobs_max) => State::Waiting,
+            (None, None) => return waits("every worker has reached its limit of jobs or of memory"),
         };
         (state, steering.reason.clone())
     }

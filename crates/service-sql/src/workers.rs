@@ -27,6 +27,8 @@ pub(crate) struct Worker {
     pub instance: u64,
     pub jobs_max: u32,
     pub jobs_elsewhere: u32,
+    /// The jobs in all cells, after the latest heartbeat.
+    pub job_count: u32,
     pub keeps_tables: bool,
     /// The latest heartbeats, newest first.
     beats_us: [Option<u64>; WITNESS_BEATS],
@@ -82,7 +84,7 @@ impl Workers {
         beats_us.rotate_right(1);
         beats_us[0] = Some(now_us);
         let Beat { instance, jobs_max, jobs_elsewhere, keeps_tables, .. } = *beat;
-        let worker = Worker { instance, jobs_max, jobs_elsewhere, keeps_tables, beats_us, replaced };
+        let worker = Worker { instance, jobs_max, jobs_elsewhere, job_count: 0, keeps_tables, beats_us, replaced };
         self.by_id.insert(beat.worker.clone(), worker);
         Ok(())
     }

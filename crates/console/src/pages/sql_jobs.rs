@@ -123,9 +123,9 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
         (button(view, "disable-table", &this)) (switch(view, &job, ["pause-table", "resume-table"]))
     } };
     let readers = html! { div.inside {
-        p.label { (view.t(("Location", "位置"))) } (parts::command(view.look, location))
-        p.label { "DuckDB" } (parts::command(view.look, &duckdb_line(location)))
-        p.label { "PyIceberg" } (parts::command(view.look, &pyiceberg_line(location)))
+        div { p.label { (view.t(("Location", "位置"))) } (parts::command(view.look, location)) }
+        div { p.label { "DuckDB" } (parts::command(view.look, &duckdb_line(location))) }
+        div { p.label { "PyIceberg" } (parts::command(view.look, &pyiceberg_line(location))) }
     } };
     let table = parts::card(view.t(("Iceberg table", "Iceberg 表")), buttons, readers);
     Ok(html! { (notices(&job)) (table) (details(view, &job)) })

@@ -15,7 +15,7 @@ const ABOUT: &str = "Administers one Polylog node. Every change needs a user wit
 /// Returns the document of the given operations for a program of the given version.
 ///
 /// # Panics
-/// A request and an answer have different schemas under one name.
+/// A request and an answer are different shapes with one name.
 pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operation>) -> Value {
     let (mut requests, mut answers) = (Schemas::of_requests(), Schemas::of_answers());
     let mut paths = json!({});
@@ -24,7 +24,14 @@ pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operatio
     }
     let mut definitions = answers.into_definitions();
     for (name, schema) in requests.into_definitions() {
-        assert_eq!(*definitions.entry(&name).or_insert_with(|| schema.clone()), schema, "{name} has two schemas");
+        // A shape that travels both ways keeps the request's schema, which every answer fits too.
+        if let Some(answer) = definitions.insert(name.clone(), schema.clone()) {
+            let outline = |schema: &Value| {
+                let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.keys());
+                json!([schema["description"], fields.collect::<Vec<_>>()])
+            };
+            assert_eq!(outline(&answer), outline(&schema), "two shapes have the name {name}");
+        }
     }
     json!({
         "openapi": "3.1.1",

@@ -92,7 +92,9 @@ fn the_document_is_whole_described_and_strict_and_only_three_operations_need_no_
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.values());
         assert!(fields.chain([schema]).all(|schema| schema["description"].is_string()), "{name} lacks a comment");
-        if schema["enum"].is_null() {
+        // A SQL worker of a newer version may send further fields.
+        let of_workers = ["SqlDefinition", "SqlEnd", "SqlHeartbeat", "SqlLogin", "SqlReport", "SqlStatus"];
+        if schema["enum"].is_null() && !of_workers.contains(&name.as_str()) {
             assert_eq!(schema["additionalProperties"], false, "{name} lacks deny_unknown_fields");
         }
     }
