@@ -90,7 +90,7 @@ impl Catalog {
     pub fn objects(broker: &Broker) -> Result<Vec<Object>, Failure> {
         #[derive(Deserialize)]
         struct Page {
-            rows: Vec<Object>,
+            objects: Vec<Object>,
             next_after: Option<String>,
         }
         let (mut objects, mut after) = (Vec::new(), String::new());
@@ -98,7 +98,7 @@ impl Catalog {
             let Some(page) = broker.find::<Page>(&format!("/v1/sql/objects?limit=500{after}"))? else {
                 return Ok(objects);
             };
-            objects.extend(page.rows);
+            objects.extend(page.objects);
             let Some(next) = page.next_after else { return Ok(objects) };
             after = format!("&after={}", crate::escape(&next));
         }
