@@ -242,6 +242,15 @@ def changes_under_a_job():
         expect("orders" in reason, f"the reason: {reason}")
 
 
+def view_of_a_hidden_topic():
+    with Served() as broker, broker.connect("guest") as owner, broker.connect() as reader:
+        owner.execute(f"CREATE MATERIALIZED VIEW orders_of_staff {FAST} AS SELECT count(*) AS n FROM salaries")
+        until(lambda: rows(reader, "SELECT n FROM orders_of_staff") == [(1,)], WAIT_S, "the view counts 1")
+        broker.operate("POST", "topics/salaries/records", {"value": "{}"})
+        until(lambda: rows(reader, "SELECT n FROM orders_of_staff") == [(2,)], WAIT_S, "the view has only its latest row")
+        equal(rows(reader, "SHOW CREATE MATERIALIZED VIEW orders_of_staff"), [("",)], "the statement, which names the input")
+
+
 def idle_partitions():
     with Served() as broker, broker.connect("guest") as connection:
         connection.execute("CREATE SOURCE clocked WITH (topic = 'orders', idle_advance = true)")
@@ -257,4 +266,5 @@ def idle_partitions():
 def cases(programs, absent):
     yield case("jobs", "kills", kills)
     yield case("jobs", "new partitions, lost records and a deleted input", changes_under_a_job)
+    yield case("jobs", "a view of a topic that its reader may not read", view_of_a_hidden_topic)
     yield case("jobs", "idle partitions", idle_partitions)

@@ -39,6 +39,7 @@ pub struct Definition {
     /// The topics that a job reads.
     pub inputs: Vec<String>,
     /// The worker's own notes, such as the columns at the time of the statement. A list leaves them out.
+    /// The first line describes only `topic`, so every reader of that topic gets the first line.
     #[serde(default)]
     pub plan: String,
 }

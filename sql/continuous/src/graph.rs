@@ -137,7 +137,7 @@ impl Context {
     }
 
     pub fn output(&mut self, rows: Rows) -> Result<(), Stop> {
-        self.add_pending(bytes_of(&rows.batch) + size_of_val(rows.event_times.as_slice()))?;
+        self.add_pending(bytes_of(&rows.batch))?;
         self.rows.push(rows);
         Ok(())
     }

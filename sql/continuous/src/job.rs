@@ -50,10 +50,6 @@ pub struct Rows {
     pub batch: RecordBatch,
     /// The keys of these rows have left an updating result. The other columns hold the last values.
     pub is_deletion: bool,
-    /// For each row, milliseconds since 1970 (negative before): the record's event time, the last millisecond of a
-    /// window, or the later time of a join's two rows. An upsert has the latest event time of its epoch. A record
-    /// without an event time has the clock's.
-    pub event_times: Vec<i64>,
 }
 
 /// A record or a computed row that the job left out. A record appears once, even if several operators leave it out.

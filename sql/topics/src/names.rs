@@ -7,7 +7,7 @@
 
 use crate::columns::Columns;
 use datafusion::sql::sqlparser::ast::{
-    ExcludeSelectItem, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, ObjectName,
+    ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName,
     ObjectNamePart, Query, Select, SelectItem, Statement, TableFactor, VisitMut, VisitorMut,
 };
 use schemas::{Field, Type};
@@ -17,7 +17,6 @@ use std::ops::ControlFlow;
 
 /// The schemas of a session. Any other qualifier is a part of a topic's name.
 const SCHEMAS: [&str; 3] = ["public", "pg_catalog", "information_schema"];
-const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
 const GO_ON: ControlFlow<Infallible> = ControlFlow::Continue(());
 
 /// The names in a statement's `FROM` clauses, as the planner will see them.
@@ -76,23 +75,10 @@ impl VisitorMut for Tables {
         {
             self.local.insert(folded(&alias.name));
         }
-        let TableFactor::Table { name, args, .. } = factor else { return GO_ON };
-        let Some(arguments) = args else {
+        if let TableFactor::Table { name, args: None, .. } = factor {
             let mut parts: Vec<Ident> = name.0.iter().filter_map(ObjectNamePart::as_ident).cloned().collect();
             self.add(&mut parts);
             *name = ObjectName::from(parts);
-            return GO_ON;
-        };
-        if WINDOWS.contains(&name.to_string().to_lowercase().as_str())
-            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(table))) = arguments.args.first_mut()
-        {
-            let mut parts = match table {
-                Expr::Identifier(name) => vec![name.clone()],
-                Expr::CompoundIdentifier(parts) => parts.clone(),
-                _ => return GO_ON,
-            };
-            self.add(&mut parts);
-            *table = if parts.len() == 1 { Expr::Identifier(parts.remove(0)) } else { Expr::CompoundIdentifier(parts) };
         }
         GO_ON
     }
@@ -139,7 +125,7 @@ impl Spellings<'_> {
         match self.of.get(&name) {
             _ if ident.quote_style.is_some() => {}
             Some(Some(spelling)) if *spelling != name => *ident = Ident::with_quote('"', *spelling),
-            // Of several spellings, the statement's own is the best guess.
+            // The statement's own spelling is the best guess among several.
             Some(None) => ident.quote_style = Some('"'),
             _ => {}
         }
@@ -172,14 +158,6 @@ impl VisitorMut for Spellings<'_> {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Infallible> {
-        // A window's first argument is a table, which keeps its name even if a column has that name too.
-        if let TableFactor::Table { args: Some(arguments), .. } = factor
-            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))) =
-                arguments.args.first_mut()
-            && self.is_table(table)
-        {
-            *table = Ident::with_quote('"', folded(table));
-        }
         if let TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } = factor
         {
             alias.columns.iter_mut().for_each(|column| self.respell(&mut column.name));

@@ -21,7 +21,7 @@ use std::ops::ControlFlow;
 const SAMPLE_RECORDS: i64 = 1000;
 const SAMPLE_BYTES: usize = 8 << 20;
 
-/// The part of a stored plan that every reader of a source, sink or view needs.
+/// The first line of a stored plan, which every reader of a source, sink or view needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Declared {
     pub columns: Columns,
@@ -92,7 +92,7 @@ fn stored(broker: &Broker, name: &str) -> Result<Option<(Object, Declared)>, Fai
         found => found?,
     };
     let Some(object) = object else { return Ok(None) };
-    match serde_json::from_str(&object.definition.plan) {
+    match serde_json::from_str(object.definition.plan.lines().next().unwrap_or_default()) {
         Ok(declared) => Ok(Some((object, declared))),
         Err(why) => Err(Failure::new("XX001", format!("this worker cannot read the definition of {name:?}: {why}"))),
     }

@@ -29,7 +29,6 @@ impl Output {
         Ok(Rows {
             batch: assemble(&self.schema, flow.batch.columns().to_vec(), flow.tags.len())?,
             is_deletion: is_replaced(flow),
-            event_times: flow.tags.iter().map(|tag| tag.time.div_euclid(1000)).collect(),
         })
     }
 }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 use topics::{Broker, LOST};
 
 pub use encode::{avro_schema, output_columns};
-pub use plan::{Encoding, Plan, PlannedInput, Recipe};
+pub use plan::{Encoding, PlannedInput, Recipe};
 pub use state::is_state;
 
 /// An epoch ends early with this much output.
@@ -75,7 +75,7 @@ struct Driver {
 impl Driver {
     fn start(broker: &Broker, name: &str, id: u64, limits: &Limits) -> Result<Driver, Failure> {
         let object = definition(broker, name, id)?;
-        let Plan { recipe, .. } = serde_json::from_str(&object.definition.plan)
+        let recipe: Recipe = serde_json::from_str(object.definition.plan.lines().nth(1).unwrap_or_default())
             .map_err(|why| Failure::new("XX001", format!("This worker cannot read the job's plan: {why}")))?;
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let runtime = runtime.map_err(|why| Failure::new(LOST, why.to_string()))?;

@@ -10,15 +10,7 @@ use sql_api::query::Failure;
 use std::collections::BTreeMap;
 use topics::Declared;
 
-/// The text of `Definition::plan`. A new field needs a default, because brokers keep old plans.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Plan {
-    /// The output, as its readers see it.
-    #[serde(flatten)]
-    pub declared: Declared,
-    pub recipe: Recipe,
-}
-
+/// The second line of `Definition::plan`, after the output's columns. A new field needs a default for old plans.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Recipe {
     pub query: String,

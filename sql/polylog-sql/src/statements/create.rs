@@ -6,7 +6,7 @@
 
 use super::options::{Options, invalid};
 use super::{noun, path_of};
-use crate::sink::{Encoding, Plan, PlannedInput, Recipe, avro_schema, is_state, output_columns};
+use crate::sink::{Encoding, PlannedInput, Recipe, avro_schema, is_state, output_columns};
 use kafka_client::Client;
 use kafka_client::topics::LATEST;
 use schemas::{Field, Type};
@@ -214,7 +214,7 @@ impl NewJob {
                 client.create_topic_with(name, count, configs).map_err(failure_of)?;
             }
         }
-        let plan = json(&Plan { declared: Declared { columns, event_time: EventTime::default() }, recipe });
+        let plan = [json(&Declared { columns, event_time: EventTime::default() }), json(&recipe)].join("\n");
         store(broker, name, &Definition { kind: self.kind, statement: self.statement.clone(), topic, inputs, plan })
     }
 

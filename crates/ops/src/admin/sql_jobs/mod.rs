@@ -86,11 +86,17 @@ impl Admin {
         Ok(selector.finish().map(|shown| located(&scope, shown.clone())))
     }
 
+    /// A caller who may read a job's output, but not its inputs, learns only the kind and the columns of that output.
+    ///
     /// # Errors
     /// `NotFound` also for an object that the caller may not see.
     pub async fn sql_object(&self, namespace: &str, name: &Name) -> Result<Object> {
         let scope = self.enter_as_client(namespace)?;
-        Ok(located(&scope, self.find_sql_object(&scope, name).await?))
+        match cell::objects(&scope, &Request::Get(name.clone())).await?.pop() {
+            Some(shown) if self.sees(&scope, &shown) => Ok(located(&scope, shown)),
+            Some(shown) if rights::reads_output(&scope, &shown) => Ok(output_only(shown.object)),
+            _ => Err(missing(name)),
+        }
     }
 
     /// Stores a source, a sink or a view, which the caller then owns. Only the operator names another `user`.
@@ -199,8 +205,7 @@ impl Admin {
 
     async fn find_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
         let found = cell::objects(scope, &Request::Get(name.clone())).await?.pop();
-        let noun = if name.is_table { "table of the topic" } else { "source, sink or view" };
-        found.filter(|shown| self.sees(scope, shown)).ok_or_else(|| AdminError::not_found(noun, &name.text))
+        found.filter(|shown| self.sees(scope, shown)).ok_or_else(|| missing(name))
     }
 
     async fn find_own_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
@@ -232,6 +237,18 @@ fn located(scope: &Scope, shown: Shown) -> Object {
         }
     }
     object
+}
+
+fn missing(name: &Name) -> AdminError {
+    AdminError::not_found(if name.is_table { "table of the topic" } else { "source, sink or view" }, &name.text)
+}
+
+/// Without its kind, a query would show a view's every change in place of its latest rows.
+fn output_only(object: Object) -> Object {
+    let Definition { kind, topic, plan, .. } = object.definition;
+    let plan = plan.lines().next().unwrap_or_default().to_owned();
+    let definition = Definition { kind, topic, plan, statement: String::new(), inputs: Vec::new() };
+    Object { definition, owner: String::new(), reason: None, worker: None, status: None, ..object }
 }
 
 fn is_plain_name(name: &str, bytes_max: usize) -> bool {

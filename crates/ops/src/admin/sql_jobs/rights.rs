@@ -49,6 +49,14 @@ pub(super) fn check_creation(scope: &Scope, name: &str, definition: &Definition)
     need(Resource::Transaction { namespace, name: &job }, Action::Write)
 }
 
+/// True if the caller may read the topic that a sink or view writes.
+pub(super) fn reads_output(scope: &Scope, shown: &Shown) -> bool {
+    let Definition { kind, topic, .. } = &shown.object.definition;
+    matches!(kind, Kind::Sink | Kind::View)
+        && scope.ctx.allows_topic(&shown.object.name, Action::Describe)
+        && scope.ctx.allows_topic(topic, Action::Read)
+}
+
 impl Admin {
     /// True for an administrator, also inside a SQL session.
     pub(super) fn administers_sql(&self) -> bool {

@@ -97,7 +97,6 @@ impl Driver {
         let epoch = self.job.end_epoch().unwrap_or_else(|stop| panic!("{stop}\n{}", self.recipe.0));
         for rows in &epoch.rows {
             assert_eq!(rows.batch.schema(), self.job.output_schema());
-            assert_eq!(rows.batch.num_rows(), rows.event_times.len());
             let Some(key) = self.job.key_columns() else {
                 self.appended.extend(lines(&rows.batch));
                 continue;

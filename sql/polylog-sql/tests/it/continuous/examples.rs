@@ -54,7 +54,7 @@ fn a_window_appears_once_when_the_watermark_reaches_its_end() {
     assert!(driver.commit().rows.is_empty());
     driver.push(A, &at(&[(12, 0, 0)]));
     assert_eq!(driver.job.watermark(), Some(10_000));
-    assert_eq!(driver.commit().rows[0].event_times, [9_999]);
+    assert_eq!(driver.commit().rows.len(), 1);
     assert_eq!(driver.result(), ["00:10 1"]);
 }
 
