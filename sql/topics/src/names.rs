@@ -7,8 +7,8 @@
 
 use crate::columns::Columns;
 use datafusion::sql::sqlparser::ast::{
-    ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName,
-    ObjectNamePart, Query, Select, SelectItem, Statement, TableFactor, VisitMut, VisitorMut,
+    ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName, ObjectNamePart, Query, Select,
+    SelectItem, Statement, TableFactor, VisitMut, VisitorMut,
 };
 use schemas::{Field, Type};
 use std::collections::{BTreeSet, HashMap};

@@ -215,7 +215,10 @@ impl Tokens<'_> {
                     Type::Decimal { precision: precision as u8, scale: scale as i8 }
                 }
                 _ => {
-                    return Err(Failure::new("22023", "a DECIMAL has 1 to 38 digits, and no more decimals than digits"));
+                    return Err(Failure::new(
+                        "22023",
+                        "a DECIMAL has 1 to 38 digits, and no more decimals than digits",
+                    ));
                 }
             },
             _ => {

@@ -21,7 +21,8 @@ impl DB for Session {
     fn run(&mut self, text: &str) -> Result<DBOutput<DefaultColumnType>, Error> {
         let rows: Vec<Vec<String>> = match text.strip_prefix('!') {
             Some(script) => {
-                let (line, input) = script.split_once('\n').unwrap_or((script, ""));
+                let script = format!("{script}\n");
+                let (line, input) = script.split_once('\n').unwrap();
                 let output = self.broker.shell(line, input).map_err(Error::other)?;
                 output.lines().map(|line| vec![line.to_owned()]).collect()
             }
@@ -45,7 +46,8 @@ impl DB for Session {
 
 fn run(name: &str) {
     let broker = Arc::new(Running::start(name));
-    let mut runner = Runner::new(|| std::future::ready(Ok(Session { client: broker.connect(), broker: broker.clone() })));
+    let mut runner =
+        Runner::new(|| std::future::ready(Ok(Session { client: broker.connect(), broker: broker.clone() })));
     if let Err(why) = runner.run_file(format!("{}/tests/cases/{name}.slt", env!("CARGO_MANIFEST_DIR"))) {
         panic!("{}", why.display(false));
     }
