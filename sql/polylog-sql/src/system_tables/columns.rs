@@ -21,7 +21,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
-/// A column that PostgreSQL's `pg_attribute` lacks. A filter on `pg_class.relname` reaches the scan through this column.
+/// An extra column, through which a filter on `pg_class.relname` reaches the scan of `pg_attribute`.
 pub const TABLE_NAME: &str = "attrelname";
 
 /// The columns that need no description of the topic.
