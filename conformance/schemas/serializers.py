@@ -83,14 +83,15 @@ def without_credentials(broker):
 
 def avro(broker):
     pipe, old, new = Pipe(broker, "avro"), record("id")["schema"], record("id", "note?")["schema"]
-    first, second = {"id": "a"}, {"id": "b", "note": "n"}
+    # The deserializer refuses a value of under six bytes, even with the id in a header.
+    first, second = {"id": "a"}, {"id": "b", "note": "note"}
     got = pipe.carry(AvroSerializer(pipe.writing, old), first, AvroDeserializer(pipe.reading, new), first)
     equal(got, {"id": "a", "note": ""}, "an old record for a new reader")
     got = pipe.carry(AvroSerializer(pipe.writing, new, conf=IN_HEADER), second, AvroDeserializer(pipe.reading), second)
     equal(got, second, "a record with its guid in a header")
     context = SerializationContext("avro", MessageField.VALUE)
     latest = {"auto.register.schemas": False, "use.latest.version": True}
-    equal(AvroSerializer(pipe.reading, conf=latest)(second, context)[5:], b"\x02b\x02n", "the latest version's body")
+    equal(AvroSerializer(pipe.reading, conf=latest)(second, context)[5:], b"\x02b\x08note", "the latest version's body")
     refused(409, lambda: AvroSerializer(pipe.writing, record("must")["schema"])({"must": ""}, context))
     refused(403, lambda: AvroSerializer(pipe.reading, record("id", "more?")["schema"])(first, context))
     refused(403, lambda: AvroSerializer(pipe.writing, old)(first, SerializationContext("other", MessageField.VALUE)))

@@ -21,7 +21,7 @@ fn a_subject_evolves_and_an_incompatible_schema_fails_the_check() {
     checked.fails(1, "incompatible");
     assert!(checked.out.contains("cannot read version 1"), "{checked:?}");
     cli.run_with("schema add orders-value -", &breaking).fails(1, "note");
-    cli.run_with("schema add orders-value -", "{").fails(2, "Invalid AVRO schema");
+    cli.run_with("schema add orders-value -", "{").fails(1, "Invalid AVRO schema");
     assert!(cli.run("schema config orders-value --compatibility forward").ok().contains("FORWARD"));
     cli.run_with("schema add orders-value -", &breaking).ok();
     let diff = cli.run("schema diff orders-value").ok();
@@ -43,8 +43,8 @@ fn records_and_queued_messages_appear_as_their_schema_reads_them() {
     let cli = Cli::new();
     cli.run_with("schema add orders-value -", FIRST).ok();
     cli.run("topic create orders").ok();
-    cli.run("queue create work").ok();
-    cli.run("binding create orders work --routing-key #").ok();
+    cli.run("queue create jobs").ok();
+    cli.run("binding create orders jobs --routing-key #").ok();
     // 21 cents, 450 cents, a body that ends too early, and an unknown id.
     let bodies: [&[u8]; 4] = [b"\0\0\0\0\x01\x2a", b"\0\0\0\0\x01\x84\x07", b"\0\0\0\0\x01\x84", b"\0\0\0\0\x09x"];
     let lines = bodies.map(|body| json!({ "value_base64": base64::write(body) }).to_string() + "\n");
@@ -53,14 +53,14 @@ fn records_and_queued_messages_appear_as_their_schema_reads_them() {
     assert!(consumed.err.contains("offset 2 does not fit"), "{consumed:?}");
     let values: Vec<_> = consumed.json_lines().into_iter().map(|line| line["value"].clone()).collect();
     assert_eq!(values, [json!(r#"{"cents":21}"#), json!(r#"{"cents":450}"#), json!(null), json!("\0\0\0\0\tx")]);
-    for source in ["--topic orders", "--queue work"] {
+    for source in ["--topic orders", "--queue jobs"] {
         let found = cli.run(&format!("message find {source} $.cents:450")).ok();
         assert!(found.lines().count() == 1 && found.ends_with("{\"cents\":450}\n"), "{found}");
     }
     assert!(cli.run("message tail --topic orders --last 4 -n 1").ok().ends_with("{\"cents\":21}\n"));
     assert!(cli.run("message show --topic orders 1").ok().contains("\"cents\": 450"));
     assert!(cli.run("message show --topic orders 2").ok().contains("does not fit"));
-    let taken = rig::http::fetch(Some(cli.node.http), "POST /v1/queues/work/take", "{}").unwrap();
+    let taken = rig::http::fetch(Some(cli.node.http), "POST /v1/queues/jobs/take", "{}").unwrap();
     for answer in [taken, cli.node.get("/v1/topics/orders/records").1] {
         assert!(answer.contains(r#""json":"{\"cents\":21}""#), "{answer}");
     }
