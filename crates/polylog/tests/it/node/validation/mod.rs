@@ -63,14 +63,10 @@ fn values(node: &Node, topic: &str) -> Vec<String> {
     records.map(|record| record["value"]["data"].as_str().unwrap_or("null").to_owned()).collect()
 }
 
-/// Waits until the topic holds as many records as expected, and has counted the drops.
+/// Waits until the topic holds these records, and the node has counted this many drops since its start.
 #[track_caller]
 fn expect(node: &Node, topic: &str, expected: &[&str], dropped_count: u64) {
-    let look = || {
-        let partitions = ok(node, &format!("GET /v1/topics/{topic}"))["partitions"].take();
-        let drops = partitions.as_array().unwrap().iter().filter_map(|one| one["dropped"]["invalid"].as_u64());
-        json!([values(node, topic), drops.sum::<u64>()])
-    };
+    let look = || json!([values(node, topic), node.figure(r#"polylog_dropped_messages_total{reason="invalid"}"#)]);
     cluster_members::until(json!([expected, dropped_count]), look);
 }
 
@@ -194,7 +190,7 @@ fn checks_and_waiting_letters_outlast_a_kill_and_a_checkpoint() {
         assert_eq!(ask(&node, r#"POST /v1/messages {"exchange":"e","key":"","payload":"x"}"#).0, 400);
     }
     ok(&node, r#"PUT /v1/policies/p {"pattern":"^q$","definition":{"max-length":0}}"#);
-    expect(&node, "late", &["1"], 1);
+    expect(&node, "late", &["1"], 2);
 }
 
 #[test]

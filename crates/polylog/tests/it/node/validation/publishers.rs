@@ -16,7 +16,7 @@ use model::batch::{self, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
 use serde_json::json;
-use std::io::Write;
+use std::io::{Read, Write};
 
 const REASON: &str = "does not fit";
 
@@ -100,10 +100,10 @@ fn amqp_refuses_only_the_invalid_messages_on_every_route() {
         ok(node, r#"POST /api/bindings/%2F/e/front/e/behind {"routing_key":"k"}"#);
         for (topic, to, dropped_count) in [
             ("exchange", ("exchange", "k"), 2),
-            ("queue", ("", "queue"), 2),
-            ("wide", ("", "wide"), 0),
-            ("stream", ("", "stream"), 2),
-            ("behind", ("front", "k"), 2),
+            ("queue", ("", "queue"), 4),
+            ("wide", ("", "wide"), 4),
+            ("stream", ("", "stream"), 6),
+            ("behind", ("front", "k"), 8),
         ] {
             assert_eq!(confirms(node, to, &["1", "x", "2", "y", "3"]), [true, false, true, false, true], "{topic}");
             expect(node, topic, &["1", "2", "3"], dropped_count);
@@ -132,7 +132,7 @@ fn amqp_refuses_only_the_invalid_messages_on_every_route() {
                 "properties": { "headers": { "x-delay": 20 } } });
             assert_eq!(ask(node, &format!("POST /v1/messages {later}")).0, status);
         }
-        expect(node, "delayed", &["1"], 1);
+        expect(node, "delayed", &["1"], 10);
     });
 }
 
@@ -164,14 +164,17 @@ fn mqtt_refuses_or_drops_the_invalid_messages_of_a_recording() {
         let packets = burst.iter().flat_map(|rest| mqtt_client::lines::encode(&format!("publish site/a {rest}"), 5));
         device.stream.write_all(&packets.collect::<Vec<u8>>()).unwrap();
         assert_eq!(device.hear(), "puback 1");
-        let refusal = device.hear();
-        assert!(refusal.starts_with("puback 2 99") && refusal.contains("t-value"), "{refusal}");
+        assert_eq!(device.hear(), "puback 2 99 explained");
         assert_eq!(device.hear(), "puback 3");
         assert!(device.ask("publish site/a x qos=2 id=4").starts_with("pubrec 4 99"));
         assert_eq!(device.ask("publish site/a 4 qos=2 id=4"), "pubrec 4");
         assert_eq!(device.ask("publish site/a 5 qos=1 id=5 retain"), "puback 5");
         assert!(device.ask("publish site/a x qos=1 id=6 retain").starts_with("puback 6 99"));
-        assert!(device.ask("publish $delayed/1/site/a x qos=1 id=7").starts_with("puback 7 99"));
+        device.say("publish $delayed/1/site/a x qos=1 id=7");
+        // The lines leave the reason string out.
+        let mut packet = [0; 512];
+        let count = device.stream.read(&mut packet).unwrap();
+        assert!(String::from_utf8_lossy(&packet[..count]).contains(REASON));
 
         let mut old = MqttClient::over(mqtt_client::socket(node), 4);
         old.ask("connect id=old");

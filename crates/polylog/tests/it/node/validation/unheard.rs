@@ -14,14 +14,14 @@ use serde_json::json;
 #[test]
 fn dead_letters_of_queues_keep_their_order_and_reach_the_other_destinations() {
     on_each_node(|node| {
-        for (topic, overflow) in [("dropped", "drop-head"), ("refused", "reject-publish-dlx")] {
+        for (topic, overflow, dropped_count) in [("dropped", "drop-head", 2), ("refused", "reject-publish-dlx", 4)] {
             checked(node, topic, 1);
             let arguments = json!({ "x-dead-letter-exchange": topic, "x-max-length": 0, "x-overflow": overflow });
             ok(node, &format!("PUT /v1/queues/from-{topic} {}", json!({ "arguments": arguments })));
             ok(node, &format!("PUT /v1/queues/all-{topic} {{}}"));
             ok(node, &format!(r##"POST /v1/exchanges/{topic}/bindings {{"destination":"all-{topic}","key":"#"}}"##));
             confirms(node, ("", &format!("from-{topic}")), &["1", "x", "2", "y", "3"]);
-            expect(node, topic, &["1", "2", "3"], 2);
+            expect(node, topic, &["1", "2", "3"], dropped_count);
             assert_eq!(ok(node, &format!("GET /v1/queues/all-{topic}"))["ready"], 5);
         }
         node.logged(&[("setting", "schema.validation"), ("message", "dropped: the value does not fit")]);
