@@ -8,6 +8,7 @@ use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, text};
 use crate::view::View;
+use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
@@ -209,6 +210,9 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
     html! { (parts::facts(view, ("Settings", "配置"), facts)) (validation(view, topic)) }
 }
 
+const UNCHECKED: Words =
+    ("Any record passes. A schema can keep invalid records out.", "当前接受任何消息。可用 Schema 拒绝无效消息。");
+
 fn validation(view: &View, topic: &TopicAnswer) -> Markup {
     let (depth, subject) = (topic.settings.validation.as_deref(), topic.settings.subject.as_deref());
     let own_subject = topic.settings.set.get("schema.subject").map_or("", String::as_str);
@@ -224,7 +228,7 @@ fn validation(view: &View, topic: &TopicAnswer) -> Markup {
                 div { dt { "Subject" } dd { (text::code(subject)) } }
             }
         } @else {
-            p.nothing { (view.t(("Any record passes. A schema can keep invalid records out.", "当前接受任何消息。可用 Schema 拒绝无效消息。"))) }
+            p.nothing { (view.t(UNCHECKED)) }
         }
     };
     parts::card(view.t(("Validation", "校验")), button(view, "validate-topic", &fields), body)

@@ -22,6 +22,7 @@ mod damage;
 mod declared;
 mod deliveries;
 mod demands;
+mod docket;
 mod drops;
 mod find_line;
 mod finds;
@@ -52,6 +53,7 @@ mod words;
 pub(crate) use borrowed::LoggedRecords;
 pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
 pub(crate) use deliveries::{RecordBytes, RecordPlace};
+pub(crate) use docket::Asked;
 pub use known::check_known;
 pub(crate) use ledgers::LedgerSource;
 pub use load::{Loaded, Loader};
@@ -59,7 +61,6 @@ pub(crate) use markers::step_bytes;
 pub(crate) use open::open;
 pub(crate) use starved::{Reservation, Starved, Taking};
 pub(crate) use upkeep::Alarm;
-pub(crate) use verdicts::Asked;
 
 use crate::backpressure::Refusal;
 use crate::config::ShardConfig;
@@ -111,7 +112,7 @@ pub(crate) struct Journal {
     /// While the log is short, consumers may fill the tail up to this size.
     short_tail_bytes_max: u64,
     drops: DropCounters,
-    docket: verdicts::Docket,
+    docket: docket::Docket,
     pub(crate) traffic: crate::traffic::Traffic,
     pub(crate) tracer: crate::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Asks the judge about records, and keeps each verdict until the waiting records come back for it.
 //!
-//! Owns: the open hearings and the fresh verdicts. Must not know: where the records wait.
+//! Owns: the choice between a quick answer and a hearing. Must not know: where the records wait.
 //!
 //! Invariant: a holder's verdict serves one command, so the next command meets a schema that was registered meanwhile.
 //! Bound: each entry belongs to waiting records. A verdict that nobody fetches ends after `KEPT_US`.
@@ -10,51 +10,11 @@ use crate::check::{Hearing, Question, Verdict, Verdicts};
 use crate::command::Ctx;
 use crate::effect::Effect;
 use crate::journal::Journal;
+use crate::journal::docket::{Asked, Key};
 use model::{HolderId, Now};
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 /// A coordinator repeats an act after about a second.
 const KEPT_US: u64 = 5_000_000;
-
-type Key = (Option<HolderId>, u64);
-
-#[derive(Debug, Default)]
-pub(super) struct Docket {
-    /// `None` while the hearing lasts.
-    verdicts: BTreeMap<Key, Option<Verdict>>,
-    /// The sender of the current command, and its user.
-    asker: (Option<HolderId>, Option<Arc<str>>),
-    /// The fingerprints without a holder that this drain has used.
-    used: Vec<u64>,
-    /// The ends of the verdicts without a holder, in order.
-    ends: VecDeque<(u64, u64)>,
-}
-
-/// The future of records that pass at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    Once,
-    /// The append asks again, and cannot wait then.
-    Again,
-}
-
-impl Docket {
-    fn of(&self, holder: Option<HolderId>) -> impl Iterator<Item = &Key> {
-        self.verdicts.range((holder, 0)..=(holder, u64::MAX)).map(|(key, _)| key)
-    }
-
-    pub(super) fn end_drain(&mut self, now: Now) {
-        while let Some((_, fingerprint)) = self.ends.pop_front_if(|(end_us, _)| *end_us <= now.mono_us) {
-            self.used.push(fingerprint);
-        }
-        while let Some(fingerprint) = self.used.pop() {
-            if self.verdicts.get(&(None, fingerprint)).is_some_and(Option::is_some) {
-                self.verdicts.remove(&(None, fingerprint));
-            }
-        }
-    }
-}
 
 impl Journal {
     /// Returns one verdict for each question. `None` means that the caller must ask again after the next verdicts.

@@ -511,7 +511,7 @@ impl ShardMailbox {
                     }
                 }
             }
-            Effect::Judge(hearing) => crate::validation::hearings::start(node, self.id, hearing),
+            Effect::Judge(hearing) => node.hearing_turns.put(self.id, hearing),
             Effect::Fatal(error) => node.failure.report(format!("the WAL of shard {} failed: {error}", self.id)),
         }
     }

@@ -25,8 +25,15 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Records without a publisher ask again at once, so a failed hearing ends no sooner than this.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Starts a hearing. The shard gets one verdict for each question.
-pub(crate) fn start(node: &Arc<Node>, shard: ShardId, hearing: Hearing) {
+/// Starts the hearings of all shards, for as long as the node runs.
+pub async fn run(node: Arc<Node>) {
+    loop {
+        node.hearing_turns.take().await.into_iter().for_each(|(shard, hearing)| start(&node, shard, hearing));
+    }
+}
+
+/// The shard gets one verdict for each question.
+fn start(node: &Arc<Node>, shard: ShardId, hearing: Hearing) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
         let (node, holder) = (for_task, hearing.holder);

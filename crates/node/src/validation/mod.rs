@@ -4,7 +4,7 @@
 //! Must not know: any protocol, or the routes by which records reach a topic.
 
 mod cache;
-pub(crate) mod hearings;
+pub mod hearings;
 mod records;
 mod trial;
 mod turns;

@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Shares the threads for hearings among users, so that one user's costly records delay only that user.
 //!
-//! Owns: the permits. Must not know: what a hearing computes.
+//! Owns: the hearings that have not started, and the permits. Must not know: what a hearing computes.
 
-use model::NamespaceId;
+use kernel::check::Hearing;
+use model::{NamespaceId, ShardId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 type Party = (NamespaceId, Option<Arc<str>>);
 
 pub struct HearingTurns {
+    arrivals: Mutex<Vec<(ShardId, Hearing)>>,
+    arrived: Notify,
     pub(super) all: Semaphore,
     share_count: usize,
     /// A party's entry ends at the next new party after its last hearing.
@@ -21,7 +24,19 @@ pub struct HearingTurns {
 impl HearingTurns {
     pub fn new(processor_count: usize) -> HearingTurns {
         let count = processor_count.max(4);
-        HearingTurns { all: Semaphore::new(count), share_count: count / 2, shares: Mutex::default() }
+        let (arrivals, arrived, shares) = Default::default();
+        HearingTurns { arrivals, arrived, all: Semaphore::new(count), share_count: count / 2, shares }
+    }
+
+    pub fn put(&self, shard: ShardId, hearing: Hearing) {
+        self.arrivals.lock().push((shard, hearing));
+        self.arrived.notify_one();
+    }
+
+    /// Waits for the next hearings.
+    pub(super) async fn take(&self) -> Vec<(ShardId, Hearing)> {
+        self.arrived.notified().await;
+        std::mem::take(&mut *self.arrivals.lock())
     }
 
     pub(super) fn share_of(&self, namespace: NamespaceId, user: Option<Arc<str>>) -> Arc<Semaphore> {

@@ -37,7 +37,7 @@ use node::quotas::{fairness, rounds};
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
 use node::shards::{directory_watch, inventory, timers, volume};
-use node::validation::SchemaCache;
+use node::validation::{SchemaCache, hearings};
 use node::{Node, Parts};
 use ops::health::Phase;
 use ops::metrics::Limits;
@@ -259,6 +259,7 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
         inventory::watch_directory(node, disk, Duration::from_millis(settings.inventory_check_ms));
     }
     node.runtime.spawn(rounds::run(node.clone()));
+    node.runtime.spawn(hearings::run(node.clone()));
     inventory::watch_shards(node);
     timers::start(node);
     spare_memory::start(node);

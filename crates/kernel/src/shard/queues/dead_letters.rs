@@ -51,7 +51,8 @@ const ROOM_AGAIN_MS: u64 = 10;
 const DISK_AGAIN_MS: u64 = 1_000;
 /// The refused publishes that may wait for a verdict. Further ones are dropped, as their publishers were told.
 const UNJUDGED_BYTES_MAX: usize = 4 * 1024 * 1024;
-const UNJUDGED_OVERHEAD_BYTES: usize = 1024;
+/// Every verdict routes all waiting publishes again, so this weight keeps their number at 256.
+const UNJUDGED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]

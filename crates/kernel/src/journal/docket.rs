@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The open hearings and the fresh verdicts of a shard.
+//!
+//! Owns: the end of the verdicts without a holder. Must not know: the journal, which asks in `verdicts.rs`.
+
+use crate::check::Verdict;
+use model::{HolderId, Now};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub(super) type Key = (Option<HolderId>, u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Docket {
+    /// `None` while the hearing lasts.
+    pub verdicts: BTreeMap<Key, Option<Verdict>>,
+    /// The sender of the current command, and its user.
+    pub asker: (Option<HolderId>, Option<Arc<str>>),
+    /// The fingerprints without a holder that this drain has used.
+    pub used: Vec<u64>,
+    /// The ends of the verdicts without a holder, in order.
+    pub ends: VecDeque<(u64, u64)>,
+}
+
+/// The future of records that pass at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    Once,
+    /// The append asks again, and cannot wait then.
+    Again,
+}
+
+impl Docket {
+    pub(super) fn of(&self, holder: Option<HolderId>) -> impl Iterator<Item = &Key> {
+        self.verdicts.range((holder, 0)..=(holder, u64::MAX)).map(|(key, _)| key)
+    }
+
+    pub(super) fn end_drain(&mut self, now: Now) {
+        while let Some((_, fingerprint)) = self.ends.pop_front_if(|(end_us, _)| *end_us <= now.mono_us) {
+            self.used.push(fingerprint);
+        }
+        while let Some(fingerprint) = self.used.pop() {
+            if self.verdicts.get(&(None, fingerprint)).is_some_and(Option::is_some) {
+                self.verdicts.remove(&(None, fingerprint));
+            }
+        }
+    }
+}
