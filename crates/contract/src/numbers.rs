@@ -3,7 +3,7 @@
 //!
 //! Invariant: a number never changes and is never reused. The compiler rejects a duplicate.
 
-/// Identifies a coordinator in frames and checkpoints. Numbers from 128 up belong to the kernel.
+/// Identifies a coordinator in frames and checkpoints. The kernel has 128 to 149, and services have 150 and up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CoordinatorNumber {
@@ -19,4 +19,6 @@ pub enum CoordinatorNumber {
     Writers = kernel::writers::WRITERS,
     Jobs = kernel::jobs::JOBS,
     Holdings = kernel::holdings::HOLDINGS,
+    Schemas = 150,
+    SqlJobs = 151,
 }

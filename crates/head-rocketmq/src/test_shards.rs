@@ -137,7 +137,7 @@ impl Shards {
                 self.shards[shard.0 as usize].handle_message(now, ShardId(index as u32), message)
             }
             Effect::Deliver { .. } | Effect::Notice { .. } => panic!("the head consumes from no queue"),
-            Effect::Judge(_) => unreachable!("the shards have no judge"),
+            Effect::Validate(_) => unreachable!("the shards have no validator"),
             Effect::Fatal(error) => panic!("{error}"),
         }
         None

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The demand of a topic for valid records, and the contract with the judge that a driver supplies.
+//! The demand of a topic for valid records, and the contract with the validator that a driver supplies.
 //!
 //! Owns: the settings that make a check, the questions and the verdicts. Must not know: what a schema is.
 //!
 //! ```text
-//! records for a checked topic -> Judge::passes_at_once -> append
-//!                             -> otherwise Effect::Judge, while the records wait -> Shard::handle_verdicts
+//! records for a checked topic -> Validator::passes_at_once -> append
+//!                             -> otherwise Effect::Validate, while the records wait -> Shard::handle_verdicts
 //! ```
 //! Only the shard knows every route, so the shard asks. `docs/internals/validation.md` lists the ways into a topic.
 
@@ -22,7 +22,7 @@ pub const SUBJECT: &str = "schema.subject";
 pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";
 
-/// A verdict lists at most this many records. A full list also condemns all records behind its last record.
+/// A verdict lists at most this many records. A full list also rejects all records behind its last record.
 pub const FLAWS_MAX: usize = 8_192;
 
 /// The demand on one part of a record.
@@ -75,7 +75,7 @@ pub struct Question {
     pub topic: Arc<str>,
     pub check: Arc<Check>,
     pub batch: Batch,
-    /// The asking shard is the namespace's cell, and so reports every change through [`Judge::forget`].
+    /// The asking shard is the namespace's cell, and so reports every change through [`Validator::forget`].
     pub is_in_cell: bool,
 }
 
@@ -92,7 +92,7 @@ pub enum Verdict {
     Valid,
     /// At least one record, by ascending index.
     Invalid(Arc<[Flaw]>),
-    /// The judge could not reach the schemas. A later question may succeed.
+    /// The validator could not reach the schemas. A later question may succeed.
     Unavailable,
 }
 
@@ -134,9 +134,9 @@ pub(crate) fn reason_of(flaws: &[Flaw], index: u32) -> Option<&Arc<str>> {
     }
 }
 
-/// Questions for the driver, each under its [`Judge::fingerprint`]. All questions share a namespace.
+/// Questions for the driver, each under its [`Validator::fingerprint`]. All questions share a namespace.
 #[derive(Debug)]
-pub struct Hearing {
+pub struct Deferral {
     /// The holder whose command waits. `None` for records that have no publisher any more.
     pub holder: Option<HolderId>,
     /// The publishing user. The driver lets users take turns.
@@ -144,7 +144,7 @@ pub struct Hearing {
     pub questions: Vec<(u64, Question)>,
 }
 
-/// The answer to a [`Hearing`]: one verdict for each fingerprint.
+/// The answer to a [`Deferral`]: one verdict for each fingerprint.
 #[derive(Debug)]
 pub struct Verdicts {
     pub holder: Option<HolderId>,
@@ -152,8 +152,8 @@ pub struct Verdicts {
 }
 
 /// The part of a driver that knows schemas. The shard calls these methods, so none of them may block.
-pub trait Judge: fmt::Debug + Send + Sync {
-    /// True if the judge knows at once that every record is valid. False leads to a [`Hearing`].
+pub trait Validator: fmt::Debug + Send + Sync {
+    /// True if the validator knows at once that every record is valid. False leads to a [`Deferral`].
     ///
     /// `steps` counts the work for the earlier questions of the same command, and grows with this question.
     fn passes_at_once(&self, now: Now, question: &Question, steps: &mut u64) -> bool;

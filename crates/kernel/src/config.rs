@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The settings of a shard, fixed when the shard opens.
 
-use crate::check::Judge;
+use crate::check::Validator;
 use model::ShardId;
 use model::limits::BLOCK_BYTES;
 use std::sync::Arc;
@@ -64,8 +64,8 @@ pub struct ShardConfig {
     pub producer_prefix: u16,
     /// A writer without a transaction expires after this time.
     pub writer_expiry_ms: u64,
-    /// Judges the records for topics with a check. Without a judge, as in offline tools, every record passes.
-    pub judge: Option<Arc<dyn Judge>>,
+    /// Validates the records for topics with a check. Without a validator, as in offline tools, every record passes.
+    pub validator: Option<Arc<dyn Validator>>,
 }
 
 impl Default for ShardConfig {
@@ -92,7 +92,7 @@ impl Default for ShardConfig {
             producers_max: 1_000_000,
             producer_prefix: 0,
             writer_expiry_ms: 7 * 24 * 60 * 60 * 1000,
-            judge: None,
+            validator: None,
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
-use crate::check::Hearing;
+use crate::check::Deferral;
 use crate::log::read::BlockRead;
 use crate::outbox::Stage;
 use crate::payer::Payer;
@@ -40,9 +40,9 @@ pub enum Effect {
     /// Pure computation that would block the shard for too long. The driver calls `work.run()` in the background and
     /// passes the result to [`crate::Shard::handle_work`].
     Work(Work),
-    /// Questions for [`crate::shard::ShardConfig::judge`]. The driver must answer each question through
+    /// Questions for [`crate::shard::ShardConfig::validator`]. The driver must answer each question through
     /// [`crate::Shard::handle_verdicts`].
-    Judge(Hearing),
+    Validate(Deferral),
     /// Sends a message to another shard, in order.
     Send { shard: ShardId, message: ShardMessage },
     /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart

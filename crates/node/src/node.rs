@@ -24,7 +24,7 @@ use crate::shards::damage::Damage;
 use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
 use crate::shards::wal_thread::WalQueue;
-use crate::validation::{HearingTurns, SchemaCache};
+use crate::validation::{DeferralTurns, SchemaCache};
 use arc_swap::ArcSwap;
 use kernel::refusal::Requester;
 use kernel::{Catalog, Shard};
@@ -63,7 +63,7 @@ pub struct Node {
     pub runtime: tokio::runtime::Handle,
     pub usage: Usage,
     pub schemas: Arc<SchemaCache>,
-    pub(crate) hearing_turns: HearingTurns,
+    pub(crate) deferral_turns: DeferralTurns,
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
     pub questions: Arc<Questions>,
@@ -120,7 +120,7 @@ impl Node {
             runtime: parts.runtime,
             usage: Usage::default(),
             schemas: parts.schemas,
-            hearing_turns: HearingTurns::new(crate::process::machine::processors()),
+            deferral_turns: DeferralTurns::new(crate::process::machine::processors()),
             peers: OnceLock::new(),
             questions,
             loops: parts.loops,

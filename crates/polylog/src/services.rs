@@ -3,7 +3,11 @@
 //!
 //! The node and the offline tools get these coordinators together with those of the heads (`heads.rs`).
 
+use contract::numbers::CoordinatorNumber;
 use node::heads::Service;
+
+const _: () = assert!(service_schemas::SCHEMAS == CoordinatorNumber::Schemas as u8);
+const _: () = assert!(service_sql::SQL_JOBS == CoordinatorNumber::SqlJobs as u8);
 
 #[rustfmt::skip]
 pub const SERVICES: &[Service] = &[

@@ -527,7 +527,7 @@ impl Process {
                     let due = due.max(before.map_or(0, |(due, ..)| *due));
                     self.messages.push_back((due, ShardId(index as u32), shard, message));
                 }
-                Effect::Judge(_) => unreachable!("the shards have no judge"),
+                Effect::Validate(_) => unreachable!("the shards have no validator"),
                 Effect::Fatal(error) => {
                     self.clock.note(18, [index as u64, 0, 0], format_args!("shard {index} fatal: {error}"));
                     self.fatal = Some(error);

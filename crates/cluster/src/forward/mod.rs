@@ -307,7 +307,7 @@ impl Router {
                 self.shard_closed(now, shard);
                 return Some(effect);
             }
-            Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) | Effect::Judge(_) => {
+            Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) | Effect::Validate(_) => {
                 return Some(effect);
             }
         }

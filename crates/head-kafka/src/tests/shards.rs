@@ -207,7 +207,7 @@ impl Shards {
                 member.shard.handle_work(now, done);
             }
             Effect::Send { shard, message } => self.messages.push_back((ShardId(at as u32), shard, message)),
-            Effect::Judge(_) => unreachable!("the shards have no judge"),
+            Effect::Validate(_) => unreachable!("the shards have no validator"),
             Effect::Fatal(error) => panic!("{error}"),
         }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The open hearings and the fresh verdicts of a shard.
+//! The open deferrals and the fresh verdicts of a shard.
 //!
 //! Owns: the end of the verdicts without a holder. Must not know: the journal, which asks in `verdicts.rs`.
 
@@ -11,8 +11,8 @@ use std::sync::Arc;
 pub(super) type Key = (Option<HolderId>, u64);
 
 #[derive(Debug, Default)]
-pub(super) struct Docket {
-    /// `None` while the hearing lasts.
+pub(super) struct OpenChecks {
+    /// `None` while the deferral lasts.
     pub verdicts: BTreeMap<Key, Option<Verdict>>,
     /// The sender of the current command, and its user.
     pub asker: (Option<HolderId>, Option<Arc<str>>),
@@ -30,7 +30,7 @@ pub(crate) enum Asked {
     Again,
 }
 
-impl Docket {
+impl OpenChecks {
     pub(super) fn of(&self, holder: Option<HolderId>) -> impl Iterator<Item = &Key> {
         self.verdicts.range((holder, 0)..=(holder, u64::MAX)).map(|(key, _)| key)
     }

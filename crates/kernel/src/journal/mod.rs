@@ -22,7 +22,7 @@ mod damage;
 mod declared;
 mod deliveries;
 mod demands;
-mod docket;
+mod open_checks;
 mod drops;
 mod find_line;
 mod finds;
@@ -53,7 +53,7 @@ mod words;
 pub(crate) use borrowed::LoggedRecords;
 pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
 pub(crate) use deliveries::{RecordBytes, RecordPlace};
-pub(crate) use docket::Asked;
+pub(crate) use open_checks::Asked;
 pub use known::check_known;
 pub(crate) use ledgers::LedgerSource;
 pub use load::{Loaded, Loader};
@@ -112,7 +112,7 @@ pub(crate) struct Journal {
     /// While the log is short, consumers may fill the tail up to this size.
     short_tail_bytes_max: u64,
     drops: DropCounters,
-    docket: docket::Docket,
+    open_checks: open_checks::OpenChecks,
     pub(crate) traffic: crate::traffic::Traffic,
     pub(crate) tracer: crate::trace::Tracer,
     /// The first passing cause for which a part has refused the current command.
@@ -221,7 +221,7 @@ impl Journal {
         }
         self.set_settle_timer(now);
         self.drops.set_time(now);
-        self.docket.end_drain(now);
+        self.open_checks.end_drain(now);
     }
 
     /// The partitions dropped since the last call.

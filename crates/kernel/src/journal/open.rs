@@ -126,7 +126,7 @@ pub(crate) fn open(
         is_log_short: false,
         short_tail_bytes_max: 0,
         drops: Default::default(),
-        docket: Default::default(),
+        open_checks: Default::default(),
         traffic: Default::default(),
         tracer: Default::default(),
         refusal: Default::default(),
@@ -136,7 +136,7 @@ pub(crate) fn open(
         hosted.machine.set_storage_bytes(journal.config.storage_bytes);
     }
     // An earlier owner of the shard may have changed the schemas.
-    journal.config.judge.iter().for_each(|judge| judge.forget(None));
+    journal.config.validator.iter().for_each(|validator| validator.forget(None));
     journal.close_records(now, closed);
     journal.start_upkeep(now);
     Ok(journal)

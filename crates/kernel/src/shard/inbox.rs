@@ -29,7 +29,7 @@ const DRAIN_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct Inbox {
     waiting: BTreeMap<Link, VecDeque<(u64, Option<Transfer>)>>,
     /// The links whose first transfer waits for a verdict.
-    unjudged: BTreeSet<Link>,
+    unvalidated: BTreeSet<Link>,
     /// Transfers that could not be decoded. They are skipped, because a copy would be malformed too.
     pub malformed_count: u64,
 }
@@ -52,13 +52,13 @@ impl Inbox {
     pub(super) fn is_ready(&self, journal: &Journal, placements: &Placements) -> bool {
         self.waiting
             .iter()
-            .filter(|(link, _)| !self.unjudged.contains(link))
+            .filter(|(link, _)| !self.unvalidated.contains(link))
             .filter_map(|(_, waiting)| waiting.front())
             .any(|(_, transfer)| can_take(journal, placements, transfer.as_ref()))
     }
 
-    pub(super) fn wake_judged(&mut self) {
-        self.unjudged.clear();
+    pub(super) fn wake_validated(&mut self) {
+        self.unvalidated.clear();
     }
 
     /// Carries out the transfers that have room, and confirms them. Returns the transactions that have opened here.
@@ -73,7 +73,7 @@ impl Inbox {
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;
             while bytes < DRAIN_BYTES_MAX
-                && !self.unjudged.contains(link)
+                && !self.unvalidated.contains(link)
                 && let Some((number, transfer)) =
                     waiting.pop_front_if(|(_, next)| can_take(journal, placements, next.as_ref()))
             {
@@ -89,7 +89,7 @@ impl Inbox {
                     Some(transfer) => {
                         if !carry_out(now, journal, queues, &transfer, mark) {
                             waiting.push_front((number, Some(transfer)));
-                            self.unjudged.insert(*link);
+                            self.unvalidated.insert(*link);
                         }
                     }
                     None => mark(journal),

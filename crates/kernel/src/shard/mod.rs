@@ -296,14 +296,14 @@ impl Shard {
         }
     }
 
-    /// Handles the answer to an [`Effect::Judge`].
+    /// Handles the answer to an [`Effect::Validate`].
     pub fn handle_verdicts(&mut self, now: Now, verdicts: Verdicts) {
         match verdicts.holder {
             Some(holder) => self.waiting_room.wake(holder),
             None => {
-                self.queues().wake_judged();
-                self.leases.wake_judged();
-                self.inbox.wake_judged();
+                self.queues().wake_validated();
+                self.leases.wake_validated();
+                self.inbox.wake_validated();
             }
         }
         self.journal.take_verdicts(now, verdicts);

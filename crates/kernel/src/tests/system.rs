@@ -377,7 +377,7 @@ impl System {
                 }
                 Effect::Work(work) => member.work.push_back(work),
                 Effect::Send { shard, message } => self.messages.push_back((shard_id, shard, message)),
-                Effect::Judge(_) => unreachable!("the shards have no judge"),
+                Effect::Validate(_) => unreachable!("the shards have no validator"),
                 Effect::Fatal(_) => self.out.push(Out::Fatal),
             }
         }

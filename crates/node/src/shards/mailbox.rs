@@ -452,7 +452,7 @@ impl ShardMailbox {
                     // The receiving task outlives the occupant, unless the process is exiting.
                     let _ = tenure.io.send(effect);
                 }
-                Effect::Fatal(_) | Effect::Judge(_) => self.route(node, effect, after),
+                Effect::Fatal(_) | Effect::Validate(_) => self.route(node, effect, after),
                 _ => for_router.push(effect),
             }
         }
@@ -511,7 +511,7 @@ impl ShardMailbox {
                     }
                 }
             }
-            Effect::Judge(hearing) => node.hearing_turns.put(self.id, hearing),
+            Effect::Validate(deferral) => node.deferral_turns.put(self.id, deferral),
             Effect::Fatal(error) => node.failure.report(format!("the WAL of shard {} failed: {error}", self.id)),
         }
     }

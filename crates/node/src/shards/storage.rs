@@ -73,7 +73,7 @@ pub struct StorageSettings {
     pub writer_expiry_ms: u64,
     /// Total for all shards.
     pub producers_max: u32,
-    pub judge: Arc<dyn kernel::check::Judge>,
+    pub validator: Arc<dyn kernel::check::Validator>,
     pub heads: Heads,
     /// Configures the heads' coordinators.
     pub values: Values,
@@ -309,7 +309,7 @@ impl Storage {
             lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
             volatile_bytes_max: self.settings.volatile_bytes_max,
             volatile_used: volatile_used.clone(),
-            judge: Some(self.settings.judge.clone()),
+            validator: Some(self.settings.validator.clone()),
             scratch_bytes_max: if self.disk().is_some() {
                 SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
             } else {

@@ -73,7 +73,7 @@ struct Compiled {
     bytes: usize,
 }
 
-/// The judge of all shards of a node.
+/// The validator of all shards of a node.
 #[derive(Debug)]
 pub struct SchemaCache {
     bytes_max: usize,

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Judges records by their rules, on a shard's thread or in a hearing.
+//! Validates records by their rules, on a shard's thread or in a deferral.
 //!
 //! Owns: the meaning of `id` and `full`, and the words of the reasons. Must not know: threads, or the registry.
 //!
-//! Bound: a command gets `STEPS_MAX` on the shard's thread. Further work, and every refusal, needs a hearing.
+//! Bound: a command gets `STEPS_MAX` on the shard's thread. Further work, and every refusal, needs a deferral.
 
 use super::cache::{SchemaCache, Version, Versions};
 use bytes::Bytes;
-use kernel::check::{Judge, Question, Rule};
+use kernel::check::{Question, Rule, Validator};
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
 use model::compression::{self, Compression};
 use model::{NamespaceId, Now};
@@ -123,7 +123,7 @@ impl SchemaCache {
     }
 }
 
-impl Judge for SchemaCache {
+impl Validator for SchemaCache {
     fn passes_at_once(&self, now: Now, question: &Question, steps: &mut u64) -> bool {
         self.try_pass(now, question, steps).is_some()
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Shares the threads for hearings among users, so that one user's costly records delay only that user.
+//! Shares the threads for deferrals among users, so that one user's costly records delay only that user.
 //!
-//! Owns: the hearings that have not started, and the permits. Must not know: what a hearing computes.
+//! Owns: the deferrals that have not started, and the permits. Must not know: what a deferral computes.
 
-use kernel::check::Hearing;
+use kernel::check::Deferral;
 use model::{NamespaceId, ShardId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,29 +12,29 @@ use tokio::sync::{Notify, Semaphore};
 
 type Party = (NamespaceId, Option<Arc<str>>);
 
-pub struct HearingTurns {
-    arrivals: Mutex<Vec<(ShardId, Hearing)>>,
+pub struct DeferralTurns {
+    arrivals: Mutex<Vec<(ShardId, Deferral)>>,
     arrived: Notify,
     pub(super) all: Semaphore,
     share_count: usize,
-    /// A party's entry ends at the next new party after its last hearing.
+    /// A party's entry ends at the next new party after its last deferral.
     shares: Mutex<BTreeMap<Party, Weak<Semaphore>>>,
 }
 
-impl HearingTurns {
-    pub fn new(processor_count: usize) -> HearingTurns {
+impl DeferralTurns {
+    pub fn new(processor_count: usize) -> DeferralTurns {
         let count = processor_count.max(4);
         let (arrivals, arrived, shares) = Default::default();
-        HearingTurns { arrivals, arrived, all: Semaphore::new(count), share_count: count / 2, shares }
+        DeferralTurns { arrivals, arrived, all: Semaphore::new(count), share_count: count / 2, shares }
     }
 
-    pub fn put(&self, shard: ShardId, hearing: Hearing) {
-        self.arrivals.lock().push((shard, hearing));
+    pub fn put(&self, shard: ShardId, deferral: Deferral) {
+        self.arrivals.lock().push((shard, deferral));
         self.arrived.notify_one();
     }
 
-    /// Waits for the next hearings.
-    pub(super) async fn take(&self) -> Vec<(ShardId, Hearing)> {
+    /// Waits for the next deferrals.
+    pub(super) async fn take(&self) -> Vec<(ShardId, Deferral)> {
         self.arrived.notified().await;
         std::mem::take(&mut *self.arrivals.lock())
     }

@@ -37,7 +37,7 @@ use node::quotas::{fairness, rounds};
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
 use node::shards::{directory_watch, inventory, timers, volume};
-use node::validation::{SchemaCache, hearings};
+use node::validation::{SchemaCache, deferrals};
 use node::{Node, Parts};
 use ops::health::Phase;
 use ops::metrics::Limits;
@@ -194,7 +194,7 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
 }
 
 /// Derives the memory budgets from the machine's memory limit, and locks the data directory.
-fn open_storage(loaded: &Loaded, judge: Arc<SchemaCache>) -> Result<(Storage, Limits), String> {
+fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
     let wanted = StorageSettings {
@@ -212,7 +212,7 @@ fn open_storage(loaded: &Loaded, judge: Arc<SchemaCache>) -> Result<(Storage, Li
         producer_expiry_ms: settings.producer_expiry_ms,
         writer_expiry_ms: settings.writer_expiry_ms,
         producers_max: producers_max as u32,
-        judge,
+        validator,
         heads: loaded.heads,
         values: loaded.values.clone(),
     };
@@ -259,7 +259,7 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
         inventory::watch_directory(node, disk, Duration::from_millis(settings.inventory_check_ms));
     }
     node.runtime.spawn(rounds::run(node.clone()));
-    node.runtime.spawn(hearings::run(node.clone()));
+    node.runtime.spawn(deferrals::run(node.clone()));
     inventory::watch_shards(node);
     timers::start(node);
     spare_memory::start(node);

@@ -163,7 +163,7 @@ impl Broker {
                         Effect::Work(work) => one.shard.handle_work(NOW, work.run()),
                         Effect::Send { shard, message } => messages.push((shard, message)),
                         Effect::Wake { .. } | Effect::Deliver { .. } | Effect::Notice { .. } | Effect::Catalog(_) => {}
-                        Effect::Judge(_) => unreachable!("the shards have no judge"),
+                        Effect::Validate(_) => unreachable!("the shards have no validator"),
                         Effect::Fatal(error) => panic!("{error}"),
                     }
                 }

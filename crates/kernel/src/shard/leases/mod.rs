@@ -63,8 +63,8 @@ pub(super) struct LeaseOps<'a> {
 
 impl Leases {
     /// Gives a turn to the commands whose dead letters wait for a verdict.
-    pub(super) fn wake_judged(&mut self) {
-        self.waiting.wake_judged();
+    pub(super) fn wake_validated(&mut self) {
+        self.waiting.wake_validated();
     }
 
     pub(super) fn new(bytes_max: usize) -> Leases {

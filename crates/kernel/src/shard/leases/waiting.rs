@@ -103,7 +103,7 @@ pub(super) struct Waiting {
     /// The commands that wait for each disk read in flight.
     reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
     yielded: BTreeSet<u64>,
-    unjudged: BTreeSet<u64>,
+    unvalidated: BTreeSet<u64>,
     polls: BTreeSet<(HolderId, u64, u64)>,
     holder_bytes: BTreeMap<HolderId, usize>,
     bytes: usize,
@@ -145,7 +145,7 @@ impl Waiting {
                 self.yielded.insert(number);
             }
             Wait::Stalled(Stall::Verdict) => {
-                self.unjudged.insert(number);
+                self.unvalidated.insert(number);
             }
             Wait::Memory { .. } => {}
         }
@@ -170,7 +170,7 @@ impl Waiting {
                 self.yielded.remove(&number);
             }
             Wait::Stalled(Stall::Verdict) => {
-                self.unjudged.remove(&number);
+                self.unvalidated.remove(&number);
             }
             Wait::Memory { .. } => {}
         }
@@ -218,8 +218,8 @@ impl Waiting {
         self.lines.get(self.served.insert(key))?.first().copied()
     }
 
-    pub(super) fn wake_judged(&mut self) {
-        for number in std::mem::take(&mut self.unjudged) {
+    pub(super) fn wake_validated(&mut self) {
+        for number in std::mem::take(&mut self.unvalidated) {
             if let Some(job) = self.take(number) {
                 self.park(number, job, Wait::Stalled(Stall::Yield));
             }

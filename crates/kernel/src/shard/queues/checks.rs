@@ -24,7 +24,7 @@ use model::{Lsn, NamespaceId, Now, PartitionId, Ticket};
 use std::collections::BTreeMap;
 
 impl QueueOps<'_> {
-    /// Judges the records of an admitted command. Changes no durable state.
+    /// Validates the records of an admitted command. Changes no durable state.
     pub(in crate::shard) fn screen(&mut self, now: Now, ctx: &Ctx, command: &Command) -> Screened {
         let now = self.queues.clock.at(now);
         match command {
@@ -54,7 +54,7 @@ impl QueueOps<'_> {
         })
     }
 
-    /// Judges a batch for its own partition, and fetches the verdicts for the batch's copies.
+    /// Validates a batch for its own partition, and fetches the verdicts for the batch's copies.
     pub(in crate::shard) fn screen_append(&mut self, now: Now, publish: &Publish) -> Screened {
         let state = self.journal.state();
         let Some(hosted) = state.partitions.get(publish.partition).map(|partition| &partition.hosted) else {
@@ -117,7 +117,7 @@ impl QueueOps<'_> {
 
     /// Joins the verdicts on several forms of `count` records.
     fn sum_up(&mut self, now: Now, questions: &[Question], count: i32, asked: Asked) -> Screened {
-        let Some(verdicts) = self.journal.judge(now, questions, asked) else { return Screened::Waits };
+        let Some(verdicts) = self.journal.validate(now, questions, asked) else { return Screened::Waits };
         let (mut refuser, mut reasons) = (None, BTreeMap::new());
         for (question, verdict) in questions.iter().zip(verdicts) {
             let flaws = match verdict {
@@ -173,17 +173,17 @@ impl QueueOps<'_> {
         for copy in copies.iter().chain(&conversions.copies) {
             questions.extend(copy.queues.iter().filter_map(|log| self.question(namespace, *log, &copy.batch)));
         }
-        let verdicts = self.journal.judge(now, &questions, Asked::Again);
+        let verdicts = self.journal.validate(now, &questions, Asked::Again);
         conversions.is_unavailable = verdicts.as_ref().is_some_and(|all| all.contains(&Verdict::Unavailable));
         conversions.awaits_verdict = verdicts.is_none() || conversions.is_unavailable;
         let verdicts = verdicts.unwrap_or_else(|| vec![Verdict::Unavailable; questions.len()]);
-        let (mut judged, topics) = (questions.into_iter().zip(verdicts), &self.journal.state().topics);
+        let (mut validated, topics) = (questions.into_iter().zip(verdicts), &self.journal.state().topics);
         let mut converted = std::mem::take(&mut conversions.copies);
         for list in [copies, &mut converted] {
             for mut copy in std::mem::take(list) {
                 let QueueCopy { queues, batch, chosen, is_expendable } = &mut copy;
                 queues.retain(|log| {
-                    let next = topics.check_of(namespace, *log).and_then(|_| judged.next());
+                    let next = topics.check_of(namespace, *log).and_then(|_| validated.next());
                     let (topic, rest) = match next {
                         None | Some((_, Verdict::Valid)) => return true,
                         Some((question, Verdict::Unavailable)) => (question.topic, None),
@@ -234,14 +234,14 @@ impl QueueOps<'_> {
     }
 
     /// Gives a turn to all records that wait for a verdict without a holder.
-    pub(in crate::shard) fn wake_judged(&mut self) {
+    pub(in crate::shard) fn wake_validated(&mut self) {
         for id in std::mem::take(&mut self.queues.awaiting_verdicts) {
             match self.queue(id) {
                 Some(_) => drop(self.queue_with_turn(id)),
                 None => self.journal.set_feed_due(id),
             }
         }
-        while let Some(letter) = self.queues.unjudged.pop_back() {
+        while let Some(letter) = self.queues.unvalidated.pop_back() {
             self.queues.refused.push_front(letter);
         }
     }

@@ -48,7 +48,7 @@ pub(super) struct Conversions {
     pub noted_bytes: u64,
     /// A checked topic has no verdict on its copy yet, so the caller must plan again later.
     pub awaits_verdict: bool,
-    /// The hearing has failed, so only a new command can bring that verdict.
+    /// The deferral has failed, so only a new command can bring that verdict.
     pub is_unavailable: bool,
     /// The first topic that has refused a copy, with the reasons for the log.
     pub flaw: Option<(Arc<str>, Arc<[Flaw]>)>,
@@ -95,7 +95,7 @@ impl Conversions {
 #[derive(Debug)]
 pub(in crate::shard) enum Screened {
     Passes,
-    /// A hearing is open. The caller asks again after the next verdicts.
+    /// A deferral is open. The caller asks again after the next verdicts.
     Waits,
     Unavailable,
     /// The first topic that refuses, and all invalid records.

@@ -50,9 +50,9 @@ const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 const ROOM_AGAIN_MS: u64 = 10;
 const DISK_AGAIN_MS: u64 = 1_000;
 /// The refused publishes that may wait for a verdict. Further ones are dropped, as their publishers were told.
-const UNJUDGED_BYTES_MAX: usize = 4 * 1024 * 1024;
+const UNVALIDATED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Every verdict routes all waiting publishes again, so this weight keeps their number at 256.
-const UNJUDGED_OVERHEAD_BYTES: usize = 16 * 1024;
+const UNVALIDATED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]
@@ -399,20 +399,20 @@ impl QueueOps<'_> {
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(mut letter) = letter.ok().filter(|letter| self.can_send(letter)) else { continue };
-                let is_behind = self.queues.unjudged.iter().any(|(queue, ..)| *queue == id);
+                let is_behind = self.queues.unvalidated.iter().any(|(queue, ..)| *queue == id);
                 if !is_behind && self.sift_letter(now, id, &mut letter) {
                     self.append_letter(now, &letter, origin, WhenFull::DispatchFirst);
                 } else {
-                    self.keep_unjudged(id, batch_of_one(&record, origin), origin);
+                    self.keep_unvalidated(id, batch_of_one(&record, origin), origin);
                 }
             }
         }
     }
 
-    fn keep_unjudged(&mut self, id: PartitionId, batch: Batch, origin: Origin) {
-        let sizes = self.queues.unjudged.iter().map(|(_, batch, _)| batch.bytes().len() + UNJUDGED_OVERHEAD_BYTES);
-        if sizes.sum::<usize>() < UNJUDGED_BYTES_MAX {
-            self.queues.unjudged.push_back((id, batch, origin));
+    fn keep_unvalidated(&mut self, id: PartitionId, batch: Batch, origin: Origin) {
+        let sizes = self.queues.unvalidated.iter().map(|(_, batch, _)| batch.bytes().len() + UNVALIDATED_OVERHEAD_BYTES);
+        if sizes.sum::<usize>() < UNVALIDATED_BYTES_MAX {
+            self.queues.unvalidated.push_back((id, batch, origin));
         }
     }
 

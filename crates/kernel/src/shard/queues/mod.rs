@@ -138,7 +138,7 @@ pub(super) struct Queues {
     /// Publishes that full queues rejected and that must be dead-lettered.
     refused: VecDeque<(PartitionId, Batch, Origin)>,
     /// Such publishes that wait for a verdict.
-    unjudged: VecDeque<(PartitionId, Batch, Origin)>,
+    unvalidated: VecDeque<(PartitionId, Batch, Origin)>,
     /// The queues whose next dead letter, and the partitions whose owed records, wait for a verdict.
     awaiting_verdicts: BTreeSet<PartitionId>,
     clock: Clock,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The computing part of a hearing. A trial pauses at each schema that the node has not compiled.
+//! The computing part of a deferral. A computation pauses at each schema that the node has not compiled.
 //!
 //! Owns: the position in the questions, and the flaws so far. Must not know: threads, or how a schema is fetched.
 
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Further records of a batch share one reason, which bounds a verdict's memory. A head's own batches are no longer.
 const REASONS_MAX: usize = 256;
 
-pub(super) struct Trial {
+pub(super) struct Computation {
     cache: Arc<SchemaCache>,
     subjects: BTreeMap<Arc<str>, Arc<Versions>>,
     questions: std::vec::IntoIter<(u64, Question)>,
@@ -45,13 +45,20 @@ enum Finding {
 
 const MALFORMED: &str = "the records are not well formed";
 
-impl Trial {
+impl Computation {
     pub(super) fn new(
         cache: Arc<SchemaCache>,
         subjects: BTreeMap<Arc<str>, Arc<Versions>>,
         questions: Vec<(u64, Question)>,
-    ) -> Trial {
-        Trial { cache, subjects, questions: questions.into_iter(), paused: None, pinned: None, verdicts: Vec::new() }
+    ) -> Computation {
+        Computation {
+            cache,
+            subjects,
+            questions: questions.into_iter(),
+            paused: None,
+            pinned: None,
+            verdicts: Vec::new(),
+        }
     }
 
     /// Compiles the schema that `run` has asked for.
@@ -68,7 +75,7 @@ impl Trial {
         self.pinned = Some((version, schema.map_err(|error| format!("the schema does not compile: {error}"))));
     }
 
-    /// Judges until every question has its verdict, or returns the version that `supply` must bring.
+    /// Validates until every question has its verdict, or returns the version that `supply` must bring.
     pub(super) fn run(&mut self) -> Option<Version> {
         loop {
             let mut progress = self.paused.take().or_else(|| self.questions.next().map(Progress::start))?;

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers a shard's questions off the shard's thread: asks the registry, compiles, and judges.
+//! Answers a shard's questions off the shard's thread: asks the registry, compiles, and validates.
 //!
 //! Owns: the turns of users, and the deadline. Must not know: the rules, or who waits for a verdict.
 //!
-//! A hearing asks the registry once for each subject, so unknown ids cost no lookups of their own.
-//! Bounds: the shards bound the hearings by the records that wait. One user computes on half of the threads at most.
+//! A deferral asks the registry once for each subject, so unknown ids cost no lookups of their own.
+//! Bounds: the shards bound the deferrals by the records that wait. One user computes on half of the threads at most.
 
 use super::cache::Versions;
-use super::trial::Trial;
+use super::computation::Computation;
 use crate::node::Node;
 use crate::shards::asker::ShardClient;
 use crate::shards::mailbox::Mail;
 use kernel::auth::Principal;
-use kernel::check::{Hearing, Verdict, Verdicts};
+use kernel::check::{Deferral, Verdict, Verdicts};
 use model::{NamespaceId, ShardId};
 use service_schemas::Request;
 use service_schemas::requests::{GetSchema, GetSubject, SchemaKey};
@@ -22,23 +22,23 @@ use std::time::Duration;
 
 /// The longest wait for one answer of the registry.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Records without a publisher ask again at once, so a failed hearing ends no sooner than this.
+/// Records without a publisher ask again at once, so a failed deferral ends no sooner than this.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Starts the hearings of all shards, for as long as the node runs.
+/// Starts the deferrals of all shards, for as long as the node runs.
 pub async fn run(node: Arc<Node>) {
     loop {
-        node.hearing_turns.take().await.into_iter().for_each(|(shard, hearing)| start(&node, shard, hearing));
+        node.deferral_turns.take().await.into_iter().for_each(|(shard, deferral)| start(&node, shard, deferral));
     }
 }
 
 /// The shard gets one verdict for each question.
-fn start(node: &Arc<Node>, shard: ShardId, hearing: Hearing) {
+fn start(node: &Arc<Node>, shard: ShardId, deferral: Deferral) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
-        let (node, holder) = (for_task, hearing.holder);
-        let fingerprints: Vec<u64> = hearing.questions.iter().map(|(fingerprint, _)| *fingerprint).collect();
-        let verdicts = match hear(&node, hearing).await {
+        let (node, holder) = (for_task, deferral.holder);
+        let fingerprints: Vec<u64> = deferral.questions.iter().map(|(fingerprint, _)| *fingerprint).collect();
+        let verdicts = match validate(&node, deferral).await {
             Some(verdicts) => verdicts,
             None => {
                 tokio::time::sleep(FAILURE_PAUSE).await;
@@ -52,7 +52,7 @@ fn start(node: &Arc<Node>, shard: ShardId, hearing: Hearing) {
 }
 
 /// `None` if the registry does not answer, or if a schema has gone since its subject was read.
-async fn hear(node: &Arc<Node>, Hearing { user, questions, .. }: Hearing) -> Option<Vec<(u64, Verdict)>> {
+async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) -> Option<Vec<(u64, Verdict)>> {
     let (namespace, cache) = (questions.first()?.1.namespace, &node.schemas);
     let mut subjects = BTreeMap::new();
     for (_, question) in &questions {
@@ -74,21 +74,22 @@ async fn hear(node: &Arc<Node>, Hearing { user, questions, .. }: Hearing) -> Opt
             subjects.insert(rule.subject.clone(), versions);
         }
     }
-    let share = node.hearing_turns.share_of(namespace, user);
+    let share = node.deferral_turns.share_of(namespace, user);
     let _own_turn = share.acquire().await.ok()?;
-    let (mut trial, mut fetched) = (Trial::new(cache.clone(), subjects, questions), None);
+    let (mut computation, mut fetched) = (Computation::new(cache.clone(), subjects, questions), None);
     loop {
-        let turn = node.hearing_turns.all.acquire().await.ok()?;
+        let turn = node.deferral_turns.all.acquire().await.ok()?;
         let step = node.runtime.spawn_blocking(move || {
             if let Some((version, resolved)) = fetched {
-                trial.supply(namespace, version, &resolved);
+                computation.supply(namespace, version, &resolved);
             }
-            (trial.run(), trial)
+            (computation.run(), computation)
         });
         let (needed, paused) = step.await.ok()?;
         drop(turn);
         let Some(version) = needed else { return Some(paused.verdicts) };
-        (trial, fetched) = (paused, Some((version, ask(node, namespace, GetSchema(SchemaKey::Id(version.id))).await?)));
+        (computation, fetched) =
+            (paused, Some((version, ask(node, namespace, GetSchema(SchemaKey::Id(version.id))).await?)));
     }
 }
 
