@@ -38,22 +38,26 @@ JOBS = ["copied", "windowed", "totals", "pairs"]
 LAST_ID = 10**9 + 1
 
 
-def consume(broker, topic):
-    """The committed bodies of a topic, through librdkafka."""
+def records(broker, topic):
+    """The committed keys and bodies of a topic, through librdkafka."""
     options = {"bootstrap.servers": ",".join(broker.addresses), "group.id": "check", "enable.auto.commit": False}
     consumer = confluent_kafka.Consumer({**options, "enable.partition.eof": True})
     with contextlib.closing(consumer):
         partitions = consumer.list_topics(topic, WAIT_S).topics[topic].partitions
         consumer.assign([confluent_kafka.TopicPartition(topic, index, confluent_kafka.OFFSET_BEGINNING) for index in partitions])
-        bodies, ended = [], set()
+        found, ended = [], set()
         while len(ended) < len(partitions):
             message = consumer.poll(WAIT_S)
             expect(message is not None, f"{topic} gives its end")
             if not message.error():
-                bodies.append(json.loads(message.value()))
+                found.append((message.key(), message.value()))
             elif message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
                 ended.add(message.partition())
-        return bodies
+        return found
+
+
+def consume(broker, topic):
+    return [json.loads(body) for _, body in records(broker, topic)]
 
 
 def figure(state, name):

@@ -11,6 +11,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import clients
+import flink
 import jobs
 import limits
 import queries
@@ -23,6 +24,7 @@ from runner import read_arguments, run_or_list
 
 MODULES = [
     clients,
+    flink,
     jobs,
     limits,
     queries,

@@ -66,6 +66,7 @@ cargo xtask COMMAND [--install]
                                       compare with Apache RocketMQ
   bench fairness [--quick]            measure a light user beside a heavy user, and a burst under a quota
   bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
+  bench sql [--quick] [--only ROW]    compare SQL jobs with Flink, and check the goals of SQL, tables and schemas
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer|--cluster] [--release]
                                       test the broker with real clients; results are in docs/compat/;

@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 400;
+const MINUTES_MAX: u64 = 495;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -50,8 +50,10 @@ impl Step {
 }
 
 const STEPS: &[Step] = &[
-    step(35, "test"),
-    step(10, "readme --release"),
+    step(44, "test"),
+    // The later steps reuse this build, which takes 20 minutes on two idle cores.
+    step(35, "sql"),
+    step(16, "readme --release"),
     step(10, "sim --release --planted"),
     more(18, "sim --release kernel --require-sometimes", "--seeds", 280_000),
     more(3, "sim --release tiered --shards 2 --require-sometimes", "--seeds", 3_000),
@@ -83,7 +85,9 @@ const STEPS: &[Step] = &[
     step(30, "torture flood-table"),
     step(23, "conformance kafka amqp --release"),
     more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
-    step(60, "conformance --cluster --release"),
+    more(25, "conformance sql --release", "--rounds", 50),
+    step(5, "conformance schemas --release"),
+    step(75, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),
     more(25, "fuzz", "--seconds", 120),
     more(17, "mutants --minutes 10", "--count", 100),
@@ -267,7 +271,7 @@ mod tests {
         ended[0] = Some(StepResult { passed: false, seconds: 2, said: "1 failed".to_owned() });
         let commands: Vec<String> = STEPS.iter().map(|step| step.command(1)).collect();
         let text = report("abc", &commands, &ended);
-        assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2100 | 1 failed |"), "{text}");
+        assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2640 | 1 failed |"), "{text}");
         assert!(text.contains("| `cargo xtask sim --release --planted` | not started | | |"), "{text}");
     }
 }

@@ -6,7 +6,7 @@
 use crate::missing::SystemProgram;
 use crate::tools::MINIO;
 use crate::workspace::Workspace;
-use crate::{checked, dist, process};
+use crate::{checked, conformance, dist, process, sql};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -88,6 +88,9 @@ pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> 
 
 /// `cargo xtask bench ARGS`.
 pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
+    if let Some((_, rest)) = arguments.split_first().filter(|(name, _)| *name == "sql") {
+        return bench_sql(workspace, rest);
+    }
     if !process::pass_through(&mut BENCH.command(workspace))? {
         return Ok(false);
     }
@@ -102,6 +105,22 @@ pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String
         _ => dist::build(workspace, false)?,
     };
     broker.map_or(Ok(false), |broker| process::pass_through(&mut bench_command(workspace, &broker, arguments)))
+}
+
+/// The benchmark of SQL is a Python program, because its peers and clients are those of `conformance/sql`.
+fn bench_sql(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
+    let python = conformance::python_environment(workspace, "sql", "requirements").map_err(|missing| missing.reason)?;
+    let mut command = Command::new(python);
+    command.args(["-u", "bench/sql/run.py"]).args(arguments).current_dir(&workspace.root);
+    match conformance::installed_client(workspace, "sql", "flink") {
+        Ok(folder) => {
+            command.arg("--flink").arg(folder);
+        }
+        Err(missing) => println!("Flink is not available, because {}", missing.reason),
+    }
+    println!("building the broker and polylog-sql in release");
+    command.arg("--polylog").arg(sql::broker(workspace, Profile::Release)?);
+    process::pass_through(command.arg("--scratch").arg(workspace.scratch.join("bench-sql")))
 }
 
 /// `cargo xtask torture ARGS`. `--planted BUG` builds the broker in a separate directory, so the normal binary stays

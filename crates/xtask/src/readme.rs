@@ -18,6 +18,8 @@
 //!
 //! A release build would take minutes, so the checked broker stands in for `cargo run --release` and `target/release`.
 //! The step `release` checks that this command compiles. With `--release`, as at night, the blocks run unchanged.
+//!
+//! A page that starts Flink runs only with `--release`, or when the command names that page.
 
 use crate::missing::{Missing, SystemProgram};
 use crate::programs::Profile;
@@ -63,6 +65,8 @@ const SQL_DEMOS: [&str; 3] = ["duckdb", "pyiceberg", "psycopg"];
 const WORKER_USES: [&str; 4] = ["polylog sql", "polylog-sql", "polylog topic table", "psql "];
 /// A block with this script gets `minio` in `PATH`.
 const CLUSTER_DEMO: &str = "cluster_demo.sh";
+/// A block with this program gets Flink's jars in `CLASSPATH`.
+const FLINK_DEMO: &str = "FlinkSql.java";
 /// Texts that name the release broker, and their replacements for the checked broker. Longer texts come first.
 const STAND_INS: [(&str, &str); 7] = [
     ("cargo xtask sql", "true"),
@@ -203,6 +207,8 @@ pub struct Programs {
     pub profile: Profile,
     /// Without the worker, a page ends before its first block that needs the worker.
     pub has_worker: bool,
+    /// Without Flink, a page that starts Flink is left out whole.
+    pub has_flink: bool,
 }
 
 fn is_run(block: &Block) -> bool {
@@ -217,8 +223,10 @@ fn first_use_of_worker(blocks: &[Block]) -> Option<usize> {
 pub fn step(workspace: &Workspace, programs: Programs, includes: &dyn Fn(&str, bool) -> bool, report: &mut Report) {
     match pages(workspace) {
         Ok(pages) => {
-            let included =
-                pages.iter().filter(|(path, text)| includes(path, first_use_of_worker(&blocks(text)).is_some()));
+            let included = pages
+                .iter()
+                .filter(|(_, text)| programs.has_flink || !text.contains(FLINK_DEMO))
+                .filter(|(path, text)| includes(path, first_use_of_worker(&blocks(text)).is_some()));
             // The installations come first, because they need not wait for the broker's build.
             let prepared: Vec<_> =
                 included.filter_map(|(path, text)| prepare(workspace, programs, path, text, report)).collect();
@@ -235,7 +243,8 @@ pub fn step(workspace: &Workspace, programs: Programs, includes: &dyn Fn(&str, b
 /// `cargo xtask readme [PAGE] [--release]`; `--inside PAGE BLOCKS` is how it calls itself in the namespaces.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let (profile, arguments) = Profile::among(arguments);
-    let programs = Programs { profile, has_worker: true };
+    let programs =
+        Programs { profile, has_worker: true, has_flink: profile == Profile::Release || !arguments.is_empty() };
     match &arguments[..] {
         [word, page, count] if word == "--inside" => {
             inside(workspace, profile, page, count.parse().map_err(|_| "--inside needs a number of blocks")?)
@@ -256,6 +265,8 @@ struct Prepared<'a> {
     needs_worker: bool,
     /// Programs outside the system's `PATH`.
     programs: Vec<PathBuf>,
+    /// The folder of the installed Flink.
+    flink: Option<PathBuf>,
     /// Arguments of `unshare`.
     namespaces: Vec<&'static str>,
 }
@@ -293,6 +304,7 @@ fn prepare<'a>(
     let minio = need(CLUSTER_DEMO, &|| MINIO.program(workspace));
     let sql_python = || conformance::python_environment(workspace, "sql", "requirements");
     let tables = SQL_DEMOS.into_iter().find_map(|demo| need(demo, &sql_python));
+    let flink = need(FLINK_DEMO, &|| conformance::installed_client(workspace, "sql", "flink"));
     let programs = python.into_iter().chain(kafka).chain(tables).chain(minio).collect();
     let needs_worker = first_use_of_worker(&blocks[..block_count]).is_some();
     let found = NAMESPACE_PROGRAMS.map(|program| report.needs(path, program.find(workspace)));
@@ -305,6 +317,7 @@ fn prepare<'a>(
         block_count,
         needs_worker,
         programs,
+        flink,
         namespaces,
     })
 }
@@ -342,6 +355,7 @@ fn run_in_namespaces(
     command.args(&page.namespaces).arg(std::env::current_exe().map_err(|why| why.to_string())?);
     command.args(["readme", "--inside", page.path, &page.block_count.to_string()]);
     command.args((profile == Profile::Release).then_some("--release")).env("PATH", path).current_dir(&workspace.root);
+    command.envs(page.flink.as_ref().map(|folder| ("CLASSPATH", folder.join("jars").join("*"))));
     let kept = process::watch(&mut command, &workspace.log(&format!("readme {}", page.path)), |line| {
         line.starts_with("passed: ").then(|| line.to_owned())
     });

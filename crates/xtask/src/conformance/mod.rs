@@ -60,6 +60,15 @@ pub fn python_environment(workspace: &Workspace, suite: &str, pins: &str) -> Res
     install::python(&SuiteDirs::new(workspace, suite), pins)
 }
 
+/// Installs one client of a suite's `suite.json`, and returns its program or folder.
+pub fn installed_client(workspace: &Workspace, suite: &str, name: &str) -> Result<PathBuf, Missing> {
+    let suites = suite::all(workspace).map_err(Missing::broken)?;
+    let mut clients = suites.iter().filter(|each| each.name == suite).flat_map(|each| &each.clients);
+    let client = clients.find(|client| client.name == name);
+    let client = client.ok_or_else(|| Missing::broken(format!("the suite {suite} has no client {name}")))?;
+    install::client(&SuiteDirs::new(workspace, suite), client)
+}
+
 /// The suites of a run of `cargo xtask test`.
 pub struct Selection<'a> {
     pub includes: &'a dyn Fn(&Suite) -> bool,

@@ -190,11 +190,16 @@ pub fn sql(run: &Run, report: &mut Report) {
 pub fn readme(run: &Run, report: &mut Report) {
     let is_left = |needs_worker: bool| needs_worker && run.plan.has("sql-pages");
     let includes = |page: &str, needs_worker| run.plan.has_part("readme", page) && !is_left(needs_worker);
-    readme::step(run.workspace, Programs { profile: Profile::Checked, has_worker: false }, &includes, report);
+    readme::step(
+        run.workspace,
+        Programs { profile: Profile::Checked, has_worker: false, has_flink: false },
+        &includes,
+        report,
+    );
 }
 
 pub fn sql_pages(run: &Run, report: &mut Report) {
-    let programs = Programs { profile: Profile::Checked, has_worker: true };
+    let programs = Programs { profile: Profile::Checked, has_worker: true, has_flink: false };
     readme::step(run.workspace, programs, &|_, needs_worker| needs_worker, report);
 }
 
