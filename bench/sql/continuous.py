@@ -47,7 +47,7 @@ def commits(trial, group, topics, meter):
             value, now_s = meter(), time.monotonic()
             expect(now_s - moved_s < WAIT_S, f"{group} commits within {WAIT_S} s")
             if count > last:
-                last, moved_s, end_s = count, now_s, end_s or now_s + (20 if trial.is_quick else 180)
+                last, moved_s, end_s = count, now_s, end_s or now_s + (18 if trial.is_quick else 180)
                 yield count, value
                 if now_s > end_s:
                     return
