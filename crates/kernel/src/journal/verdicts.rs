@@ -20,7 +20,9 @@ impl Journal {
     /// Returns one verdict for each question. `None` means that the caller must ask again after the next verdicts.
     pub(crate) fn validate(&mut self, now: Now, questions: &[Question], asked: Asked) -> Option<Vec<Verdict>> {
         let all_valid = || Some(vec![Verdict::Valid; questions.len()]);
-        let Some(validator) = self.config.validator.as_deref().filter(|_| !questions.is_empty()) else { return all_valid() };
+        let Some(validator) = self.config.validator.as_deref().filter(|_| !questions.is_empty()) else {
+            return all_valid();
+        };
         let (open_checks, mut steps) = (&mut self.open_checks, 0);
         let holder = open_checks.asker.0;
         let mut all_pass = || questions.iter().all(|question| validator.passes_at_once(now, question, &mut steps));
@@ -41,9 +43,14 @@ impl Journal {
             });
         }
         if !open.is_empty() {
-            self.effects.push_back(Effect::Validate(Deferral { holder, user: open_checks.asker.1.clone(), questions: open }));
+            self.effects.push_back(Effect::Validate(Deferral {
+                holder,
+                user: open_checks.asker.1.clone(),
+                questions: open,
+            }));
         }
-        let verdicts: Vec<Verdict> = keys.iter().map(|key| open_checks.verdicts.get(key)?.clone()).collect::<Option<_>>()?;
+        let verdicts: Vec<Verdict> =
+            keys.iter().map(|key| open_checks.verdicts.get(key)?.clone()).collect::<Option<_>>()?;
         if holder.is_none() {
             open_checks.used.extend(keys.iter().map(|key| key.1));
         }

@@ -197,7 +197,9 @@ impl CoordinatorOps<'_> {
         // The payers come last, so that they never take the frame's room from a decision.
         if chain.has_notes {
             chain.payers.iter().for_each(|(key, payer)| self.journal.charge_note(which, key, payer));
-            if let Some(validator) = self.journal.config().validator.as_ref().filter(|validator| validator.coordinator() == which) {
+            if let Some(validator) =
+                self.journal.config().validator.as_ref().filter(|validator| validator.coordinator() == which)
+            {
                 validator.forget(caller.map(|caller| caller.namespace));
             }
         }

@@ -410,7 +410,8 @@ impl QueueOps<'_> {
     }
 
     fn keep_unvalidated(&mut self, id: PartitionId, batch: Batch, origin: Origin) {
-        let sizes = self.queues.unvalidated.iter().map(|(_, batch, _)| batch.bytes().len() + UNVALIDATED_OVERHEAD_BYTES);
+        let sizes =
+            self.queues.unvalidated.iter().map(|(_, batch, _)| batch.bytes().len() + UNVALIDATED_OVERHEAD_BYTES);
         if sizes.sum::<usize>() < UNVALIDATED_BYTES_MAX {
             self.queues.unvalidated.push_back((id, batch, origin));
         }
