@@ -10,6 +10,7 @@ use crate::auth::{self, Action};
 use crate::check::{self, FLAWS_MAX, Flaw, Question, Rejection, VALIDATION, Verdict};
 use crate::command::{Command, Ctx, Publish};
 use crate::drops::{DropReason, Dropped};
+use crate::error::PublishError;
 use crate::journal::Asked;
 use crate::log::producers;
 use crate::origin::Origin;
@@ -50,7 +51,12 @@ impl QueueOps<'_> {
             let (hosted, batch) = (&partition.hosted, &publish.batch);
             ctx.allows(auth::Resource::Topic { namespace: hosted.namespace, name: &hosted.name }, Action::Write)
                 && batch.bytes().len() <= hosted.batch_bytes_max as usize
-                && matches!(producers::decide(&partition.producers, batch.header()), producers::Verdict::Append)
+                && match producers::decide(&partition.producers, batch.header()) {
+                    producers::Verdict::Append => true,
+                    // The preceding batch may wait for its transaction's join, and this batch then follows.
+                    producers::Verdict::Refuse(PublishError::OutOfSequence { .. }) => publish.writer.is_some(),
+                    producers::Verdict::Repeat(_) | producers::Verdict::Refuse(_) => false,
+                }
         })
     }
 

@@ -4,14 +4,15 @@
 use super::{INVALID_RECORD, ask, checked, expect, ok, on_each_node, receive, record, register, send, values};
 use crate::head_rocketmq::grpc;
 use crate::support::amqp_client::{AmqpClient, Received, routed_frames};
-use crate::support::kafka_client::Client;
+use crate::support::kafka_client::{Client, frame, produce_request_to};
 use crate::support::mqtt_client::{self, MqttClient};
 use crate::support::process::Node;
 use crate::support::rocketmq_client::{RocketMqClient, request};
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties};
 use head_rocketmq::remoting::wire::code;
-use kafka_protocol::messages::InitProducerIdRequest;
+use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProduceRequest, TransactionalId};
+use kafka_protocol::protocol::StrBytes;
 use model::batch::{self, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
@@ -80,6 +81,38 @@ fn kafka_names_each_invalid_record_and_stores_nothing_of_its_batch() {
         assert_eq!(client.call(3, &commit).error_code, 0);
         let stored: String = values(node, "t").iter().map(|value| value.trim()).collect();
         assert_eq!(stored, "11111456");
+    });
+}
+
+#[test]
+fn a_batch_behind_the_first_batch_of_a_transaction_is_checked_too() {
+    on_each_node(|node| {
+        checked(node, "t", 4);
+        let (mut client, id) = (Client::connect(node.kafka), TransactionalId(StrBytes::from_static_str("a")));
+        let begin = InitProducerIdRequest::default().with_transactional_id(Some(id.clone()));
+        let begun = client.call(4, &begin.with_transaction_timeout_ms(600_000));
+        let mut epoch = begun.producer_epoch;
+        // In the second round, each partition knows the producer, and so knows the next sequence.
+        for partition in [0, 1, 2, 3, 0, 1, 2, 3] {
+            let (producer_id, producer_epoch) = (ProducerId(begun.producer_id.0), ProducerEpoch(epoch));
+            let mut frames = Vec::new();
+            for (base_sequence, body) in [(0, "1"), (1, "x")] {
+                let numbering = Numbering { producer_id, producer_epoch, base_sequence };
+                let built = batch::transactional(&batch::build(&[record(Some(body.as_bytes()))], numbering));
+                let mut request = produce_request_to("t", partition, &[b""]).with_transactional_id(Some(id.clone()));
+                request.topic_data[0].partition_data[0].records = Some(built.bytes().clone());
+                frames.extend_from_slice(&frame(12, base_sequence, &request));
+            }
+            client.stream.write_all(&frames).unwrap();
+            for expected in [0, INVALID_RECORD] {
+                let answer = client.receive::<ProduceRequest>(12).unwrap();
+                assert_eq!(answer.responses[0].partition_responses[0].error_code, expected);
+            }
+            let commit = EndTxnRequest::default().with_transactional_id(id.clone()).with_committed(true);
+            let ended = client.call(5, &commit.with_producer_id(begun.producer_id).with_producer_epoch(epoch));
+            assert_eq!(ended.error_code, 0);
+            epoch = ended.producer_epoch;
+        }
     });
 }
 
