@@ -64,23 +64,21 @@ impl Room {
                 "{" | "<" | "[" => depth += 1,
                 "}" | ">" | "]" => depth = depth.saturating_sub(1),
                 "." => name_parts += 1,
-                "extensions" if matches!(previous, ";" | "{" | "}") && extension_commas.is_none() => {
-                    extension_commas = Some((depth, 0));
-                }
-                "," => {
-                    extension_commas =
-                        extension_commas.map(|(level, count)| (level, count + usize::from(level == depth)))
-                }
+                "extensions" if matches!(previous, ";" | "{" | "}") => extension_commas = Some(0_usize),
+                "," => extension_commas = extension_commas.map(|count| count + 1),
                 _ if token.starts_with(is_word) => name_bytes += token.len(),
                 _ => {}
             }
-            extension_commas.take_if(|(level, _)| depth < *level || (depth == *level && token == ";"));
+            // The ranges end before any bracket. `depth` is no guide, because an option may hold unpaired brackets.
+            if matches!(token, ";" | "[" | "{" | "}") {
+                extension_commas = None;
+            }
             if depth > LEVELS_MAX || name_parts > LEVELS_MAX || name_bytes > NAME_BYTES_MAX {
                 return too_complex(format!(
                     "brackets or a name have over {LEVELS_MAX} levels, or a name has over {NAME_BYTES_MAX} bytes"
                 ));
             }
-            if extension_commas.is_some_and(|(_, count)| count > EXTENSION_COMMAS_MAX) {
+            if extension_commas.is_some_and(|count| count > EXTENSION_COMMAS_MAX) {
                 return too_complex("an \"extensions\" statement lists too many ranges");
             }
             previous = token;

@@ -170,6 +170,9 @@ fn protobuf_texts_cannot_make_the_libraries_recurse_or_copy() {
     ] {
         assert_too_complex(Format::Protobuf, &text);
     }
+    let ranges = join(400, ",", |index| (index + 1).to_string());
+    let unpaired = format!("message M {{ option a = {{ >> ; extensions << }}; extensions {ranges} to 500 [b = 1]; }}");
+    assert_too_complex(Format::Protobuf, &unpaired);
     parse(Format::Protobuf, &nest("message M {", "", "}", 30));
     parse(Format::Protobuf, &format!("{OPTIONS} option (deep) = {};", nest("{ o: ", "{}", "}", 30)));
     parse(Format::Protobuf, &format!("// {long}\n /* {long} */ option go_package = '{long}'; {}", " ".repeat(100_000)));
