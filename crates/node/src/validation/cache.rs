@@ -42,8 +42,12 @@ pub(super) struct Versions {
 }
 
 impl Versions {
+    pub(super) fn none(asked_us: u64) -> Versions {
+        Versions { by_id: BTreeMap::new(), latest: None, asked_us }
+    }
+
     pub(super) fn of(subject: &Subject, asked_us: u64) -> Versions {
-        let mut versions = Versions { by_id: BTreeMap::new(), latest: None, asked_us };
+        let mut versions = Versions::none(asked_us);
         for live in subject.live() {
             let (digest, registered_at_ms) = (live.digest, live.registered_at_ms);
             let version = Version { id: live.id, number: live.version, digest, registered_at_ms };

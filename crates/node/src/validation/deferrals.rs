@@ -14,8 +14,8 @@ use crate::shards::mailbox::Mail;
 use kernel::auth::Principal;
 use kernel::check::{Deferral, Verdict, Verdicts};
 use model::{NamespaceId, ShardId};
-use service_schemas::Request;
 use service_schemas::requests::{GetSchema, GetSubject, SchemaKey};
+use service_schemas::{RegistryError, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +65,12 @@ async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) 
             let versions = match cache.versions(now, question, &rule.subject).filter(|_| question.is_in_cell) {
                 Some(current) => current,
                 None => {
-                    let subject = ask(node, namespace, GetSubject(rule.subject.to_string())).await?;
-                    let versions = Arc::new(Versions::of(&subject, now.mono_us));
+                    let versions = match ask(node, namespace, GetSubject(rule.subject.to_string())).await? {
+                        Ok(subject) => Arc::new(Versions::of(&subject, now.mono_us)),
+                        // Asking again cannot help, and the waiting records would hold up other topics for ever.
+                        Err(RegistryError::InvalidSubject) => Arc::new(Versions::none(now.mono_us)),
+                        Err(_) => return None,
+                    };
                     cache.keep_versions((namespace, &rule.subject), &versions, change_count);
                     versions
                 }
@@ -88,14 +92,19 @@ async fn validate(node: &Arc<Node>, Deferral { user, questions, .. }: Deferral) 
         let (needed, paused) = step.await.ok()?;
         drop(turn);
         let Some(version) = needed else { return Some(paused.verdicts) };
-        (computation, fetched) =
-            (paused, Some((version, ask(node, namespace, GetSchema(SchemaKey::Id(version.id))).await?)));
+        let resolved = ask(node, namespace, GetSchema(SchemaKey::Id(version.id))).await?.ok()?;
+        (computation, fetched) = (paused, Some((version, resolved)));
     }
 }
 
-async fn ask<R: Request>(node: &Arc<Node>, namespace: NamespaceId, request: R) -> Option<R::Answer> {
+/// `None` if the registry does not answer.
+async fn ask<R: Request>(
+    node: &Arc<Node>,
+    namespace: NamespaceId,
+    request: R,
+) -> Option<Result<R::Answer, RegistryError>> {
     // Unchecked: the topic's settings name the subject, and the shard has checked the publisher's right to write.
     let mut client = ShardClient::join_in(node, Principal::System, namespace, LOOKUP_TIME_MAX);
     let cell = node.catalog.load().cell(namespace);
-    R::answer(client.ask(cell, request.command()).await.ok()?).ok()
+    Some(R::answer(client.ask(cell, request.command()).await.ok()?))
 }

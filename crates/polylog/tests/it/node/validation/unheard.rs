@@ -48,6 +48,20 @@ fn a_topic_feeds_only_valid_copies_into_a_checked_topic() {
 }
 
 #[test]
+fn a_subject_with_an_impossible_name_holds_up_no_copy() {
+    on_each_node(|node| {
+        ok(node, r#"PUT /v1/topics/raw {"partition_count":2}"#);
+        let settings = json!({ "schema.validation": "full", "schema.subject": "s".repeat(600) });
+        ok(node, &format!("PUT /v1/topics/clean {}", json!({ "settings": settings })));
+        ok(node, r##"POST /api/bindings/%2F/e/raw/e/clean {"routing_key":"#"}"##);
+        for partition in 0..2 {
+            assert_eq!(produce(node, ("raw", partition), &[record(Some(b"1"))]), "stored");
+        }
+        expect(node, "clean", &[], 2);
+    });
+}
+
+#[test]
 fn wills_and_due_messages_meet_the_schema_of_their_moment() {
     let dir = crate::support::process::TestDir::new();
     let node = &crate::support::process::Node::start(&dir.data());
