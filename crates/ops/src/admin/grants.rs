@@ -60,9 +60,12 @@ impl Admin {
     /// # Errors
     /// `Forbidden` if the worker does not serve `owner`, or if `owner` is gone, disabled or shut out of `namespace`.
     pub fn job_grant(&self, owner: &str, namespace: &str, address: IpAddr) -> Result<Grant> {
-        if !self.worker()?.serves(owner) {
+        let worker = self.worker()?;
+        if !worker.serves(owner) {
             return Err(AdminError::forbidden("this worker runs only the jobs of its own user"));
         }
+        // A user's worker holds the grant itself, and must not borrow the rights of the author's address.
+        let address = if matches!(worker, Worker::Of(_)) { self.address } else { address };
         self.grant(owner, namespace, address, Basis::Job)
     }
 

@@ -224,6 +224,23 @@ fn a_user_without_tags_gets_exactly_as_far_as_the_rights_on_topics() {
 }
 
 #[test]
+fn the_worker_of_a_user_gets_no_grant_for_the_address_of_the_author() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    add_user(&node, "ann");
+    let far = json!({ "user": "ann", "password": "ann", "address": "10.1.2.3" });
+    let session = ok(&node, &format!("POST sql/logins {far}"));
+    let author = format!("Bearer {}", session["token"].as_str().unwrap());
+    for (job, user, address) in [("ann-a", "ann", "127.0.0.1"), ("ann-b", "guest", "10.1.2.3")] {
+        ok_as(&node, &author, &sink(job));
+        let mut worker = Worker::new("w", user);
+        assert!(!worker.beat(&node).is_empty());
+        let claim = base64::read_id(worker.jobs[0].grant.token.0.split('.').nth(1).unwrap()).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&claim).unwrap()["address"], address);
+    }
+}
+
+#[test]
 fn objects_count_against_the_quota_of_their_owner() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
