@@ -87,6 +87,8 @@ impl VisitorMut for Tables {
 /// The one spelling of each folded name. `None` marks a name with several spellings.
 struct Spellings<'a> {
     of: HashMap<String, Option<&'a str>>,
+    /// The folded names of the columns, without the fields inside those columns.
+    columns: BTreeSet<String>,
     tables: &'a Tables,
 }
 
@@ -101,8 +103,9 @@ pub(crate) fn match_case<'a>(
     tables: &'a Tables,
     columns: impl Iterator<Item = &'a Columns>,
 ) {
-    let mut spellings = Spellings { of: HashMap::new(), tables };
     let mut fields: Vec<&Field> = columns.flat_map(|columns| &columns.fields).collect();
+    let columns = fields.iter().map(|field| field.name.to_lowercase()).collect();
+    let mut spellings = Spellings { of: HashMap::new(), columns, tables };
     while let Some(Field { name, kind, .. }) = fields.pop() {
         let spelling = spellings.of.entry(name.to_lowercase()).or_insert(Some(name));
         if *spelling != Some(name) {
@@ -140,6 +143,35 @@ impl Spellings<'_> {
     fn is_table(&self, ident: &Ident) -> bool {
         self.tables.read.contains(&folded(ident)) || self.tables.local.contains(&folded(ident))
     }
+
+    /// Names `buyer.name` after its field. The planner's own name, `orders.buyer[name]`, stays if the field's is taken.
+    fn name_nested_fields(&self, items: &mut [SelectItem]) {
+        let mut names = Vec::new();
+        for item in items.iter() {
+            match item {
+                SelectItem::UnnamedExpr(Expr::Identifier(name)) | SelectItem::ExprWithAlias { alias: name, .. } => {
+                    names.push(name.value.to_lowercase());
+                }
+                SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => {
+                    names.extend(parts.last().map(|last| last.value.to_lowercase()));
+                }
+                SelectItem::UnnamedExpr(_) => {}
+                // A wildcard can bring any name.
+                _ => return,
+            }
+        }
+        for item in items {
+            let SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) = &*item else { continue };
+            let qualifiers = usize::from(parts.first().is_some_and(|first| self.is_table(first)));
+            let [column, .., field] = &parts[qualifiers..] else { continue };
+            let name = field.value.to_lowercase();
+            let is_free = !self.columns.contains(&name) && names.iter().filter(|other| **other == name).count() == 1;
+            if is_free && self.columns.contains(&column.value.to_lowercase()) {
+                let (expr, alias) = (Expr::CompoundIdentifier(parts.clone()), field.clone());
+                *item = SelectItem::ExprWithAlias { expr, alias };
+            }
+        }
+    }
 }
 
 impl VisitorMut for Spellings<'_> {
@@ -172,6 +204,7 @@ impl VisitorMut for Spellings<'_> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        self.name_nested_fields(&mut select.projection);
         for item in &mut select.projection {
             match item {
                 SelectItem::ExprWithAlias { alias, .. } => self.respell(alias),
