@@ -25,7 +25,31 @@ const NOISE: [&str; 4] = [
     ", DataType: ",
 ];
 
+/// These words say where DataFusion was, not what went wrong.
+const PREFIXES: [&str; 5] = [
+    "Error during planning: ",
+    "Execution error: ",
+    "Internal error: ",
+    "sql parser error: ",
+    "While expanding wildcard, ",
+];
+
 const NO_SIGNATURE: &str = "No function matches the given name and argument types '";
+
+/// `TUMBLE`, `HOP` and `SESSION` turn into calls of these functions, which no user has written.
+const WINDOW_FUNCTIONS: [&str; 3] = ["tumble_window_start(", "hop_window_starts(", "add_microseconds("];
+
+const FIELD_ADVICE: &str = "Reach a field as buyer.name, and declare a missing field in a source.";
+
+/// The words of a usual mistake's message, and the alternative.
+const ADVICE: [(&str, &str); 6] = [
+    ("found: - at", "A name with a hyphen needs double quotes."),
+    ("found - at", "A name with a hyphen needs double quotes."),
+    ("Operator ->", FIELD_ADVICE),
+    ("Unsupported SQL type JSON", FIELD_ADVICE),
+    ("operator: PGExp", "Write power(a, b)."),
+    ("unqualified field name window_", "A window adds that column, so rename the table's own column in WITH."),
+];
 
 pub fn failure_of(error: &DataFusionError, limits: &Limits) -> Failure {
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
@@ -53,13 +77,6 @@ pub fn failure_of(error: &DataFusionError, limits: &Limits) -> Failure {
             SchemaError::DuplicateQualifiedField { .. } | SchemaError::DuplicateUnqualifiedField { .. } => "42701",
         },
         DataFusionError::Plan(_) => {
-            if let Some(table) = message.strip_prefix("table '").and_then(|rest| rest.strip_suffix("' not found")) {
-                let name = table.split_once(".public.").map_or(table, |(_, name)| name);
-                return cleaned("42P01", &format!("There is no topic {name}, or this user may not see the topic."));
-            }
-            if let Some((call, _)) = message.split_once(NO_SIGNATURE).and_then(|(_, rest)| rest.split_once("'.")) {
-                return cleaned("42883", &format!("There is no function {call}. Check the arguments, or add a cast."));
-            }
             let codes = [("GROUP BY", "42803"), ("unction", "42883"), ("coerce", "42804")];
             codes.into_iter().find(|(words, _)| message.contains(words)).map_or("42000", |(_, code)| code)
         }
@@ -90,11 +107,36 @@ pub fn failure_of_arrow(error: &ArrowError) -> Failure {
     }
 }
 
+/// Gives the failure of a `CREATE` the same words as the failure of a query.
+pub fn failure_of_command(failure: Failure) -> Failure {
+    cleaned(&failure.code, &failure.message)
+}
+
 fn cleaned(code: &str, message: &str) -> Failure {
     let end = NOISE.iter().filter_map(|noise| message.find(noise)).min().unwrap_or(message.len());
     let mut message = shown_name(&message[..end]).replace('\n', " ");
-    for prefix in ["Error during planning: ", "Execution error: ", "Internal error: ", "sql parser error: "] {
+    for prefix in PREFIXES {
         message = message.replace(prefix, "");
     }
-    Failure::new(code, message.trim().chars().take(MESSAGE_CHARACTERS_MAX).collect::<String>())
+    let failure = explained(code, message.trim());
+    Failure::new(&failure.code, failure.message.chars().take(MESSAGE_CHARACTERS_MAX).collect::<String>())
+}
+
+/// Says in the user's terms what went wrong, and names the alternative to a usual mistake.
+fn explained(code: &str, message: &str) -> Failure {
+    if let Some(table) = message.strip_prefix("table '").and_then(|rest| rest.strip_suffix("' not found")) {
+        let name = table.split_once(".public.").map_or(table, |(_, name)| name);
+        return Failure::new("42P01", format!("There is no topic {name}, or this user may not see the topic."));
+    }
+    if let Some((call, _)) = message.split_once(NO_SIGNATURE).and_then(|(_, rest)| rest.split_once("'.")) {
+        if WINDOW_FUNCTIONS.iter().any(|function| call.starts_with(*function)) {
+            let message = "The time of a window must be a TIMESTAMP. Declare the column's type in a source.";
+            return Failure::new("42804", message);
+        }
+        return Failure::new("42883", format!("There is no function {call}. Check the arguments, or add a cast."));
+    }
+    match ADVICE.into_iter().find(|(words, _)| message.contains(*words)) {
+        Some((_, advice)) => Failure::new(code, format!("{}. {advice}", message.trim_end_matches('.'))),
+        None => Failure::new(code, message),
+    }
 }

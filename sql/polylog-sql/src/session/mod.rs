@@ -166,7 +166,7 @@ impl Session {
             Plan::Command(command) => {
                 self.catalog.begin_query();
                 // A command makes several changes, so a cancellation lets the command finish if it can.
-                let outcome = self.runtime.block_on(command.run(&self.catalog))?;
+                let outcome = self.runtime.block_on(command.run(&self.catalog)).map_err(errors::failure_of_command)?;
                 Ok(Running { tag: Some(outcome.tag), ready: outcome.rows, stream: None })
             }
             Plan::Query(query) => {
