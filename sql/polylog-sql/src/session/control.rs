@@ -94,9 +94,9 @@ pub fn refuse_writes(text: &str) -> Result<(), Failure> {
             ("42501", "COPY is not available, because a session has no files. Use SELECT, such as with psql --csv.")
         }
         "create" | "drop" | "alter" => {
-            ("0A000", "SQL manages only sources, sinks and materialized views. Every topic is already a table.")
+            ("0A000", "Write SOURCE, SINK or MATERIALIZED VIEW as the second word. Every topic is already a table.")
         }
-        "show" => ("42704", "SHOW knows JOBS, SOURCES, TABLES, and the settings that SHOW ALL lists."),
+        "show" => ("42704", "SHOW knows JOBS, SOURCES, TABLES, CREATE SINK name, and the settings of SHOW ALL."),
         _ => return Ok(()),
     };
     Err(Failure::new(code, message))
