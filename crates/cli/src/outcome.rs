@@ -61,6 +61,7 @@ impl CommandError {
     pub(crate) fn missing(noun: &str, name: &str, existing: impl IntoIterator<Item = String>) -> CommandError {
         let advice = match nearest(name, existing.into_iter().filter(|other| !other.is_empty())) {
             Some(nearest) => format!("did you mean {nearest:?}?"),
+            None if noun == "subject" => "see `polylog schema list`".to_owned(),
             None => format!("see `polylog {noun} list`"),
         };
         CommandError::new(NOT_FOUND, format!("there is no {noun} {name:?}; {advice}"))

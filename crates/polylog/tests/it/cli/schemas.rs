@@ -30,6 +30,7 @@ fn a_subject_evolves_and_an_incompatible_schema_fails_the_check() {
     assert_eq!(cli.run("schema show orders-value 1 --raw").json(), FIRST.parse::<serde_json::Value>().unwrap());
     assert_eq!(cli.run("schema show --id 2 --json").json()["format"], "AVRO");
     cli.run("schema show order-value").fails(3, "orders-value");
+    cli.run("schema show x").fails(3, "polylog schema list");
     cli.run("schema delete orders-value --permanent").fails(1, "soft delete");
     cli.run("schema delete orders-value").ok();
     assert_eq!(cli.run("schema list --json").json(), json!({ "subjects": [] }));
