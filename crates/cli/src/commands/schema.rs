@@ -274,13 +274,14 @@ impl Offer {
         let body = json!({
             "schema": text, "format": format, "references": self.reference, "normalize": normalize, "dry_run": dry_run,
         });
-        parse(call(
-            &self.place,
-            &self.subject,
-            "POST",
-            &self.place.path("subject", &self.subject, "/versions"),
-            Some(&body),
-        )?)
+        let path = self.place.path("subject", &self.subject, "/versions");
+        let answer = call(&self.place, &self.subject, "POST", &path, Some(&body)).map_err(|mut error| {
+            if format.is_none() && error.text.contains("Invalid AVRO schema") {
+                error.text += "\nFor another format, pass --format json or --format protobuf.";
+            }
+            error
+        });
+        parse(answer?)
     }
 
     fn add(&self) -> Result<(), CommandError> {

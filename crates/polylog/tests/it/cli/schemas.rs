@@ -22,6 +22,7 @@ fn a_subject_evolves_and_an_incompatible_schema_fails_the_check() {
     assert!(checked.out.contains("cannot read version 1"), "{checked:?}");
     cli.run_with("schema add orders-value -", &breaking).fails(1, "note");
     cli.run_with("schema add orders-value -", "{").fails(1, "Invalid AVRO schema");
+    cli.run_with("schema add readings-value -", r#"{"type":"object"}"#).fails(1, "--format json");
     assert!(cli.run("schema config orders-value --compatibility forward").ok().contains("FORWARD"));
     cli.run_with("schema add orders-value -", &breaking).ok();
     let diff = cli.run("schema diff orders-value").ok();
