@@ -157,7 +157,7 @@ impl Fetcher {
                     }
                 } else if !is_ok(error_code) {
                     refused = Some((partition, error_code));
-                } else if !data.records.0.is_empty() {
+                } else if has_records(&data) {
                     let aborted = data.aborted_transactions.unwrap_or_default();
                     fetched.push(Fetched { partition, records: data.records.0, aborted });
                 }
@@ -236,7 +236,7 @@ impl Fetcher {
             }
             data.extend(answer.responses.into_iter().flat_map(|topic| topic.partitions));
         }
-        self.has_backlog = data.iter().any(|partition| !partition.records.0.is_empty());
+        self.has_backlog = data.iter().any(has_records);
         Ok(data)
     }
 
@@ -346,4 +346,9 @@ impl Fetcher {
         }
         Ok(())
     }
+}
+
+/// A partition at its end answers with one piece of no bytes.
+fn has_records(data: &PartitionData) -> bool {
+    data.records.0.iter().any(|piece| !piece.is_empty())
 }
