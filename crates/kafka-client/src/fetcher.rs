@@ -106,7 +106,7 @@ impl Fetcher {
         self.paused = partitions;
     }
 
-    /// The end of a partition, once a fetch has asked for that partition.
+    /// The end of a partition. `None` before the partition's first answer, and after a refusal.
     pub fn end(&self, partition: i32) -> Option<End> {
         self.ends.get(&partition).copied()
     }
@@ -149,6 +149,8 @@ impl Fetcher {
                 if is_ok(error_code) {
                     let end = End { stable_offset: data.last_stable_offset, high_watermark: data.high_watermark };
                     self.ends.insert(partition, end);
+                } else {
+                    self.ends.remove(&partition);
                 }
                 if error_code == ErrorCode::OffsetOutOfRange.number() {
                     // If the offset is in range again, retry after a pause.
@@ -162,10 +164,12 @@ impl Fetcher {
                     fetched.push(Fetched { partition, records: data.records.0, aborted });
                 }
             }
-            let Some((partition, error_code)) = refused.filter(|_| fetched.is_empty()) else {
-                return Ok(fetched);
-            };
+            let Some((partition, error_code)) = refused else { return Ok(fetched) };
+            // The other partitions may always have records, so the search for a new leader cannot wait for them.
             self.look_again(client)?;
+            if !fetched.is_empty() {
+                return Ok(fetched);
+            }
             let passing = [ErrorCode::UnknownTopicOrPartition, ErrorCode::OffsetOutOfRange];
             let may_pass = is_retriable(error_code) || passing.iter().any(|code| code.number() == error_code);
             if !may_pass || !tries.again() {

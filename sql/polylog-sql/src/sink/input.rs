@@ -142,14 +142,22 @@ impl Input {
 
     /// Reads up to the ends that the last fetch saw. Newer records wait, so a busy topic cannot hold the job forever.
     pub fn catch_up(&mut self, client: &mut Client, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
-        let end_of = |partition: &i32| Some((*partition, self.fetcher.end(*partition)?.stable_offset));
-        let ends: BTreeMap<i32, i64> = self.topic.indexes().iter().filter_map(end_of).collect();
-        while self.backlogs().any(|(at, _)| ends.get(&at).is_some_and(|end| self.fetcher.positions()[&at] < *end)) {
+        let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
+        loop {
+            let positions = self.fetcher.positions();
+            for partition in positions.keys() {
+                if let Some(end) = self.fetcher.end(*partition) {
+                    ends.entry(*partition).or_insert(end.stable_offset);
+                }
+            }
+            // A partition that has not answered yet may hold values too.
+            if !self.backlogs().any(|(at, _)| ends.get(&at).is_none_or(|end| positions[&at] < *end)) {
+                return Ok(());
+            }
             for fetched in self.fetch(client, Duration::from_millis(100), BTreeSet::new())? {
                 self.feed(&fetched, job, output)?;
             }
         }
-        Ok(())
     }
 
     /// Gives one partition's fetched records to the job.
