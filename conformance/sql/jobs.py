@@ -267,8 +267,27 @@ def idle_partitions():
         equal(rows(connection, "SELECT count(*) FROM waiting"), [(11,)], "the windows that a record has closed")
 
 
+def fresh_lookups():
+    with Served() as broker, broker.connect("guest") as connection:
+        broker.operate("PUT", "topics/names", {"settings": {"cleanup.policy": "compact"}})
+        broker.operate("PUT", "topics/visits", {})
+        connection.execute("CREATE SOURCE names (name TEXT)")
+        connection.execute("CREATE SOURCE visits (who TEXT)")
+        lookup = "names FOR SYSTEM_TIME AS OF PROCTIME() n ON v.who = n._key"
+        connection.execute(f"CREATE SINK greeted {FAST} AS SELECT v.who, n.name FROM visits v LEFT JOIN {lookup}")
+        await_state(broker, "greeted", "running")
+        producer = broker.producer(**{"linger.ms": 0})
+        for who in map(str, range(40)):
+            for topic, body in [("names", {"name": who}), ("visits", {"who": who})]:
+                producer.produce(topic, json.dumps(body), key=who)
+                equal(producer.flush(WAIT_S), 0, "the unsent records")
+        await_count(connection, "greeted", 40)
+        equal(rows(connection, "SELECT count(name) FROM greeted"), [(40,)], "the visits that found their name")
+
+
 def cases(programs, absent):
     yield case("jobs", "kills", kills)
     yield case("jobs", "new partitions, lost records and a deleted input", changes_under_a_job)
     yield case("jobs", "a view of a topic that its reader may not read", view_of_a_hidden_topic)
     yield case("jobs", "idle partitions", idle_partitions)
+    yield case("jobs", "a lookup finds a value from just before its record", fresh_lookups)

@@ -15,6 +15,7 @@ use crate::statements::path_of;
 use continuous::{Job, Stop};
 use input::Input;
 use kafka_client::Client;
+use kafka_client::fetcher::Fetched;
 use output::{Output, Rejection, quoted};
 use sql_api::job::{End, HEARTBEAT_MS, Object, Status};
 use sql_api::query::Failure;
@@ -105,7 +106,6 @@ impl Driver {
             input.refresh(&mut client, &mut job)?;
             inputs.push(input);
         }
-        inputs.sort_by_key(|input| !input.is_lookup);
         let key = job.key_columns().map(<[usize]>::to_vec).or(Some(recipe.key).filter(|key| !key.is_empty()));
         let (epoch, committed) = (Duration::from_millis(recipe.epoch_ms), stored.progress);
         Ok(Driver { job, key, epoch, client, inputs, output, committed, committed_at_ms: None })
@@ -138,7 +138,8 @@ impl Driver {
         }
     }
 
-    /// Fetches each input once. A lookup table is read to its end first, so that no lookup meets an older value.
+    /// Fetches each input once. The lookup tables are read to their ends between a record's fetch and its use.
+    /// So a record meets every value that was committed before that record.
     fn read(&mut self, wait: Duration) -> Result<(), Failure> {
         let Driver { job, client, inputs, output, .. } = self;
         let backlogs = |input: &Input| input.backlogs().map(|(partition, _)| partition).collect::<Vec<_>>();
@@ -152,19 +153,26 @@ impl Driver {
             timed.flat_map(|input| backlogs(input).into_iter().map(|at| job.partition_watermark(input.number, at)));
         // A partition without a watermark gives no measure, and may never get one.
         let slowest = watermarks.flatten().min();
-        for input in inputs {
+        let mut fetches: Vec<Vec<Fetched>> = Vec::new();
+        for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
             let leads = |at: &i32| {
                 job.partition_watermark(input.number, *at)
                     .zip(slowest)
                     .is_some_and(|(own, slowest)| own - slowest > LEAD_MS_MAX)
             };
             let paused: BTreeSet<i32> = backlogs(input).into_iter().filter(leads).collect();
-            job.set_time(now_ms());
-            for fetched in input.fetch(client, wait, paused)? {
+            fetches.push(input.fetch(client, wait, paused)?);
+        }
+        job.set_time(now_ms());
+        for input in inputs.iter_mut().filter(|input| input.is_lookup) {
+            for fetched in input.fetch(client, Duration::ZERO, BTreeSet::new())? {
                 input.feed(&fetched, job, output)?;
             }
-            if input.is_lookup {
-                input.catch_up(client, job, output)?;
+            input.catch_up(client, job, output)?;
+        }
+        for (input, pieces) in inputs.iter_mut().filter(|input| !input.is_lookup).zip(fetches) {
+            for fetched in &pieces {
+                input.feed(fetched, job, output)?;
             }
         }
         Ok(())
