@@ -71,6 +71,8 @@ struct Driver {
     output: Output,
     committed: Option<Progress>,
     committed_at_ms: Option<i64>,
+    /// No record and no clock moves the watermark.
+    are_all_idle: bool,
 }
 
 impl Driver {
@@ -108,7 +110,7 @@ impl Driver {
         }
         let key = job.key_columns().map(<[usize]>::to_vec).or(Some(recipe.key).filter(|key| !key.is_empty()));
         let (epoch, committed) = (Duration::from_millis(recipe.epoch_ms), stored.progress);
-        Ok(Driver { job, key, epoch, client, inputs, output, committed, committed_at_ms: None })
+        Ok(Driver { job, key, epoch, client, inputs, output, committed, committed_at_ms: None, are_all_idle: false })
     }
 
     fn run(mut self, report: &mut dyn FnMut(&Status)) -> Result<Infallible, Failure> {
@@ -118,10 +120,6 @@ impl Driver {
         let mut length = self.epoch / 10;
         loop {
             self.read(length.saturating_sub(began.elapsed()).min(report_every))?;
-            let mut are_all_idle = true;
-            for input in self.inputs.iter_mut().filter(|input| !input.is_lookup) {
-                are_all_idle &= input.mark_idle(&mut self.job);
-            }
             if began.elapsed() >= length || self.job.pending_bytes() > PENDING_BYTES_MAX {
                 (began, length) = (Instant::now(), self.epoch);
                 self.commit()?;
@@ -132,7 +130,7 @@ impl Driver {
             }
             if reported.is_none_or(|at| at.elapsed() >= report_every) {
                 reported = Some(Instant::now());
-                let is_waiting = are_all_idle && self.job.watermark().is_some() && self.job.state_bytes() > 0;
+                let is_waiting = self.are_all_idle && self.job.watermark().is_some() && self.job.state_bytes() > 0;
                 report(&Status { note: is_waiting.then(|| ALL_IDLE.to_owned()), ..self.status() });
             }
         }
@@ -141,7 +139,7 @@ impl Driver {
     /// Fetches each input once. The lookup tables are read to their ends between a record's fetch and its use.
     /// So a record meets every value that was committed before that record.
     fn read(&mut self, wait: Duration) -> Result<(), Failure> {
-        let Driver { job, client, inputs, output, .. } = self;
+        let Driver { job, client, inputs, output, are_all_idle, .. } = self;
         let backlogs = |input: &Input| input.backlogs().map(|(partition, _)| partition).collect::<Vec<_>>();
         let wait = match inputs.len() {
             _ if inputs.iter().any(|input| input.backlogs().next().is_some()) => Duration::ZERO,
@@ -162,6 +160,11 @@ impl Driver {
             };
             let paused: BTreeSet<i32> = backlogs(input).into_iter().filter(leads).collect();
             fetches.push(input.fetch(client, wait, paused)?);
+        }
+        // All partitions with new records wake before any push, or the first one would make the others' records late.
+        *are_all_idle = true;
+        for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
+            *are_all_idle &= input.mark_idle(job);
         }
         job.set_time(now_ms());
         for input in inputs.iter_mut().filter(|input| input.is_lookup) {
