@@ -7,6 +7,7 @@
 use super::options::{Options, invalid};
 use super::{noun, path_of};
 use crate::sink::{Encoding, PlannedInput, Recipe, avro_schema, is_state, output_columns};
+use datafusion::arrow::datatypes::Schema;
 use kafka_client::Client;
 use kafka_client::topics::LATEST;
 use schemas::{Field, Type};
@@ -110,6 +111,22 @@ fn time_column(columns: &Columns, name: &str) -> Result<String, Failure> {
     }
 }
 
+/// A keyed result fills the record's key and body itself, so a column of either name would read back as another value.
+fn check_keyed(schema: &Schema, key: &[usize], columns: &Columns) -> Result<(), Failure> {
+    for (at, field) in schema.fields().iter().enumerate() {
+        let is_replaced = match SystemColumn::named(field.name()) {
+            Some(SystemColumn::Key) => key.len() != 1 || key[0] != at,
+            Some(SystemColumn::Value) => !columns.fields.is_empty(),
+            _ => false,
+        };
+        if is_replaced {
+            let message = format!("the output has a column {} of its own; rename yours with AS", field.name());
+            return Err(Failure::new("42701", message));
+        }
+    }
+    Ok(())
+}
+
 impl NewJob {
     pub async fn create(self, catalog: &Catalog) -> Result<Kind, Failure> {
         let known = ["topic", "key", "format", "partitions", "start", "state_ttl", "on_error", "epoch"];
@@ -123,6 +140,9 @@ impl NewJob {
         let job = recipe.compile(u64::MAX).await?;
         let schema = job.output_schema();
         let (columns, is_updating) = (output_columns(&schema)?, job.key_columns().is_some());
+        if let Some(key) = job.key_columns() {
+            check_keyed(&schema, key, &columns)?;
+        }
         if let Some(names) = self.options.text("key") {
             if is_updating {
                 return Err(invalid("this result is keyed by its GROUP BY, so leave the option key out".to_owned()));
