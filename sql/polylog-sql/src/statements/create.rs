@@ -127,6 +127,17 @@ fn check_keyed(schema: &Schema, key: &[usize], columns: &Columns) -> Result<(), 
     Ok(())
 }
 
+/// Retention would silently remove a job's state or a view's rows. A missing topic is created as a compacted one.
+fn check_compacted(client: &mut Client, topic: &str) -> Result<(), Failure> {
+    let configs = client.topic_configs(topic).unwrap_or_default();
+    if configs.get("cleanup.policy").is_some_and(|policy| policy != "compact") {
+        return Err(invalid(format!(
+            "the job needs cleanup.policy=compact for {topic:?}; set that, or delete the topic"
+        )));
+    }
+    Ok(())
+}
+
 impl NewJob {
     pub async fn create(self, catalog: &Catalog) -> Result<Kind, Failure> {
         let known = ["topic", "key", "format", "partitions", "start", "state_ttl", "on_error", "epoch"];
@@ -216,6 +227,10 @@ impl NewJob {
             return Err(invalid(format!(
                 "a view needs a topic of its own, but {topic:?} has records; delete that topic"
             )));
+        }
+        check_compacted(client, &state)?;
+        if recipe.is_view {
+            check_compacted(client, &topic)?;
         }
         if is_avro {
             let path = format!("/registry/subjects/{}/versions", escape(&format!("{topic}-value")));
