@@ -130,6 +130,14 @@ impl History for Archives {
         let found = found.map_err(|why| DataFusionError::External(Box::new(why)))?;
         found.map_err(|failure| DataFusionError::External(Box::new(failure)))
     }
+
+    /// The scan reports a table that cannot be read.
+    fn columns(&self, topic: &str) -> Option<Columns> {
+        let job = self.broker.find::<Object>(&format!("/v1/topics/{}/table", topics::escape(topic))).ok()??;
+        self.with_client(|client| check_reading(client, topic)).ok()?;
+        let table = Table::by_hint(&Folder::open(&job.definition.plan).ok()?).ok()??;
+        Some(Layout::of(&table).ok()?.columns)
+    }
 }
 
 /// The files ask for no permission, and an owner or administrator sees a job without the right to read its topic.

@@ -5,6 +5,7 @@
 //! Invariant: a statement's own relations are looked up afresh. Only lists of tables see older columns.
 
 use crate::broker::{Broker, failure_of};
+use crate::columns::Origin;
 use crate::names;
 use crate::relation::{Relation, relation};
 use crate::table::{History, Query, Shared, TopicTable, external, lock};
@@ -73,7 +74,8 @@ impl Catalog {
             return Ok(known.clone());
         }
         let wanted = name.to_owned();
-        let found = self.shared.ask(move |shared, client| find(&shared.broker, client, &wanted)).await?.map(Arc::new);
+        let found =
+            self.shared.ask(move |shared, client| find_with_history(shared, client, &wanted)).await?.map(Arc::new);
         lock(&self.known).insert(name.to_owned(), (Instant::now(), found.clone()));
         Ok(found)
     }
@@ -118,6 +120,18 @@ impl Catalog {
         }
         Ok(names)
     }
+}
+
+/// A log that retention has emptied gives no sample, but the archive still knows the fields.
+fn find_with_history(shared: &Shared, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
+    let Some(mut found) = find(&shared.broker, client, name)? else { return Ok(None) };
+    if found.declared.columns.origin == Origin::Sample
+        && found.declared.columns.fields.is_empty()
+        && let Some(columns) = shared.history.columns(&found.topic.name)
+    {
+        found.declared.columns = columns;
+    }
+    Ok(Some(found))
 }
 
 fn find(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {

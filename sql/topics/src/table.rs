@@ -29,6 +29,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub trait History: Send + Sync {
     /// `None` if the topic has no archive.
     async fn of(&self, topic: &str, columns: &Columns) -> Result<Option<Archive>>;
+
+    /// The columns of the topic's archive, if the user may read one. Blocks.
+    fn columns(&self, _topic: &str) -> Option<Columns> {
+        None
+    }
 }
 
 /// The archived records of one topic.

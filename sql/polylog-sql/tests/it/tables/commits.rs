@@ -155,6 +155,15 @@ fn new_partitions_join_the_table_and_a_recreated_topic_does_not() {
 }
 
 #[test]
+fn the_columns_outlive_the_last_record_of_the_log() {
+    let lake = Lake::new();
+    lake.write_numbers(0..4);
+    catch_up(&mut lake.open());
+    lake.trim();
+    assert_eq!(lake.query("SELECT sum(n) FROM t"), ["6"]);
+}
+
+#[test]
 fn a_query_without_the_files_reads_the_log_only_while_the_log_has_everything() {
     let lake = Lake::new();
     lake.write_numbers(0..4);
