@@ -232,7 +232,9 @@ impl Input {
     pub fn write_rejects(&self, rejects: &[Reject], client: &mut Client, output: &mut Output) -> Result<(), Failure> {
         let mut left: BTreeMap<(i32, i64), &Reject> = BTreeMap::new();
         for reject in rejects {
-            if let Some((_, partition, offset)) = reject.origin.filter(|(input, ..)| *input == self.number) {
+            if let Some((_, partition, offset)) = reject.origin.filter(|(input, ..)| *input == self.number)
+                && self.checked_offsets.get(&partition).is_none_or(|checked| offset >= *checked)
+            {
                 left.insert((partition, offset), reject);
             }
         }
