@@ -285,9 +285,25 @@ def fresh_lookups():
         equal(rows(connection, "SELECT count(name) FROM greeted"), [(40,)], "the visits that found their name")
 
 
+def grown_view():
+    with Served() as broker, broker.connect("guest") as connection:
+        options = "WITH (partitions = 1, epoch = '100 ms')"
+        connection.execute(f"CREATE MATERIALIZED VIEW seen {options} AS SELECT _offset % 12 AS place, count(*) AS n FROM orders GROUP BY 1")
+        until(lambda: rows(connection, "SELECT sum(n) FROM seen") == [(12,)], WAIT_S, "the view counts 12")
+        broker.operate("PATCH", "topics/seen", {"partition_count": 5})
+        connection.execute("ALTER MATERIALIZED VIEW seen PAUSE")
+        until(lambda: len(children(broker.worker_id)) == 1, WAIT_S, "only the session has a process")
+        for _ in range(12):
+            broker.operate("POST", "topics/orders/records", {"value": "{}"})
+        connection.execute("ALTER MATERIALIZED VIEW seen RESUME")
+        until(lambda: figure(job(broker, "seen"), "records_in") == 24, WAIT_S, lambda: job(broker, "seen"))
+        equal(rows(connection, "SELECT sum(n) FROM seen"), [(24,)], "the records in the view")
+
+
 def cases(programs, absent):
     yield case("jobs", "kills", kills)
     yield case("jobs", "new partitions, lost records and a deleted input", changes_under_a_job)
     yield case("jobs", "a view of a topic that its reader may not read", view_of_a_hidden_topic)
     yield case("jobs", "idle partitions", idle_partitions)
     yield case("jobs", "a lookup finds a value from just before its record", fresh_lookups)
+    yield case("jobs", "a view whose topic gets more partitions", grown_view)

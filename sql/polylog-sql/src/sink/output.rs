@@ -70,8 +70,10 @@ impl Output {
         let (mut client, group) = (broker.kafka()?, format!("{}.job", object.name));
         let mut producer =
             TransactionalProducer::begin(&mut client, &group, TRANSACTION_TIMEOUT).map_err(failure_of)?;
+        let mut topic = client.topic(&object.definition.topic).map_err(failure_of)?;
+        topic.partitions.truncate(recipe.partition_count.unwrap_or(usize::MAX));
+        let results = producer.target(topic);
         let mut target = |name: &str| client.topic(name).map(|topic| producer.target(topic)).map_err(failure_of);
-        let results = target(&object.definition.topic)?;
         let (errors, state) = (target(&format!("{}.errors", object.name))?, target(&format!("{}.state", object.name))?);
         Ok(Output {
             client,

@@ -22,6 +22,8 @@ pub struct Recipe {
     pub state_ttl_ms: Option<u64>,
     pub fails_on_error: bool,
     pub epoch_ms: u64,
+    /// A result that changes keeps to the output's first partitions. A key that moved would leave its old row behind.
+    pub partition_count: Option<usize>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -190,6 +190,7 @@ impl NewJob {
             state_ttl_ms: self.options.millis("state_ttl")?,
             fails_on_error: self.options.choice("on_error", &["skip", "fail"])? == "fail",
             epoch_ms,
+            partition_count: None,
         })
     }
 
@@ -248,6 +249,9 @@ impl NewJob {
             if client.topic(name).is_err() {
                 client.create_topic_with(name, count, configs).map_err(failure_of)?;
             }
+        }
+        if is_updating {
+            recipe.partition_count = Some(client.topic(&topic).map_err(failure_of)?.partitions.len());
         }
         let plan = [json(&Declared { columns, event_time: EventTime::default() }), json(&recipe)].join("\n");
         store(broker, name, &Definition { kind: self.kind, statement: self.statement.clone(), topic, inputs, plan })
