@@ -267,6 +267,27 @@ def idle_partitions():
         equal(rows(connection, "SELECT count(*) FROM waiting"), [(11,)], "the windows that a record has closed")
 
 
+def burst_after_idleness():
+    with Served() as broker, broker.connect("guest") as connection:
+        broker.operate("PUT", "topics/events", {"partition_count": PARTITIONS})
+        for statement in (STATEMENTS[0], STATEMENTS[2]):
+            connection.execute(statement)
+        producer = broker.producer()
+
+        def write(partition, seconds):
+            for second in seconds:
+                body = {"id": 1, "user_id": 0, "ts": FIRST_MS + 1000 * second}
+                producer.produce("events", json.dumps(body), partition=partition)
+            equal(producer.flush(WAIT_S), 0, "the unsent records")
+
+        write(0, [0])
+        until(lambda: figure(job(broker, "windowed"), "note"), WAIT_S, "all partitions are idle")
+        for partition in range(PARTITIONS):
+            write(partition, range(1, 61))
+        until(lambda: figure(job(broker, "windowed"), "records_in") == 1 + 60 * PARTITIONS, WAIT_S, "the job reads all")
+        equal(figure(job(broker, "windowed"), "late_records"), 0, "the late records")
+
+
 def fresh_lookups():
     with Served() as broker, broker.connect("guest") as connection:
         broker.operate("PUT", "topics/names", {"settings": {"cleanup.policy": "compact"}})
@@ -288,7 +309,8 @@ def fresh_lookups():
 def grown_view():
     with Served() as broker, broker.connect("guest") as connection:
         options = "WITH (partitions = 1, epoch = '100 ms')"
-        connection.execute(f"CREATE MATERIALIZED VIEW seen {options} AS SELECT _offset % 12 AS place, count(*) AS n FROM orders GROUP BY 1")
+        query = "SELECT _offset % 12 AS place, count(*) AS n FROM orders GROUP BY 1"
+        connection.execute(f"CREATE MATERIALIZED VIEW seen {options} AS {query}")
         until(lambda: rows(connection, "SELECT sum(n) FROM seen") == [(12,)], WAIT_S, "the view counts 12")
         broker.operate("PATCH", "topics/seen", {"partition_count": 5})
         connection.execute("ALTER MATERIALIZED VIEW seen PAUSE")
@@ -305,5 +327,6 @@ def cases(programs, absent):
     yield case("jobs", "new partitions, lost records and a deleted input", changes_under_a_job)
     yield case("jobs", "a view of a topic that its reader may not read", view_of_a_hidden_topic)
     yield case("jobs", "idle partitions", idle_partitions)
+    yield case("jobs", "a burst after a quiet time", burst_after_idleness)
     yield case("jobs", "a lookup finds a value from just before its record", fresh_lookups)
     yield case("jobs", "a view whose topic gets more partitions", grown_view)

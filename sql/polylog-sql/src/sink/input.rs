@@ -207,6 +207,14 @@ impl Input {
         Ok(())
     }
 
+    /// Lets every partition hold the watermark back for another [`IDLE`].
+    pub fn wake(&mut self, job: &mut Job) {
+        for (partition, busy_at) in &mut self.busy_at {
+            *busy_at = Instant::now();
+            job.set_idle(self.number, *partition, false);
+        }
+    }
+
     /// Tells the job which partitions are idle. Returns true if all are, and no clock moves the watermark.
     pub fn mark_idle(&mut self, job: &mut Job) -> bool {
         let (now, mut are_all_idle) = (Instant::now(), true);

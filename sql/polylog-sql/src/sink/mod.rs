@@ -151,6 +151,7 @@ impl Driver {
             timed.flat_map(|input| backlogs(input).into_iter().map(|at| job.partition_watermark(input.number, at)));
         // A partition without a watermark gives no measure, and may never get one.
         let slowest = watermarks.flatten().min();
+        let were_all_idle = std::mem::replace(are_all_idle, true);
         let mut fetches: Vec<Vec<Fetched>> = Vec::new();
         for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
             let leads = |at: &i32| {
@@ -160,11 +161,12 @@ impl Driver {
             };
             let paused: BTreeSet<i32> = backlogs(input).into_iter().filter(leads).collect();
             fetches.push(input.fetch(client, wait, paused)?);
-        }
-        // All partitions with new records wake before any push, or the first one would make the others' records late.
-        *are_all_idle = true;
-        for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
+            // The ends are fresh now, and every partition with new records wakes before any push.
             *are_all_idle &= input.mark_idle(job);
+        }
+        // A burst after a quiet time reaches the partitions one by one. The first must not make the others late.
+        if were_all_idle && !*are_all_idle {
+            inputs.iter_mut().filter(|input| !input.is_lookup).for_each(|input| input.wake(job));
         }
         job.set_time(now_ms());
         for input in inputs.iter_mut().filter(|input| input.is_lookup) {
