@@ -40,6 +40,10 @@ pub struct Connection {
     timeout: Duration,
     versions: Vec<ApiVersion>,
     correlation_id: i32,
+    /// The correlation id of the last response.
+    answered_id: i32,
+    /// The time to log in again, halfway through a login that expires (KIP-368).
+    renewal: Option<(Instant, Sasl)>,
     broken: bool,
 }
 
@@ -73,6 +77,8 @@ impl Connection {
             timeout: config.timeout,
             versions: Vec::new(),
             correlation_id: 0,
+            answered_id: 0,
+            renewal: None,
             broken: false,
         };
         connection.negotiate()?;
@@ -100,6 +106,10 @@ impl Connection {
 
     /// Sends a request. The caller must receive responses in request order.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<PendingRequest, ClientError> {
+        let is_quiet = self.answered_id == self.correlation_id;
+        if let Some((_, sasl)) = self.renewal.take_if(|(at, _)| is_quiet && *at <= Instant::now()) {
+            self.log_in(&sasl).inspect_err(|_| self.broken = true)?;
+        }
         let version = self.version::<R>()?;
         self.send_in(version, request)
     }
@@ -141,14 +151,19 @@ impl Connection {
             let what = format!("login with {}", sasl.mechanism());
             return Err(ClientError::Refused { what, error_code: handshake.error_code, message });
         }
+        let mut lifetime_ms = 0;
         sasl.log_in(&mut |message| {
             let answer = self.call(&SaslAuthenticateRequest { auth_bytes: message.into() })?;
             if is_ok(answer.error_code) {
+                lifetime_ms = answer.session_lifetime_ms.clamp(0, i32::MAX.into()) as u64;
                 return Ok(answer.auth_bytes);
             }
             let message = answer.error_message.map(|text| text.to_string());
             Err(ClientError::Refused { what: "login".to_owned(), error_code: answer.error_code, message })
-        })
+        })?;
+        let halfway = Instant::now() + Duration::from_millis(lifetime_ms / 2);
+        self.renewal = (lifetime_ms > 0).then(|| (halfway, sasl.clone()));
+        Ok(())
     }
 
     /// Fails unless the broker has this version of a request, or a later one.
@@ -188,6 +203,7 @@ impl Connection {
             self.broken = true;
             return Err(ClientError::malformed(self.server(), sent.key, "the correlation id does not match"));
         }
+        self.answered_id = correlation_id;
         let format = Format { version: sent.version, flexible: sent.key.is_flexible(sent.version) };
         R::Response::read(&mut reader, format).map_err(malformed)
     }

@@ -141,6 +141,18 @@ impl TransactionalProducer {
         Ok(())
     }
 
+    /// Tries once to abort the open transaction. Otherwise its timeout or the next producer with this id does that.
+    pub fn abort(self, client: &mut Client) -> Result<(), ClientError> {
+        let TransactionalProducer { id, producer_id, epoch: producer_epoch, .. } = self;
+        let request =
+            EndTxnRequest { transactional_id: id.as_str().into(), producer_id, producer_epoch, committed: false };
+        let coordinator = client.coordinator_of(TRANSACTION, &id)?;
+        match client.broker(coordinator)?.call(&request)?.error_code {
+            error_code if is_ok(error_code) => Ok(()),
+            error_code => Err(ClientError::refused(format!("aborting {id:?}"), error_code)),
+        }
+    }
+
     fn offsets_request(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> TxnOffsetCommitRequest {
         let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for ((topic, partition_index), committed_offset) in offsets {

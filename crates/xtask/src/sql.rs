@@ -2,7 +2,7 @@
 //! Builds `polylog-sql` from its own workspace in `sql/`, and puts the worker beside a broker.
 //!
 //! Invariant: the checked broker has no worker beside it, so only the checks of SQL start one, or wait for its build.
-//! Those checks get both programs in `target/checked/with-sql/`.
+//! The checks of SQL get both programs in `target/checked/with-sql/`.
 
 use crate::checked::{self, TestProgram};
 use crate::process;

@@ -124,7 +124,10 @@ fn avro_type(kind: &Type, records: &mut u32) -> Value {
         Type::Struct(fields) => {
             let name = if *records == 0 { "Row".to_owned() } else { format!("Row{records}") };
             *records += 1;
-            let field = |it: &schemas::Field| json!({ "name": it.name, "type": ["null", avro_type(&it.kind, records)], "default": null });
+            let field = |it: &schemas::Field| {
+                let kind = avro_type(&it.kind, records);
+                json!({ "name": it.name, "type": ["null", kind], "default": null })
+            };
             json!({ "type": "record", "name": name, "fields": fields.iter().map(field).collect::<Vec<_>>() })
         }
     }

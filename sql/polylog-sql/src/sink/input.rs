@@ -68,6 +68,7 @@ impl Input {
         let start = |(partition, (first, end)): (i32, (i64, i64))| match saved {
             _ if read.is_lookup => (partition, first),
             Some(saved) => (partition, saved.get(&partition).copied().unwrap_or(0)),
+            None if planned.topic_id != topic.id => (partition, first),
             None => {
                 (partition, planned.start_offsets.get(&partition).map_or(first, |start| (*start).clamp(first, end)))
             }

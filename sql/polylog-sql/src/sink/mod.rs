@@ -43,8 +43,17 @@ const ALL_IDLE: &str = "All partitions are idle, so open windows wait for the ne
 
 /// Runs the job until it cannot go on.
 pub fn run(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut dyn FnMut(&Status)) -> End {
-    let Err(Failure { code, message }) = Driver::start(broker, name, id, limits).and_then(|driver| driver.run(report));
-    if code == LOST { End::Crashed(message) } else { End::Failed(message) }
+    let end_of = |Failure { code, message }| if code == LOST { End::Crashed(message) } else { End::Failed(message) };
+    let mut driver = match Driver::start(broker, name, id, limits) {
+        Ok(driver) => driver,
+        Err(failure) => return end_of(failure),
+    };
+    let Err(failure) = driver.run(report);
+    // A failed job has no successor that would abort its transaction.
+    if failure.code != LOST {
+        driver.output.abort();
+    }
+    end_of(failure)
 }
 
 fn stopped(stop: Stop) -> Failure {
@@ -113,7 +122,7 @@ impl Driver {
         Ok(Driver { job, key, epoch, client, inputs, output, committed, committed_at_ms: None, are_all_idle: false })
     }
 
-    fn run(mut self, report: &mut dyn FnMut(&Status)) -> Result<Infallible, Failure> {
+    fn run(&mut self, report: &mut dyn FnMut(&Status)) -> Result<Infallible, Failure> {
         let (mut began, mut reported, mut refreshed) = (Instant::now(), None::<Instant>, Instant::now());
         let report_every = Duration::from_millis(HEARTBEAT_MS / 2);
         // The first epoch is short, so that a new job shows results at once.

@@ -100,7 +100,7 @@ impl Output {
     /// Rows without a key share one partition, which keeps their order.
     pub fn rows(&mut self, rows: &continuous::Rows, key: Option<&[usize]>) -> Result<(), Failure> {
         let encoder = Encoder::new(&rows.batch, key, self.encoding)?;
-        // With its event time, a result from old records could fall to the topic's retention before anybody has read it.
+        // With its event time, a result from old records could fall to retention before anybody has read it.
         let (mut parts, now_ms) = (std::mem::take(&mut self.parts), now_ms());
         for row in 0..rows.batch.num_rows() {
             encoder.encode(row, &mut parts);
@@ -158,6 +158,15 @@ impl Output {
 
     pub fn state(&mut self, own_key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
         self.add(self.state, Some(&key_of(self.job_id, own_key)), value)
+    }
+
+    /// Lets the readers of the job's topics go on, before the transaction's timeout does.
+    pub fn abort(mut self) {
+        if self.is_open
+            && let Err(why) = self.producer.abort(&mut self.client)
+        {
+            tracing::warn!("the failed job's transaction stays open until its timeout: {why}");
+        }
     }
 
     pub fn commit(&mut self, progress: &Progress, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {

@@ -36,6 +36,8 @@ pub struct PlannedInput {
     pub is_compacted: bool,
     /// Partitions that are missing here start at their first record.
     pub start_offsets: BTreeMap<i32, i64>,
+    /// The topic to which `start_offsets` belong.
+    pub topic_id: [u8; 16],
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -176,6 +176,7 @@ impl NewJob {
             is_view: relation.is_view,
             is_compacted: relation.is_compacted(),
             start_offsets: BTreeMap::new(),
+            topic_id: relation.topic.id,
         };
         let epoch_ms = self.options.millis("epoch")?.unwrap_or(1000);
         if !EPOCHS_MS.contains(&epoch_ms) {
