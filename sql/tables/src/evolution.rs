@@ -129,6 +129,11 @@ impl Joining {
             _ if width(old).is_some() && width(new).is_some() => {
                 if width(new) > width(old) { new } else { old }.clone()
             }
+            // A message or record without fields has the type JSON, and may gain its first field or lose its last.
+            (Type::Json, Type::Struct(_)) if self.on_conflict == OnConflict::Refuse => {
+                self.first_kind(new, path)?.unwrap_or(Type::Json)
+            }
+            (Type::Struct(_), Type::Json) if self.on_conflict == OnConflict::Refuse => old.clone(),
             _ => match self.on_conflict {
                 OnConflict::KeepOld => old.clone(),
                 OnConflict::TakeNew => self.first_kind(new, path)?.unwrap_or_else(|| old.clone()),

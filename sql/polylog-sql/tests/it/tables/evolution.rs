@@ -110,3 +110,21 @@ fn the_registry_adds_renames_and_promotes_columns_and_a_contradiction_fails_the_
     assert!(why.contains(r#""n" has changed from long to boolean"#), "{why}");
     assert_eq!(lake.open().status().lag, 1);
 }
+
+#[test]
+fn a_record_without_fields_gains_its_first_field() {
+    let lake = Lake::new();
+    let mut keeper = lake.open();
+    let write = |inner: Value, body: &[u8]| {
+        let marker = json!({ "name": "marker", "type": { "type": "record", "name": "Marker", "fields": inner } });
+        let prefix = register(&lake, json!([{ "name": "n", "type": "int" }, marker]));
+        lake.write_to(0, [record(&[&prefix[..], body].concat())]);
+    };
+    write(json!([]), b"\x02");
+    catch_up(&mut keeper);
+    write(json!([{ "name": "why", "type": "string", "default": "" }]), b"\x04\x02w");
+    catch_up(&mut keeper);
+    assert!(id_of(&keeper, "marker.why").is_some());
+    assert_eq!(stored(&keeper, "n"), ["1", "2"]);
+    lake.assert_like_the_log(&[("*", "true")]);
+}
