@@ -162,6 +162,10 @@ def configs_and_contracts(broker):
     it.ok("PUT /config/sorted", {"normalize": True})
     for text in ('{"type": "object", "title": "T"}', '{"title": "T", "type": "object"}'):
         it.gives("POST /subjects/sorted/versions", {"version": 1}, {"schemaType": "JSON", "schema": text})
+    unsorted = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message M { int32 b = 2; int32 a = 1; }'}
+    it.ok("POST /subjects/unsorted/versions", unsorted)
+    for path in ("unsorted", "unsorted/versions"):
+        it.gives(f"POST /subjects/{path}?normalize=true", {"version": 1}, unsorted)
 
 
 def modes(broker):

@@ -11,7 +11,7 @@ use crate::admin::AdminError;
 use serde_json::{Map, Value};
 use service_schemas::RegistryError::{self, InvalidSchema};
 use service_schemas::requests::{GetSchema, GetSources, GetSubject, GetVersion, Pick, Register, SchemaKey};
-use service_schemas::shapes::{Definition, Format, Guid, Mode, Reference, Source, Subject, Version};
+use service_schemas::shapes::{Definition, Digest, Format, Guid, Mode, Reference, Source, Subject, Version};
 
 /// A registration gives up after this many changes of its subject by other clients.
 const ATTEMPTS_MAX: usize = 16;
@@ -53,6 +53,8 @@ pub(super) struct Prepared {
     pub compiled: schemas::Schema,
     /// The candidate has brought no metadata and no rules, so any version with its text matches.
     is_plain: bool,
+    /// The digest before normalization, which finds a version that was registered without normalization.
+    given_digest: Digest,
 }
 
 /// # Errors
@@ -160,10 +162,7 @@ impl SchemaRegistry {
         }
         let sources = if references.is_empty() { Vec::new() } else { self.ask(GetSources(references.clone())).await? };
         let compiled = compile(format, text, &sources)?;
-        let text = match candidate.normalize.or(subject.config.normalize) {
-            Some(true) => compiled.normalized(),
-            Some(false) | None => compiled.canonical().to_owned(),
-        };
+        let text = compiled.canonical().to_owned();
         let inherit = |given: &Option<Map<String, Value>>, before: Option<&str>, name: &str| {
             let of_config = |layer| match subject.mode {
                 Mode::Import => None,
@@ -174,7 +173,12 @@ impl SchemaRegistry {
         let metadata =
             inherit(&candidate.metadata, previous.as_ref().and_then(|it| it.metadata.as_deref()), "Metadata");
         let rule_set = inherit(&candidate.rule_set, previous.as_ref().and_then(|it| it.rule_set.as_deref()), "RuleSet");
-        Ok(Prepared { definition: Definition { format, text, references, metadata, rule_set }, compiled, is_plain })
+        let mut definition = Definition { format, text, references, metadata, rule_set };
+        let given_digest = definition.digest();
+        if candidate.normalize.or(subject.config.normalize) == Some(true) {
+            definition.text = compiled.normalized();
+        }
+        Ok(Prepared { definition, compiled, is_plain, given_digest })
     }
 
     /// Stops at the newest version that is incompatible.
@@ -223,9 +227,11 @@ impl SchemaRegistry {
 impl Prepared {
     /// The newest version with this schema.
     pub fn find<'a>(&self, subject: &'a Subject, includes_deleted: bool) -> Option<&'a Version> {
-        let digest = self.definition.digest();
+        let digests = [self.definition.digest(), self.given_digest];
         subject.versions.iter().rfind(|there| {
-            let is_same = there.digest == digest || (self.is_plain && there.digest.of_text == digest.of_text);
+            let is_same = digests
+                .iter()
+                .any(|digest| there.digest == *digest || (self.is_plain && there.digest.of_text == digest.of_text));
             is_same && (includes_deleted || !there.is_deleted)
         })
     }
