@@ -29,6 +29,7 @@ pub fn register(context: &SessionContext) {
         let signature = Signature::user_defined(Volatility::Immutable);
         context.register_udf(ScalarUDF::new_from_impl(Registered { function, signature }));
     }
+    crate::texts::register(context);
     context.add_analyzer_rule(Arc::new(CheckedArithmetic));
 }
 

@@ -19,6 +19,7 @@ mod overflow;
 mod plan;
 mod state;
 mod syntax;
+mod texts;
 mod watermark;
 
 pub use checkpoint::{STATE_KEY_PREFIX, STATE_VALUE_BYTES_MAX};

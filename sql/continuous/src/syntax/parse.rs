@@ -24,6 +24,10 @@ use std::ops::ControlFlow;
 pub fn parse(text: &str) -> Result<Vec<Statement>, Refusal> {
     let tokens = Tokenizer::new(&Dialect, text).tokenize_with_location().map_err(ParserError::from)?;
     let mut statements = Parser::new(&Dialect).with_tokens_with_locations(plain_tokens(tokens)).parse_statements()?;
+    let _ = visit_expressions_mut(&mut statements, |expr| {
+        crate::texts::rewrite(expr);
+        ControlFlow::<()>::Continue(())
+    });
     statements.visit(&mut Spellings).break_value().map_or(Ok(statements), Err)
 }
 
@@ -36,7 +40,7 @@ impl From<ParserError> for Refusal {
     }
 }
 
-pub(super) fn expression(text: &str) -> Result<Expr, Refusal> {
+pub(crate) fn expression(text: &str) -> Result<Expr, Refusal> {
     Ok(Parser::new(&Dialect).try_with_sql(text)?.parse_expr()?)
 }
 
