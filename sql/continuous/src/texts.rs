@@ -18,10 +18,12 @@ use std::sync::Arc;
 
 const JSON_FIELD: &str = "json_object_field";
 const JSON_FIELD_TEXT: &str = "json_object_field_text";
+const LIKE_ESCAPE: &str = "like_escape";
 
 pub(crate) fn register(context: &SessionContext) {
     add_function(context, JSON_FIELD, |json, key| json_field(json, key).map(str::to_owned));
     add_function(context, JSON_FIELD_TEXT, json_field_text);
+    add_function(context, LIKE_ESCAPE, |pattern, escape| Some(like_escape(pattern, escape)));
 }
 
 /// Rewrites `expr` itself, and none of its operands.
@@ -31,6 +33,11 @@ pub(crate) fn rewrite(expr: &mut Expr) {
         Expr::BinaryOp { left, op: BinaryOperator::LongArrow, right } => *expr = call(JSON_FIELD_TEXT, left, right),
         Expr::Cast { data_type: data_type @ (ast::DataType::JSON | ast::DataType::JSONB), .. } => {
             *data_type = ast::DataType::Text;
+        }
+        Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+            if let Some(escape) = escape_char.take() {
+                **pattern = call(LIKE_ESCAPE, pattern, &mut Expr::Value(escape));
+            }
         }
         _ => {}
     }
@@ -78,4 +85,21 @@ fn json_field_text(json: &str, key: &str) -> Option<String> {
         quoted if quoted.starts_with('"') => serde_json::from_str(quoted).ok(),
         other => Some(other.to_owned()),
     }
+}
+
+/// The same pattern with the backslash as its escape character, which is the only one that DataFusion knows.
+fn like_escape(pattern: &str, escape: &str) -> String {
+    let (escape, mut converted, mut is_escaped) = (escape.chars().next(), String::new(), false);
+    for letter in pattern.chars() {
+        if !is_escaped && Some(letter) == escape {
+            is_escaped = true;
+            continue;
+        }
+        if letter == '\\' || (is_escaped && matches!(letter, '%' | '_')) {
+            converted.push('\\');
+        }
+        converted.push(letter);
+        is_escaped = false;
+    }
+    converted
 }
