@@ -131,6 +131,21 @@ def grafana():
         equal(rows(connection, panel), [(FIRST_MS / 1000 + 60, 3.0), (FIRST_MS / 1000 + 120, 5.0)], "the panel")
 
 
+def sqlalchemy():
+    columns = """SELECT a.attname, CASE WHEN (a.attidentity != '') THEN (SELECT json_build_object('start', s.seqstart)
+        FROM pg_catalog.pg_sequence s WHERE s.seqrelid = a.attrelid) ELSE NULL END AS identity_options
+        FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_attribute a ON c.oid = a.attrelid
+        WHERE c.relname IN ('orders') ORDER BY a.attnum LIMIT 1"""
+    keys = """SELECT con.conrelid, min(con.ord) AS ord FROM (SELECT c.conrelid, generate_subscripts(c.conkey, 1) AS ord
+        FROM pg_catalog.pg_constraint c) AS con GROUP BY con.conrelid"""
+    options = "SELECT c.reloptions, current_setting('default_table_access_method') FROM pg_catalog.pg_class c"
+    with shared().connect() as connection:
+        equal(psycopg.types.TypeInfo.fetch(connection, "hstore"), None, "the type that each connection looks for")
+        equal(rows(connection, columns), [("id", None)], "the first column")
+        equal(rows(connection, keys), [], "the keys")
+        equal(rows(connection, options), [(None, "heap")], "the options")
+
+
 def jdbc(folder):
     url = f"jdbc:postgresql://{shared().sql_address}/"
     command = ["java", "-XX:TieredStopAtLevel=1", "-Duser.timezone=Asia/Tokyo", "-cp", f"{folder}/classes:{folder}/jars/*"]
@@ -150,4 +165,5 @@ def cases(programs, absent):
     yield case("clients", "psycopg parameters", parameters)
     yield case("clients", "psycopg settings and errors", settings_and_errors)
     yield case("clients", "Grafana's statements", grafana)
+    yield case("clients", "SQLAlchemy's statements", sqlalchemy)
     yield case("clients", "JDBC", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.8")

@@ -112,7 +112,7 @@ pub fn function_name(expr: &Expr) -> Option<String> {
     Some(function.name.0.last()?.as_ident()?.value.to_lowercase())
 }
 
-fn arguments(expr: &Expr) -> Vec<&Expr> {
+pub fn arguments(expr: &Expr) -> Vec<&Expr> {
     let Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) = expr else { return Vec::new() };
     let unnamed = list.args.iter().filter_map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),

@@ -29,6 +29,7 @@ const SETTINGS: &[(&str, &str, Change)] = &[
     ("client_encoding", "UTF8", Change::Fixed(&["utf-8", "unicode", "sql_ascii"])),
     ("client_min_messages", "notice", Change::Free),
     ("DateStyle", "ISO, MDY", Change::Fixed(&["iso"])),
+    ("default_table_access_method", "heap", Change::Fixed(&[])),
     ("default_transaction_isolation", "read committed", Change::Fixed(&[])),
     ("default_transaction_read_only", "off", Change::Free),
     ("extra_float_digits", "1", Change::Free),

@@ -111,7 +111,10 @@ impl PgCatalog {
                     row.extend([("relispopulated", yes.clone()), ("reltuples", number(-1))]);
                     row
                 };
-                namespace.for_each_topic(&row).await?
+                let rows = namespace.for_each_topic(&row).await?;
+                let mut fields = fixed.schema().fields().to_vec();
+                fields.push(Arc::new(Field::new("reloptions", DataType::Utf8, true)));
+                return table(Arc::new(Schema::new(fields)), &rows);
             }
             "pg_tables" => {
                 let (schema, owner) = (("schemaname", text("public")), ("tableowner", text(&namespace.user)));

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The changes that let DataFusion run the catalog queries of `psql`, JDBC and Grafana.
+//! The changes that let DataFusion run the catalog queries of `psql`, JDBC, Grafana and Python's libraries.
 //!
 //! Owns: the shortcuts that this server's simple catalog allows. Must not know: the rows of a table.
 //! Invariant: only a query of a system table comes here, because the library's rules turn some subqueries into null.
 
 use super::columns::TABLE_NAME;
-use crate::session::rewrite::{cast, function_name, text};
+use crate::session::rewrite::{arguments, cast, function_name, text};
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, Expr, Ident, JoinOperator, ObjectName, Query, Select, SelectItem, SetExpr, Statement,
     TableFactor, Value, VisitMut, VisitorMut,
@@ -84,7 +84,7 @@ fn answer_if_empty(query: &mut Query) {
 }
 
 fn has_no_rows(select: &Select) -> bool {
-    // An aggregate gives a row even without input. Catalog queries have other aggregates only in subqueries.
+    // An aggregate without groups gives a row even without input. Catalog queries have no other such aggregates.
     let aggregates = ast::visit_expressions(&select.projection, |expr| match function_name(expr).as_deref() {
         Some("count" | "sum" | "min" | "max" | "avg" | "bool_or" | "bool_and") => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
@@ -94,7 +94,8 @@ fn has_no_rows(select: &Select) -> bool {
     let needs_empty_query = inner_factors(select).into_iter().any(|factor| {
         matches!(factor, TableFactor::Derived { subquery, .. } if subquery.body.as_select().is_some_and(has_no_rows))
     });
-    (needs_empty_table || needs_empty_query) && aggregates.is_continue() && select.having.is_none()
+    let is_grouped = matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if !keys.is_empty());
+    (needs_empty_table || needs_empty_query) && (is_grouped || (aggregates.is_continue() && select.having.is_none()))
 }
 
 /// The tables and subqueries from which every row of the result takes a row.
@@ -130,12 +131,31 @@ fn parts(name: &ObjectName) -> Vec<String> {
     name.0.iter().filter_map(|part| Some(part.as_ident()?.value.to_lowercase())).collect()
 }
 
+/// SQLAlchemy asks for a column's default, identity and collation, and for a table's access method. A topic has none.
+fn asks_for_absent_property(expr: &Expr) -> bool {
+    let Expr::Case { conditions, else_result: Some(otherwise), .. } = expr else { return false };
+    let [only] = conditions.as_slice() else { return false };
+    let condition = only.condition.to_string();
+    let is_about_column = [".atthasdef", ".attidentity", ".attcollation"].iter().any(|name| condition.contains(*name));
+    let is_absent =
+        (is_about_column && matches!(only.result, Expr::Subquery(_))) || condition.contains(".amname IS NOT NULL");
+    is_absent && otherwise.to_string() == "NULL"
+}
+
 struct Shortcuts;
 
 impl VisitorMut for Shortcuts {
     type Break = Infallible;
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        if asks_for_absent_property(expr) {
+            *expr = Expr::value(Value::Null);
+        }
+        // psycopg looks for a type with this function. The library's cast also gives null for an unknown name.
+        if function_name(expr).as_deref() == Some("to_regtype") {
+            let name = arguments(expr).pop().cloned();
+            *expr = cast(name.unwrap_or(Expr::value(Value::Null)), "regtype");
+        }
         // `psql` asks for sizes and storage options in its verbose lists. A topic shows neither here.
         let is_unknown = match function_name(expr).as_deref() {
             Some("pg_size_pretty") => true,
