@@ -22,6 +22,7 @@ use std::ops::ControlFlow;
 /// The client leaves the type to the server.
 const OPEN_OIDS: [u32; 2] = [0, 705];
 const UUID_OID: u32 = 2950;
+const OID_ARRAY_OID: u32 = 1028;
 
 pub struct Prepared {
     statement: Statement,
@@ -34,10 +35,15 @@ pub struct Prepared {
 impl Prepared {
     pub fn new(statement: Statement, mut oids: Vec<u32>) -> Result<Prepared, Failure> {
         if let Statement::Query(query) = &statement {
-            let mut lists = Vec::new();
+            let (mut lists, mut oid_lists) = (Vec::new(), Vec::new());
             let flow = ast::visit_expressions(&**query, |expr| {
                 if let Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } = expr {
                     lists.extend(placeholder(right).and_then(position_of));
+                }
+                if let Expr::Cast { expr: list, data_type, .. } = expr
+                    && data_type.to_string().eq_ignore_ascii_case("oid[]")
+                {
+                    oid_lists.extend(placeholder(list).and_then(position_of));
                 }
                 match placeholder(expr).map(position_of) {
                     Some(None) => return ControlFlow::Break(()),
@@ -48,6 +54,12 @@ impl Prepared {
             });
             if flow.is_break() {
                 return Err(Failure::new("42P02", "Parameters are named $1 to $65535."));
+            }
+            // asyncpg sends such a list to learn about other arrays, and can encode no `integer[]` before the answer.
+            for position in oid_lists {
+                if OPEN_OIDS.contains(&oids[position]) {
+                    oids[position] = OID_ARRAY_OID;
+                }
             }
             for position in lists {
                 settle(&mut oids, Some(position), Type { scalar: Scalar::Text, is_array: true });

@@ -74,6 +74,8 @@ pub fn fill_in_session(statement: &mut ast::Statement, settings: &Settings) -> R
             (Some("current_user" | "session_user"), []) | (Some("pg_get_userbyid"), [_]) => Some(settings.user.clone()),
             (Some("pg_encoding_to_char"), [_]) => Some("UTF8".to_owned()),
             (Some("obj_description" | "col_description" | "shobj_description"), _) => None,
+            // asyncpg's pool makes this call whenever the pool takes a connection back. A session holds no locks.
+            (Some("pg_advisory_unlock_all"), []) => None,
             (Some("current_setting"), [Expr::Value(name), may_be_missing @ ..]) => {
                 match name.value.clone().into_string().map(|name| settings.get(&name)) {
                     Some(Ok((_, value))) => Some(value.to_owned()),

@@ -37,6 +37,12 @@ pub const EMPTY_TABLES: [&str; 16] = [
 
 const PG_CLASS_OID: &str = "1259";
 
+/// Replaces asyncpg's recursive query about types. The arrays of this server's scalars are all that asyncpg lacks.
+const ARRAY_TYPES: &str = "SELECT t.oid, 'pg_catalog' AS ns, t.typname AS name, t.typtype AS kind, NULL AS basetype, \
+    t.typelem AS elemtype, t.typdelim AS elemdelim, NULL AS range_subtype, NULL AS attrtypoids \
+    FROM pg_catalog.pg_type t WHERE t.typcategory = 'A' AND t.typname NOT LIKE '%vector' \
+    AND t.typelem IN (16, 17, 20, 21, 23, 25, 114, 700, 701, 1082, 1083, 1114, 1184, 1186, 1700)";
+
 pub fn are_read_by(statement: &Statement) -> bool {
     let flow = ast::visit_relations(statement, |relation| {
         let is_system = match &parts(relation)[..] {
@@ -50,6 +56,9 @@ pub fn are_read_by(statement: &Statement) -> bool {
 }
 
 pub fn rewrite(mut statement: Statement) -> Statement {
+    if statement.to_string().starts_with("WITH RECURSIVE typeinfo_tree") {
+        statement = continuous::parse(ARRAY_TYPES).ok().and_then(|mut parsed| parsed.pop()).unwrap_or(statement);
+    }
     if let Statement::Query(query) = &mut statement {
         answer_if_empty(query);
     }
