@@ -39,14 +39,10 @@ const NO_SIGNATURE: &str = "No function matches the given name and argument type
 /// `TUMBLE`, `HOP` and `SESSION` turn into calls of these functions, which no user has written.
 const WINDOW_FUNCTIONS: [&str; 3] = ["tumble_window_start(", "hop_window_starts(", "add_microseconds("];
 
-const FIELD_ADVICE: &str = "Reach a field as buyer.name, and declare a missing field in a source.";
-
 /// The words of a usual mistake's message, and the alternative.
-const ADVICE: [(&str, &str); 6] = [
+const ADVICE: [(&str, &str); 4] = [
     ("found: - at", "A name with a hyphen needs double quotes."),
     ("found - at", "A name with a hyphen needs double quotes."),
-    ("Operator ->", FIELD_ADVICE),
-    ("Unsupported SQL type JSON", FIELD_ADVICE),
     ("operator: PGExp", "Write power(a, b)."),
     ("unqualified field name window_", "A window adds that column, so rename the table's own column in WITH."),
 ];
