@@ -9,6 +9,7 @@ import json
 import os
 import random
 import signal
+import subprocess
 import threading
 import time
 
@@ -255,6 +256,22 @@ def view_of_a_hidden_topic():
         equal(rows(reader, "SHOW CREATE MATERIALIZED VIEW orders_of_staff"), [("",)], "the statement, which names the input")
 
 
+def tables_over_quota():
+    with Served() as broker:
+        def state():
+            return broker.nodes[0].operate("GET", "topics/orders/table")
+
+        polylog = [broker.program, "quota", "set", "--vhost", "/", "--api", broker.http_address]
+        login = {"POLYLOG_LOGIN": "guest:guest"}
+        subprocess.run([*polylog, "stored_bytes_max=100"], env=login, check=True, capture_output=True)
+        broker.operate("PUT", "topics/orders/table", {})
+        until(lambda: "stored_bytes_max of 100 bytes" in (state()["reason"] or ""), WAIT_S, state)
+        equal(state()["state"], "failed", "the state")
+        subprocess.run([*polylog, "stored_bytes_max=1GiB"], env=login, check=True, capture_output=True)
+        broker.operate("POST", "topics/orders/table/resume", {})
+        until(lambda: state()["state"] == "running" and figure(state(), "records_out") == 12, WAIT_S, state)
+
+
 def idle_partitions():
     with Served() as broker, broker.connect("guest") as connection:
         connection.execute("CREATE SOURCE clocked WITH (topic = 'orders', idle_advance = true)")
@@ -326,6 +343,8 @@ def cases(programs, absent):
     yield case("jobs", "kills", kills)
     yield case("jobs", "new partitions, lost records and a deleted input", changes_under_a_job)
     yield case("jobs", "a view of a topic that its reader may not read", view_of_a_hidden_topic)
+    if not cluster.IS_ON:
+        yield case("jobs", "tables over their quota", tables_over_quota)
     yield case("jobs", "idle partitions", idle_partitions)
     yield case("jobs", "a burst after a quiet time", burst_after_idleness)
     yield case("jobs", "a lookup finds a value from just before its record", fresh_lookups)

@@ -24,6 +24,9 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 /// Long enough for a file of 128 MB at 0.5 MB a second.
 const REQUEST_TIME_MAX: &str = "300s";
 
+/// Tables leave a tenth of a disk free, up to this size, because the broker may share the disk. A job waits there.
+const SPARED_BYTES_MAX: u64 = 1 << 30;
+
 static REQUESTS: LazyLock<io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).thread_name("bucket").enable_all().build());
 
@@ -180,6 +183,14 @@ fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
 fn put_file(path: &Path, bytes: &[u8], mode: &PutMode) -> io::Result<bool> {
     let directory = path.parent().ok_or(ErrorKind::InvalidInput)?;
     make_directory(directory)?;
+    let disk = rustix::fs::statvfs(directory)?;
+    let spared_bytes = SPARED_BYTES_MAX.min(disk.f_blocks * disk.f_frsize / 10);
+    if disk.f_bavail * disk.f_frsize < spared_bytes + bytes.len() as u64 {
+        return Err(io::Error::new(
+            ErrorKind::StorageFull,
+            "the disk is nearly full, and its rest belongs to messages",
+        ));
+    }
     let draft = directory.join(format!("{}.tmp", Uuid::new_v4()));
     let named = File::create_new(&draft).and_then(|mut file| {
         file.write_all(bytes)?;

@@ -12,13 +12,14 @@ use super::is_plain_name;
 use crate::admin::grants::Worker;
 use crate::admin::listing::{Key, Row, Selector};
 use crate::admin::{Admin, AdminError, ErrorKind, Page, Query, Result, Right, Scope};
+use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::ShardId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_sql::message::{Answer, Assigned, Beat, Heard, Reported, Request, WorkerId};
-use sql_api::job::{Assignment, Assignments, Heartbeat};
-use std::collections::BTreeMap;
+use sql_api::job::{Assignment, Assignments, End, Heartbeat, Kind, Report};
+use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 128;
 /// A worker gets at most this many jobs, and a heartbeat with twice as many reports is refused.
@@ -80,7 +81,7 @@ impl Admin {
     ///
     /// # Errors
     /// `Conflict` if another worker has taken the name. `Unavailable` if the cell of a reported job does not answer.
-    pub async fn sql_heartbeat(&self, name: &str, heartbeat: Heartbeat) -> Result<Assignments> {
+    pub async fn sql_heartbeat(&self, name: &str, mut heartbeat: Heartbeat) -> Result<Assignments> {
         let is_shared = !matches!(self.worker()?, Worker::Of(_));
         if !is_plain_name(&name.replace(':', "-"), NAME_BYTES_MAX) || heartbeat.jobs.len() > 2 * JOBS_MAX as usize {
             return Err(AdminError::invalid(format!(
@@ -88,6 +89,7 @@ impl Admin {
                  and a worker has at most {JOBS_MAX} jobs"
             )));
         }
+        self.fail_tables_over_quota(&mut heartbeat.jobs).await;
         let user = if is_shared { None } else { Some(self.as_owner().await?) };
         let mut beat = Beat {
             worker: WorkerId { name: name.to_owned(), user },
@@ -117,6 +119,26 @@ impl Admin {
             }
         }
         failure.map_or(Ok(Assignments { jobs }), Err)
+    }
+
+    /// A namespace's tables may together be as large as its `stored_bytes_max`. Beyond that size, each table fails.
+    async fn fail_tables_over_quota(&self, reports: &mut [Report]) {
+        let namespaces: BTreeSet<String> = reports.iter().map(|it| it.namespace.clone()).collect();
+        for namespace in namespaces {
+            let limit = self.host.catalog().access.quotas.limit(Party::Namespace, &namespace, Measure::StoredBytes);
+            let (Some(bytes_max), Ok(scope)) = (limit, Scope::system(&self.host, &namespace)) else { continue };
+            // A cell that does not answer fails the heartbeat below.
+            let Ok(objects) = cell::objects(&scope, &Request::List).await else { continue };
+            let tables = objects.iter().map(|shown| &shown.object).filter(|it| it.definition.kind == Kind::Table);
+            let sizes = tables.clone().filter_map(|table| Some(table.status.as_ref()?.state_bytes));
+            if sizes.fold(0, u64::saturating_add) > bytes_max {
+                let reason = format!("The tables of this namespace exceed its stored_bytes_max of {bytes_max} bytes.");
+                let ids: BTreeSet<u64> = tables.map(|table| table.id).collect();
+                for report in reports.iter_mut().filter(|it| it.namespace == namespace && ids.contains(&it.id)) {
+                    report.end.get_or_insert_with(|| End::Failed(reason.clone()));
+                }
+            }
+        }
     }
 
     fn reports_by_cell(&self, heartbeat: Heartbeat) -> BTreeMap<ShardId, Vec<Reported>> {
