@@ -118,7 +118,7 @@ impl Archives {
             known.clear();
         }
         known.insert(location.to_owned(), Known { folder, manifests: current });
-        Ok(Some(Archive { table: Arc::new(archived), next_offsets: table.position()?.next_offsets, lacks: Vec::new() }))
+        Ok(Some(Archive { table: Arc::new(archived), next_offsets: table.position()?.next_offsets }))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::broker::{Broker, escape, failure_of};
 use crate::columns::{Columns, Origin};
-use crate::decode::header;
+use crate::decode::schema_header;
 use crate::registry::Schemas;
 use crate::sample::Sample;
 use crate::scan::{Range, read};
@@ -136,7 +136,7 @@ fn sampled(schemas: &Schemas, client: &mut Client, topic: &Topic) -> Result<Colu
     read(client, topic, &ranges, &mut |step| {
         let Some((_, _, record)) = step.record() else { return Ok(ControlFlow::Continue(())) };
         let Some(value) = record.value else { return Ok(ControlFlow::Continue(())) };
-        let (id, payload) = schemas::identify(value, header(record, schemas::VALUE_HEADER.as_ref()));
+        let (id, payload) = schemas::identify(value, schema_header(record));
         if let Some(id) = id.filter(|_| newest_id.is_none_or(|(time, _)| time <= record.timestamp_ms)) {
             newest_id = Some((record.timestamp_ms, id));
         }

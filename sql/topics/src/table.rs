@@ -4,7 +4,7 @@
 //! Invariant: within one query, every scan of a topic ends at the same offsets, and yields each record once.
 
 use crate::broker::{Broker, failure_of};
-use crate::columns::{Columns, SystemColumn};
+use crate::columns::Columns;
 use crate::ranges::{Window, window};
 use crate::relation::Relation;
 use crate::scan::{Meter, Order, Range, TopicScan};
@@ -12,10 +12,8 @@ use async_trait::async_trait;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNode;
-use datafusion::common::{Column, DataFusionError, Result, ScalarValue};
-use datafusion::datasource::provider_as_source;
-use datafusion::logical_expr::utils::{conjunction, disjunction};
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown, TableType, lit};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::union::UnionExec;
 use futures::future::BoxFuture;
@@ -42,8 +40,6 @@ pub struct Archive {
     pub table: Arc<dyn TableProvider>,
     /// The first offset of each partition that the archive lacks. A missing partition has no record there.
     pub next_offsets: BTreeMap<i32, i64>,
-    /// The columns that are NULL in the archive. A query for such a column prefers the log where both have a record.
-    pub lacks: Vec<String>,
 }
 
 /// The first offset and the last stable offset of each partition.
@@ -122,57 +118,21 @@ impl TopicTable {
         }
         let (relation, conditions) = (self.relation.clone(), filters.to_vec());
         let asked = self.shared.ask(move |shared, client| ranges(shared, client, &relation, &conditions));
-        let (topic, bounds, mut ranges) = asked.await.map_err(external)?;
-        let mut archived = None;
-        if let Some(archive) = archive {
-            if schema.fields().iter().any(|field| archive.lacks.contains(field.name())) {
-                archived = below_log(&bounds).map(|older| (archive.table, Some(older)));
-            } else {
-                for range in &mut ranges {
-                    range.start = range.start.max(archive.next_offsets.get(&range.partition).copied().unwrap_or(0));
-                }
-                ranges.retain(|range| range.start < range.end);
-                archived = Some((archive.table, None));
+        let (topic, mut ranges) = asked.await.map_err(external)?;
+        let mut plans = Vec::new();
+        if let Some(Archive { table, next_offsets }) = archive {
+            for range in &mut ranges {
+                range.start = range.start.max(next_offsets.get(&range.partition).copied().unwrap_or(0));
             }
+            ranges.retain(|range| range.start < range.end);
+            plans.push(table.scan(state, Some(&projection), filters, limit).await?);
         }
         let (broker, columns, meter) =
             (self.shared.broker.clone(), declared.columns.clone(), lock(&self.shared.query).meter.clone());
         let order = Order { broker, topic, columns, projection, ranges, is_view: *is_view, limit, meter };
-        let log = Arc::new(TopicScan::new(order, schema.clone(), state.config().target_partitions()));
-        let Some((table, older)) = archived else { return Ok(log) };
-        let plan = archive_plan(table, filters.iter().cloned().chain(older), &schema)?;
-        UnionExec::try_new(vec![state.create_physical_plan(&plan).await?, log])
+        plans.push(Arc::new(TopicScan::new(order, schema, state.config().target_partitions())));
+        UnionExec::try_new(plans)
     }
-}
-
-fn column(name: &str) -> Expr {
-    Expr::Column(Column::new_unqualified(name))
-}
-
-/// The condition for records that retention has removed from the log, if there are any.
-fn below_log(bounds: &Bounds) -> Option<Expr> {
-    let below = |(partition, (start, _)): (&i32, &(i64, i64))| {
-        let is_here = column(SystemColumn::Partition.name()).eq(lit(ScalarValue::Int32(Some(*partition))));
-        is_here.and(column(SystemColumn::Offset.name()).lt(lit(*start)))
-    };
-    // A balanced tree, because DataFusion walks conditions by recursion, and a topic can have thousands of partitions.
-    let mut level: Vec<Expr> = bounds.iter().filter(|(_, (start, _))| *start > 0).map(below).collect();
-    while level.len() > 1 {
-        level = level.chunks(2).filter_map(|pair| disjunction(pair.to_vec())).collect();
-    }
-    level.pop()
-}
-
-fn archive_plan(
-    table: Arc<dyn TableProvider>,
-    filters: impl Iterator<Item = Expr>,
-    schema: &SchemaRef,
-) -> Result<LogicalPlan> {
-    let mut plan = LogicalPlanBuilder::scan("archive", provider_as_source(table), None)?;
-    if let Some(filter) = conjunction(filters) {
-        plan = plan.filter(filter)?;
-    }
-    plan.project(schema.fields().iter().map(|field| column(field.name())))?.build()
 }
 
 /// Finds the offsets that can match in each partition.
@@ -181,7 +141,7 @@ fn ranges(
     client: &mut Client,
     relation: &Relation,
     filters: &[Expr],
-) -> Result<(kafka_client::topics::Topic, Bounds, Vec<Range>), Failure> {
+) -> Result<(kafka_client::topics::Topic, Vec<Range>), Failure> {
     // A prepared statement can outlive the partitions, and even the topic, that it was planned for.
     let topic = client.topic(&relation.topic.name).map_err(failure_of)?;
     let fixed = lock(&shared.query).bounds.get(&topic.id).cloned();
@@ -207,7 +167,7 @@ fn ranges(
         Range { partition: *partition, start, end }
     };
     let ranges = windows.iter().map(range).filter(|range| range.start < range.end).collect();
-    Ok((topic, bounds, ranges))
+    Ok((topic, ranges))
 }
 
 impl TableProvider for TopicTable {

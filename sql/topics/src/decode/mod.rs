@@ -164,7 +164,7 @@ impl Body {
             self.rows.push_nulls(None);
             return Ok(());
         };
-        let (named, payload) = schemas::identify(value, header(record, schemas::VALUE_HEADER.as_ref()));
+        let (named, payload) = schemas::identify(value, schema_header(record));
         if named.is_none() && (self.assumed.is_none() || value.starts_with(b"{")) {
             match json::push(&mut self.rows, value) {
                 Ok(()) => return Ok(()),
@@ -189,8 +189,13 @@ impl Body {
     }
 }
 
+/// The header that names the value's schema. Serializers and the broker's check read the last one.
+pub(crate) fn schema_header<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
+    record.headers().filter(|(key, _)| *key == schemas::VALUE_HEADER.as_bytes()).last()?.1
+}
+
 /// The value of the first header with this name.
-pub(crate) fn header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
+fn header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
     if record.header_count == 0 {
         return None;
     }
