@@ -60,7 +60,7 @@ const ROCKETMQ_DEMO: &str = "rocketmq_demo.py";
 /// A block with one of these scripts gets a `python3` that has Kafka's clients.
 const KAFKA_DEMOS: [&str; 2] = ["share_demo.py", "consumer_demo.py"];
 /// A block with one of these texts gets a `python3` that has the clients of SQL and of tables.
-const SQL_DEMOS: [&str; 3] = ["duckdb", "pyiceberg", "psycopg"];
+const SQL_DEMOS: [&str; 3] = ["table_demo.py", "pyiceberg", "psycopg"];
 /// A block with one of these texts gets a broker that has `polylog-sql` beside it.
 const WORKER_USES: [&str; 4] = ["polylog sql", "polylog-sql", "polylog topic table", "psql "];
 /// A block with this script gets `minio` in `PATH`.

@@ -27,8 +27,11 @@ const KEPT: Duration = Duration::from_secs(30);
 
 pub struct Catalog {
     shared: Arc<Shared>,
-    known: Mutex<HashMap<String, (Instant, Option<Arc<Relation>>)>>,
+    known: Mutex<HashMap<String, LookedUp>>,
 }
+
+/// The time of a lookup, and its result.
+type LookedUp = (Instant, Option<Arc<Relation>>);
 
 impl Catalog {
     pub fn new(broker: Broker, history: Arc<dyn History>) -> Catalog {

@@ -199,7 +199,7 @@ impl Lane {
             return Ok(());
         }
         let order = self.order.clone();
-        let mut latest: HashMap<(i32, Option<Vec<u8>>), (i64, i64, Vec<u8>)> = HashMap::new();
+        let mut latest = HashMap::new();
         read(&mut order.broker.kafka()?, &order.topic, ranges, &mut |step| match step {
             Step::Fetched(offsets) => {
                 self.progress.offsets_read += offsets;

@@ -101,10 +101,10 @@ impl Running {
         command.args(["-euo", "pipefail", "-c", line]).env("PATH", path).env("API", format!("http://{api}"));
         command.env("POLYLOG_SERVER", kafka).env("POLYLOG_API", api).env("POLYLOG_DATA_DIR", self.folder.join("data"));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        child.stdin.take().unwrap().write_all(input.as_bytes()).map_err(|why| why.to_string())?;
+        let written = child.stdin.take().unwrap().write_all(input.as_bytes());
         let output = child.wait_with_output().unwrap();
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        if output.status.success() && written.is_ok() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn confirms(node: &Node, to: (&str, &str), bodies: &[&str]) -> Vec<bo
     let (mut client, mut outcomes) = (AmqpClient::connect(node.amqp()), vec![None; bodies.len()]);
     publish_all(&mut client, to, bodies);
     while outcomes.contains(&None) {
-        let (tag, is_multiple, outcome) = match client.validate() {
+        let (tag, is_multiple, outcome) = match client.hear() {
             Received::Method(Method::BasicAck(ack)) => (ack.delivery_tag as usize, ack.multiple, true),
             Received::Method(Method::BasicNack(nack)) => (nack.delivery_tag as usize, nack.multiple, false),
             other => panic!("{other:?}"),
@@ -155,9 +155,7 @@ fn amqp_refuses_only_the_invalid_messages_on_every_route() {
             } else {
                 publish_all(&mut client, ("behind", "k"), &["x"]);
             }
-            let Received::Method(Method::ChannelClose(close)) = client.validate() else {
-                panic!("the channel is open")
-            };
+            let Received::Method(Method::ChannelClose(close)) = client.hear() else { panic!("the channel is open") };
             assert!(close.reply_code == 406 && close.reply_text.to_string().contains(REASON), "{close:?}");
         }
         assert_eq!(values(node, "behind"), ["1", "2", "3", "4"]);
@@ -198,9 +196,9 @@ fn mqtt_refuses_or_drops_the_invalid_messages_of_a_recording() {
         let burst = ["x", "1 qos=1 id=1", "2", "y qos=1 id=2", "3 qos=1 id=3"];
         let packets = burst.iter().flat_map(|rest| mqtt_client::lines::encode(&format!("publish site/a {rest}"), 5));
         device.stream.write_all(&packets.collect::<Vec<u8>>()).unwrap();
-        assert_eq!(device.validate(), "puback 1");
-        assert_eq!(device.validate(), "puback 2 99 explained");
-        assert_eq!(device.validate(), "puback 3");
+        assert_eq!(device.hear(), "puback 1");
+        assert_eq!(device.hear(), "puback 2 99 explained");
+        assert_eq!(device.hear(), "puback 3");
         assert!(device.ask("publish site/a x qos=2 id=4").starts_with("pubrec 4 99"));
         assert_eq!(device.ask("publish site/a 4 qos=2 id=4"), "pubrec 4");
         assert_eq!(device.ask("publish site/a 5 qos=1 id=5 retain"), "puback 5");
@@ -216,7 +214,7 @@ fn mqtt_refuses_or_drops_the_invalid_messages_of_a_recording() {
         assert_eq!(old.ask("publish site/a x qos=1 id=1"), "puback 1");
         assert_eq!(old.ask("publish site/a 6 qos=1 id=2"), "puback 2");
         assert_eq!(old.ask("subscribe 3 site/a:0"), "suback 3 00");
-        assert!(old.validate().starts_with("publish site/a 5"));
+        assert!(old.hear().starts_with("publish site/a 5"));
         // An empty payload still removes the retained message, and misses only the topic.
         assert_eq!(device.ask("publish site/a - qos=1 id=8 retain"), "puback 8");
         expect(node, "t", &["1", "2", "3", "4", "5", "6"], 7);

@@ -31,6 +31,18 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Jobs 0",
     "logged note Jobs 1",
     "checkpointed note Jobs 1",
+    "logged note Schemas 1",
+    "checkpointed note Schemas 1",
+    "logged note Schemas 2",
+    "checkpointed note Schemas 2",
+    "logged note Schemas 3",
+    "checkpointed note Schemas 3",
+    "logged note Schemas 4",
+    "checkpointed note Schemas 4",
+    "logged note SqlJobs 0",
+    "checkpointed note SqlJobs 0",
+    "logged note SqlJobs 1",
+    "checkpointed note SqlJobs 1",
     "entry 26",
     "entry 27",
     "entry 28",
@@ -58,11 +70,25 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 10] = {
+pub const COORDINATORS: [CoordinatorNumber; 12] = {
     use CoordinatorNumber::{
-        Access, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Writers,
+        Access, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Schemas, SqlJobs,
+        Writers,
     };
-    [KafkaGroups, KafkaConfigs, RocketMq, MqttSessions, Access, Recalls, Outbox, Writers, Jobs, Holdings]
+    [
+        KafkaGroups,
+        KafkaConfigs,
+        RocketMq,
+        MqttSessions,
+        Access,
+        Recalls,
+        Outbox,
+        Writers,
+        Jobs,
+        Holdings,
+        Schemas,
+        SqlJobs,
+    ]
 };
 
 /// The first bytes of a coordinator's keys, or `None` if all its notes have one kind.
@@ -70,10 +96,11 @@ pub const COORDINATORS: [CoordinatorNumber; 10] = {
 pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
     match coordinator {
         CoordinatorNumber::KafkaGroups => Some(&[1, 2, 3, 8, 9, 10, 16]),
-        CoordinatorNumber::Writers | CoordinatorNumber::Jobs => Some(&[0, 1]),
+        CoordinatorNumber::Writers | CoordinatorNumber::Jobs | CoordinatorNumber::SqlJobs => Some(&[0, 1]),
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
+        CoordinatorNumber::Schemas => Some(&[1, 2, 3, 4]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
         CoordinatorNumber::KafkaConfigs | CoordinatorNumber::Recalls | CoordinatorNumber::Holdings => None,
