@@ -16,8 +16,8 @@
 //!
 //! `examples/read_topic.rs` connects, logs in and reads a topic.
 //!
-//! Every call runs on the caller's thread, and every wait and every series of retries has a deadline. A connection renews
-//! a login that expires. If a broker closes a connection, producers, fetchers and lookups connect again.
+//! Every call runs on the caller's thread, and every wait and every series of retries has a deadline. A connection
+//! renews a login that expires. If a broker closes a connection, producers, fetchers and lookups connect again.
 //!
 //! Owns: the connections to one cluster. Must not know: flags, signals, or how a caller shows results and errors.
 //! Missing: the consumer protocol of KIP-848.

@@ -79,7 +79,7 @@ impl SqlJobs {
                 Answer::Done
             }
             Request::Heartbeat(beat) => {
-                self.workers.validate(now_us, &beat)?;
+                self.workers.hear(now_us, &beat)?;
                 let SqlJobs { store, workers, access, log_room, .. } = self;
                 let assigned = Round { now_us, beat: &beat, workers, access, log_room: *log_room }.run(store, notes);
                 if let Some(worker) = workers.by_id.get_mut(&beat.worker) {

@@ -67,7 +67,7 @@ impl Workers {
     }
 
     /// Enters a heartbeat.
-    pub fn validate(&mut self, now_us: u64, beat: &Beat) -> Result<(), Refusal> {
+    pub fn hear(&mut self, now_us: u64, beat: &Beat) -> Result<(), Refusal> {
         self.first_beat_us.get_or_insert(now_us);
         self.by_id.retain(|_, worker| worker.silent_us(now_us) < KEPT_US);
         let (mut beats_us, replaced) = match self.by_id.get(&beat.worker) {

@@ -63,7 +63,7 @@ mod tests {
             ("POLYLOG_TABLES_URL", given),
         ];
         let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        let loaded = load(Heads(&[]), &Sources { env, ..Sources::default() });
+        let loaded = load(Heads(&[], &[]), &Sources { env, ..Sources::default() });
         loaded.map(|loaded| loaded.tables_url).map_err(|error| error.to_string())
     }
 

@@ -62,10 +62,12 @@ impl Versions {
     }
 }
 
+type BySubject = HashMap<Arc<str>, Arc<Versions>>;
+
 #[derive(Debug, Default)]
 struct Subjects {
     /// Each namespace's subjects, with their size.
-    spaces: BTreeMap<NamespaceId, (HashMap<Arc<str>, Arc<Versions>>, usize)>,
+    spaces: BTreeMap<NamespaceId, (BySubject, usize)>,
     bytes: usize,
     change_count: u64,
 }
