@@ -113,6 +113,7 @@ def cancellation():
         running = pool.submit(failure, lambda: rows(connection, ENDLESS))
         await_work(process_id, since)
         os.kill(process_id, signal.SIGSTOP)
+        until(lambda: status(process_id)[0] == "T", WAIT_S, "the process stops")
         connection.cancel_safe()
         code, message = running.result(WAIT_S)
         expect(code == "57014" and "ended the session" in message, f"the stuck query: {code} {message}")

@@ -115,6 +115,16 @@ pub fn step(workspace: &Workspace, selection: &Selection, report: &mut Report) {
     }
 }
 
+/// Runs the cases that need the worker, of the suites that otherwise do without.
+pub fn worker_cases(workspace: &Workspace, report: &mut Report) {
+    for suite in suite::all(workspace).unwrap_or_default() {
+        if let Some(only) = suite.worker_case.clone() {
+            let options = Options { only: Some(only), ..Options::default() };
+            run(workspace, &Suite { needs_worker: true, ..suite }, &options, report);
+        }
+    }
+}
+
 #[derive(Default)]
 struct Options {
     profile: Profile,

@@ -17,6 +17,8 @@ pub struct Suite {
     pub debug_broker: bool,
     /// The broker must have `polylog-sql` beside it.
     pub needs_worker: bool,
+    /// The one case of another suite that needs the worker. The step `sql` runs that case.
+    pub worker_case: Option<String>,
     /// Parts of the names of the cases that a quick run tries against three nodes. Empty = no run against a cluster.
     pub cluster: Vec<String>,
     pub clients: Vec<Client>,
@@ -60,6 +62,7 @@ fn parse(name: &str, json: &Value) -> Option<Suite> {
         one_client: text(&json["one_client"]),
         debug_broker: json["debug_broker"] == true,
         needs_worker: json["needs_worker"] == true,
+        worker_case: text(&json["worker_case"]),
         cluster: json["cluster"].as_array().into_iter().flatten().map(text).collect::<Option<_>>()?,
         clients: json["clients"].as_array()?.iter().map(client).collect::<Option<_>>()?,
     })

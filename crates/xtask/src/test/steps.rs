@@ -184,12 +184,13 @@ pub fn sql(run: &Run, report: &mut Report) {
         libtest::run(
             run.workspace,
             test,
-            seeded(run, test).env("POLYLOG", &broker).env("POLYLOG_SEEDS", &seeds),
+            seeded(run, test).env("POLYLOG", &broker).env("SQL_SEEDS", &seeds),
             report,
         );
     }
     let selection = Selection { includes: &|suite| suite.needs_worker, has_one_client: run.is_quick };
     conformance::step(run.workspace, &selection, report);
+    conformance::worker_cases(run.workspace, report);
 }
 
 /// Without the step `sql-pages`, a page with SQL runs here, up to its first block that needs the worker.

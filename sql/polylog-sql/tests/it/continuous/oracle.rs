@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! For random records, partitions, interleavings, batches, epochs and crashes, a job equals its text as a batch query.
 //!
-//! `POLYLOG_SEEDS=FROM..TO` selects other runs. The query reads the records that a plain model calls not late.
+//! `SQL_SEEDS=FROM..TO` selects other runs. The query reads the records that a plain model calls not late.
 
 use super::driver::{Driver, OPTIONS, query};
 use super::records::{C, Dice, Record, SECOND, random_records};
@@ -118,12 +118,12 @@ fn run(text: &str, rule: Late, seed: u64, crash: Crash) -> Run {
 }
 
 fn check(rule: Late, text: &str) {
-    let seeds = std::env::var("POLYLOG_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
-    let (from, to) = seeds.split_once("..").expect("POLYLOG_SEEDS is FROM..TO");
+    let seeds = std::env::var("SQL_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
+    let (from, to) = seeds.split_once("..").expect("SQL_SEEDS is FROM..TO");
     for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
         let Run { mut driver, expected, late, was_prompt } = run(text, rule, seed, Crash::Restores);
         let again =
-            format!("{text}\nrepeat: POLYLOG_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
+            format!("{text}\nrepeat: SQL_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
         let result = driver.result();
         let only = |rows: &[String], others: &[String]| rows.iter().find(|row| !others.contains(row)).cloned();
         let (extra, missing) = (only(&result, &expected), only(&expected, &result));
