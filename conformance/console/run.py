@@ -79,8 +79,7 @@ def journeys():
 
 
 def workspace():
-    if not os.path.exists(f"{Broker.program}-sql"):
-        raise Skip("polylog-sql is not built: cargo xtask sql")
+    """`cargo xtask test --only sql` runs this case, with a broker that has the worker."""
     with Broker({"sql.bind": "off"}) as broker:
         broker.nodes[0].operate("PUT", "topics/orders", {})
         for city, amount in [("Oslo", 3), ("Oslo", 4), ("<b id=hostile>=1", 5)]:
@@ -111,7 +110,9 @@ def main():
     given = read_arguments(__doc__)
     programs.update(pair.split("=", 1) for pair in given.paths)
     absent.update(pair.split("=", 1) for pair in given.absent)
-    cases = [case("journeys", journeys), case("sql workspace", workspace)]
+    cases = [case("journeys", journeys)]
+    if given.only == "sql workspace":
+        cases.append(case("sql workspace", workspace))
     for look in LOOKS[:1] if given.quick else LOOKS:
         cases.append(case("every page/{theme} {language} {width}".format(**look), full_pages, look, given.quick))
     if not given.quick:

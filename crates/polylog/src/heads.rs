@@ -108,7 +108,7 @@ mod tests {
             assert!(container.listeners_of(name).next().is_some(), "the container does not serve {name}");
         }
         let further = plugs().into_iter().filter_map(|plug| plug.http_address(&container.values));
-        let http = further.chain([container.settings.http_bind]);
+        let http = further.chain([container.settings.http_bind]).chain(container.settings.sql_bind);
         let mut bound = BTreeSet::new();
         for address in container.listeners.iter().map(|listener| listener.bind).chain(http) {
             assert!(address.ip().is_unspecified(), "{address} is unreachable from outside the container");

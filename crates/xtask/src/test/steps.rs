@@ -181,12 +181,7 @@ pub fn sql(run: &Run, report: &mut Report) {
     }
     let seeds = format!("{}..{}", run.seed.saturating_sub(1), run.seed.max(1));
     for test in &built.tests {
-        libtest::run(
-            run.workspace,
-            test,
-            seeded(run, test).env("POLYLOG", &broker).env("SQL_SEEDS", &seeds),
-            report,
-        );
+        libtest::run(run.workspace, test, seeded(run, test).env("POLYLOG", &broker).env("SQL_SEEDS", &seeds), report);
     }
     let selection = Selection { includes: &|suite| suite.needs_worker, has_one_client: run.is_quick };
     conformance::step(run.workspace, &selection, report);
