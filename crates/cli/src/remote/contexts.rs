@@ -114,7 +114,8 @@ pub fn parse_arguments(command: fn() -> Command) -> Result<ArgMatches, CommandEr
     let Some((name, context)) = choose(verb)? else { return Ok(matches) };
     let mut defaults = context.defaults(verb)?;
     // A verb with `--api` finds its node there, and would only compare `--server` with that node.
-    defaults.retain(|(id, _)| *id != "server" || !takes("api"));
+    // `consume` reads through `--server`, and asks `--api` only for schemas.
+    defaults.retain(|(id, _)| *id != "server" || !takes("api") || takes("decode"));
     CHOSEN.get_or_init(|| name);
     Ok(with_defaults(command(), &names, &defaults).get_matches())
 }
