@@ -122,8 +122,7 @@ fn check(rule: Late, text: &str) {
     let (from, to) = seeds.split_once("..").expect("SQL_SEEDS is FROM..TO");
     for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
         let Run { mut driver, expected, late, was_prompt } = run(text, rule, seed, Crash::Restores);
-        let again =
-            format!("{text}\nrepeat: SQL_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
+        let again = format!("{text}\nrepeat: SQL_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
         let result = driver.result();
         let only = |rows: &[String], others: &[String]| rows.iter().find(|row| !others.contains(row)).cloned();
         let (extra, missing) = (only(&result, &expected), only(&expected, &result));
