@@ -25,7 +25,7 @@ READING_BYTES = 100
 LARGE_RECORD_BYTES = 1000
 AGGREGATE = "SELECT city, count(*), sum(amount), max(amount) FROM {} GROUP BY city ORDER BY city"
 # This query decodes every field, keeps a group for each id, and sorts.
-HEAVIEST = "SELECT id, count(DISTINCT city), avg(amount), max(note) FROM readings GROUP BY id ORDER BY 3 DESC LIMIT 10"
+HEAVIEST = "SELECT id, min(city), avg(amount), max(note) FROM readings GROUP BY id ORDER BY 3 DESC LIMIT 10"
 PUBLISHES_PER_S = 1000
 
 
