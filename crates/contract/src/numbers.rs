@@ -13,6 +13,7 @@ pub enum CoordinatorNumber {
     MqttSessions = 6,
     /// Stores no note.
     AmqpTraces = 7,
+    Sqs = 8,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,
@@ -21,4 +22,5 @@ pub enum CoordinatorNumber {
     Holdings = kernel::holdings::HOLDINGS,
     Schemas = 150,
     SqlJobs = 151,
+    Events = 152,
 }

@@ -1,0 +1,2 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The event bus: triggers filter the records of a topic, and webhooks push records to HTTP endpoints.
