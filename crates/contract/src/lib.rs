@@ -5,6 +5,7 @@
 //! - [`Head`] describes the protocol, reads its settings and opens a session for each client.
 //! - [`Session`] is the side of a client's state machine that faces the broker.
 //! - [`Stream`] and [`Machine`] are the two layers that face the client: bytes, or decoded requests.
+//! - [`service::Service`] is a session without a client.
 //!
 //! [`tasks`] lets a head write a request of several commands as one `async fn`.
 //! `docs/internals/adding-a-protocol.md` walks through an example.
@@ -18,6 +19,7 @@ pub mod login;
 pub mod memory;
 pub mod numbers;
 mod outage;
+pub mod service;
 mod session;
 pub mod settings;
 pub mod tasks;
