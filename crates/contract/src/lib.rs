@@ -12,6 +12,7 @@
 //!
 //! Must not know: any head, and any socket, clock, thread or random source.
 
+pub mod cloud_event;
 mod flow;
 pub mod grpc;
 mod head;

@@ -21,6 +21,7 @@ use crate::routing::{self, BindError, Kind};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, HEADER_BYTES, Record, Records};
+use model::cloud_event::{ATTRIBUTES_MAX, CloudEvent, Spelling};
 use model::{HolderId, PartitionId, ShardId, TopicId};
 use std::io;
 use std::sync::Arc;
@@ -332,7 +333,14 @@ impl Attributes {
                 value.map_or(AttributeValue::Void, |value| AttributeValue::Bytes(Bytes::copy_from_slice(value)));
             (Bytes::copy_from_slice(name), value)
         };
-        Attributes { headers: record.headers().map(owned).collect(), ..Attributes::default() }
+        let mut headers: Vec<_> = record.headers().map(owned).collect();
+        // A binding names an event's attributes as the binding's own clients spell them.
+        if let Some(event) = CloudEvent::of_binary(record) {
+            let spelled = Spelling::OF_TABLES.into_iter().flat_map(|spelling| event.headers(spelling));
+            let spelled = spelled.take(Spelling::OF_TABLES.len() * ATTRIBUTES_MAX);
+            headers.extend(spelled.map(|(name, value)| owned((name.as_bytes(), Some(value.as_bytes())))));
+        }
+        Attributes { headers, ..Attributes::default() }
     }
 
     /// The routing inputs that an append to a log would give the first record of an uncompressed batch.

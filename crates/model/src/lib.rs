@@ -12,6 +12,7 @@ compile_error!(
 
 pub mod base64;
 pub mod batch;
+pub mod cloud_event;
 pub mod compression;
 pub mod crc;
 pub mod error;
