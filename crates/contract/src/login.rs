@@ -62,10 +62,30 @@ pub enum Proof {
         /// The 20 raw bytes.
         signature: Secret,
     },
+    /// AWS's Signature Version 4 under the secret of one of the user's access keys.
+    ///
+    /// The user `guest` counts as [`Proof::Absent`], because no SDK sends a request without a key. The node refuses a
+    /// replayed signature in [`Question::Request`], so a head asks that question once for each request.
+    SigV4(Box<SigV4>),
     /// The client certificate that the driver verified during the TLS handshake.
     Certificate,
     /// The client's first message of a SASL mechanism (RFC 4422).
     Sasl { mechanism: Mechanism, message: Secret },
+}
+
+/// The parts of a signed HTTP request. The head has checked the signature's time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SigV4 {
+    /// The access key id.
+    pub user: Arc<str>,
+    /// `DATE/REGION/SERVICE/aws4_request`, from which the signing key derives.
+    pub scope: String,
+    /// The string to sign, which contains the hash of the canonical request.
+    pub signed: String,
+    /// The 32 raw bytes.
+    pub signature: Secret,
+    /// The SDK's unique name for this transmission. Equal requests of one second differ only here.
+    pub attempt: Option<Vec<u8>>,
 }
 
 /// The SASL mechanisms that the node implements.

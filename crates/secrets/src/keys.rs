@@ -15,7 +15,7 @@
 use crate::passwords::is_same;
 use crate::private_file;
 use crate::random;
-use contract::login::Secret;
+use contract::login::{Secret, SigV4};
 use contract::users::{ACCESS_KEY, TOKEN};
 use kernel::auth::facts::Account;
 use model::base64;
@@ -112,6 +112,17 @@ impl Keyring {
             let mut mac = hmac::Context::with_key(&key);
             parts.iter().for_each(|part| mac.update(&part.0));
             is_same(mac.sign().as_ref(), signature)
+        })
+    }
+
+    /// Whether one of the user's access keys made the signature. Source: AWS, "Create a signed AWS API request".
+    pub fn has_signed_v4(&self, user: &str, account: &Account, proof: &SigV4) -> bool {
+        let key_of = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
+        stored(ACCESS_KEY, account).filter_map(|(_, sealed)| self.decrypt(user, sealed)).any(|secret| {
+            let first = key_of(&[b"AWS4", &secret[..]].concat());
+            let key =
+                proof.scope.split('/').fold(first, |key, part| key_of(hmac::sign(&key, part.as_bytes()).as_ref()));
+            hmac::verify(&key, proof.signed.as_bytes(), &proof.signature.0).is_ok()
         })
     }
 
@@ -261,6 +272,29 @@ mod tests {
         assert!(!keyring.is_access_key("ann", &account, b"Jeff"));
         assert!(!keyring.has_signed("ann", &account, &parts[..1], &signature));
         assert!(!keyring.has_signed("ann", &account, &parts, b""));
+    }
+
+    #[test]
+    fn a_signature_of_version_4_covers_its_scope_and_its_text() {
+        let keyring = Keyring::open(None).unwrap();
+        let credentials = [("old", b"Jeff"), ("new", b"Jefe")].map(|(name, it)| keyring.access_key("ann", name, it));
+        let account = Account { credentials: credentials.map(Result::unwrap).into(), ..Account::default() };
+        let right = SigV4 {
+            user: "ann".into(),
+            scope: "20260101/us-east-1/sqs/aws4_request".into(),
+            signed: "text".into(),
+            signature: Secret(base64::read("MfaakNvy9eLbQ7qVIh/MwhGZu0apUcXaqxRqE8+CYCY=").unwrap().into()),
+            attempt: None,
+        };
+        assert!(keyring.has_signed_v4("ann", &account, &right));
+        assert!(!keyring.has_signed_v4("bob", &account, &right));
+        for wrong in [
+            SigV4 { scope: "20260102/us-east-1/sqs/aws4_request".into(), ..right.clone() },
+            SigV4 { signed: "test".into(), ..right.clone() },
+            SigV4 { signature: Secret::default(), ..right.clone() },
+        ] {
+            assert!(!keyring.has_signed_v4("ann", &account, &wrong));
+        }
     }
 
     #[test]

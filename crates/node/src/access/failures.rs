@@ -12,6 +12,8 @@ pub enum LoginFailure {
     Absent,
     /// The user is unknown, or the secret is wrong or malformed.
     Wrong,
+    /// The signature is right, but an earlier request has used that signature.
+    Replayed,
     /// The certificate is valid, but no user has its common name.
     UnknownCertificate,
     /// Too many password checks wait.
@@ -30,6 +32,7 @@ impl LoginFailure {
                 ("insecure_allow_remote_guest", "the password is wrong, or guest may log in only from loopback")
             }
             LoginFailure::Wrong => ("credentials", "the user is unknown or the secret is wrong"),
+            LoginFailure::Replayed => ("signature", "the request repeats an earlier signed request"),
             LoginFailure::UnknownCertificate => ("admit_any_certificate", "no user has the certificate's name"),
             LoginFailure::Overloaded => ("login_queue", "too many password checks wait"),
             LoginFailure::NoSuchVhost => ("vhost", "the vhost does not exist"),

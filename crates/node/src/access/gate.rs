@@ -20,7 +20,7 @@ use crate::node::Node;
 use crate::settings::Grants;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
 use contract::memory::{self, ClientMemory, Owner};
-use contract::users::NAMESPACE_SETTING;
+use contract::users::{GUEST, NAMESPACE_SETTING};
 use kernel::Ctx;
 use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -200,7 +200,9 @@ impl Gate {
         };
         match proof {
             Proof::Absent | Proof::Certificate => self.certificate.clone(),
-            Proof::Password { .. } | Proof::Signature { .. } | Proof::Sasl { .. } => named_user(proof),
+            Proof::Password { .. } | Proof::Signature { .. } | Proof::SigV4(_) | Proof::Sasl { .. } => {
+                named_user(proof)
+            }
         }
     }
 
@@ -246,6 +248,19 @@ impl Gate {
                 let covers = |parts| node.logins.keyring.has_signed(&identity.user, account, parts, &signature.0);
                 (covers(&signed) || (!or_signed.is_empty() && covers(&or_signed))).then_some(identity)?
             }
+            Proof::SigV4(proof) => {
+                let identity = Identity::parse(access, proof.user.clone());
+                let account = access.user(&identity.user)?;
+                if !node.logins.keyring.has_signed_v4(&identity.user, account, &proof) {
+                    return None;
+                }
+                let is_request = matches!(purpose, Purpose::Request { .. });
+                if is_request && !node.logins.signatures.lock().admit(&proof, node.clock.now().wall_ms) {
+                    self.report(LoginFailure::Replayed, Some(&identity.user), None);
+                    return Some(Step::Later(Box::pin(refuse_at(node.logins.refusal_time()))));
+                }
+                identity
+            }
             Proof::Sasl { mechanism: Mechanism::Plain, message } => {
                 return self.check_password(node, access, sasl::plain(&message)?, purpose);
             }
@@ -258,10 +273,14 @@ impl Gate {
         self.accept(node, access, self.admitted(node, identity)?, purpose, Secret::default()).map(Step::Done)
     }
 
-    /// True if the proof names an unknown user, and the client would get in without any proof.
+    /// True if the proof names an unknown user, and the client would get in without any proof. SigV4 by `guest` is no
+    /// proof either.
     ///
     /// SCRAM is never ignored, because its client expects a signature that only the user's verifier can make.
     fn ignores(&self, node: &Node, access: &Access, proof: &Proof) -> bool {
+        if matches!(proof, Proof::SigV4(proof) if *proof.user == *GUEST) {
+            return true;
+        }
         let login = &self.endpoint.login;
         if !login.admits_unknown_users {
             return false;
@@ -463,6 +482,7 @@ impl Gate {
 fn named_user(proof: &Proof) -> Option<Arc<str>> {
     match proof {
         Proof::Password { user, .. } | Proof::Signature { user, .. } => Some(user.clone()),
+        Proof::SigV4(proof) => Some(proof.user.clone()),
         Proof::Sasl { mechanism: Mechanism::Plain, message } => Some(sasl::plain(message)?.0),
         Proof::Sasl { .. } | Proof::Absent | Proof::Certificate => None,
     }

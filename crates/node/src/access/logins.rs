@@ -9,6 +9,7 @@
 
 use crate::access::jwt::Issuer;
 use crate::access::login_queue::LoginQueue;
+use crate::access::replays::SeenSignatures;
 use crate::settings::{ListenerLogin, Settings};
 use contract::users::{ANONYMOUS, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
@@ -39,6 +40,7 @@ pub struct Logins {
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
     pub(super) queue: LoginQueue,
+    pub(super) signatures: Mutex<SeenSignatures>,
 }
 
 impl Logins {
@@ -68,6 +70,7 @@ impl Logins {
             key: random::bytes(),
             right: Mutex::default(),
             queue: LoginQueue::default(),
+            signatures: Mutex::default(),
         })
     }
 

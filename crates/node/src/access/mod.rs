@@ -15,4 +15,5 @@ mod jwt;
 pub mod login_queue;
 pub mod logins;
 pub mod password_check;
+mod replays;
 mod sasl;
