@@ -57,12 +57,15 @@ fn a_salvage_reports_the_missing_file_in_which_the_log_ended() {
     Node::start(&dir.data()).terminate();
     let mut node = Node::start(&dir.data());
     Client::connect(node.kafka).make_topic("the-newest-change");
-    node.kill();
-    let slots = fs::read_dir(dir.data().join("wal/00")).unwrap().map(|entry| entry.unwrap().path());
+    let slots = || fs::read_dir(dir.data().join("wal/00")).unwrap().map(|entry| entry.unwrap().path());
     let has_change = |slot: &std::path::PathBuf| {
         fs::read(slot).unwrap().windows(17).take(1 << 16).any(|bytes| bytes == b"the-newest-change")
     };
-    slots.filter(has_change).collect::<Vec<_>>().iter().for_each(|slot| fs::remove_file(slot).unwrap());
+    let newest = slots().find(has_change).unwrap();
+    // Only a gap reveals the loss, and a young WAL still prepares its later slots in the background.
+    until(|| slots().any(|slot| slot > newest && slot.metadata().unwrap().len() > 0));
+    node.kill();
+    fs::remove_file(newest).unwrap();
     let (source, target) = (dir.data(), dir.path().join("new"));
     let output = run(&["salvage", source.to_str().unwrap(), "--out", target.to_str().unwrap()]);
     let text = String::from_utf8_lossy(&output.stdout);
