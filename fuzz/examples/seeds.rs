@@ -29,6 +29,16 @@ const MQTT_TALK: &str = "connect id=a durable will=w:x will.delay=1 alias-max=1 
     pubrec 1; pubcomp 1; publish $delayed/1/t y qos=1 id=2 expiry=5 response=r; unsubscribe 2 t/#; disconnect; \
     connect id=a keep method=PLAIN; auth 18 method=PLAIN; pingreq";
 
+const EVENT_PATTERN: [&str; 4] = [
+    concat!(
+        r#"{"type":["t"],"$or":[{"data.a":[{"wildcard":"x*y"},{"anything-but":{"prefix":"z"}}"#,
+        r#"]},{"data":{"b":[{"numeric":[">",1]},{"cidr":"::/0"},{"exists":false}]}}]}"#
+    ),
+    r#"{"specversion":"1.0","id":"1","source":"/","type":"t","data":[{"a":"x-y"},{"b.c":[2,null]}]}"#,
+    r#"$.data[0].a"#,
+    r#"{"text":"is <a>","all":<event>}"#,
+];
+
 fn main() -> std::io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join("seeds");
     let put = |target: &str, name: &str, seed: &[u8]| {
@@ -72,6 +82,7 @@ fn main() -> std::io::Result<()> {
     put("schema_body", "protobuf", &[10, 2, 16, 1, 26, 4, 8, 1, 18, 0, 34, 1, 97])?;
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
+    put("event_pattern", "operators", EVENT_PATTERN.join("\0").as_bytes())?;
     put("wal_frame", "slot", &slot(&plain))?;
     put("wal_frame", "body", &[plain.as_ref(), &[0; 8]].concat())?;
     let (base, delta) = (checkpoint_file(true), checkpoint_file(false));

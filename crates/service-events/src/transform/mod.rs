@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reshapes an event for one target: a constant, a path, or named paths with a template.
+//!
+//! Owns: the syntax of templates, and the bounds of a transform. Must not know: targets.
+//! Invariant: a template in JSON yields valid JSON for every event, and no value can add a member to that JSON.
+//! Source: Amazon EventBridge User Guide, "Input transformation".
+
+mod path;
+#[cfg(test)]
+mod tests;
+
+use crate::event::Event;
+use crate::fields::Name;
+use path::Path;
+use serde::de::IgnoredAny;
+use std::fmt;
+
+/// A longer constant or template is refused, and so are named paths that are longer together.
+pub const TEXT_BYTES_MAX: usize = 8192;
+/// A transform with a longer output fails for that event.
+pub const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
+/// A transform whose paths read more JSON fails for that event.
+const READ_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The placeholders for the whole event. The longer two let EventBridge's templates work unchanged.
+const WHOLE_EVENT: [&str; 3] = ["event", "aws.events.event", "aws.events.event.json"];
+const JSON: &str = "application/json";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// A parsed transform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transform {
+    paths: Vec<Path>,
+    pieces: Vec<Piece>,
+    content_type: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Piece {
+    Literal(String),
+    /// The value at the path with this position.
+    Value(usize, Place),
+}
+
+/// The surroundings of a placeholder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// The value keeps its type. A missing value is `null`.
+    Json,
+    /// The value's text is escaped. A missing value is empty.
+    JsonString,
+    Text,
+}
+
+/// The new data of an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Output {
+    pub body: Vec<u8>,
+    pub content_type: &'static str,
+}
+
+/// The reason why a transform is refused, or why the transform fails for one event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransformError {
+    TooLong,
+    BadPath(String),
+    BadName(String),
+    UnknownName(String),
+    NotJson(String),
+    OutputTooLong,
+    TooCostly,
+}
+
+impl Transform {
+    /// Yields the same JSON for every event.
+    ///
+    /// # Errors
+    /// The text is too long, or is no JSON.
+    pub fn constant(json: &str) -> Result<Transform, TransformError> {
+        check_length(json.len())?;
+        check_json(json)?;
+        Ok(Transform { paths: Vec::new(), pieces: vec![Piece::Literal(json.to_owned())], content_type: JSON })
+    }
+
+    /// Yields the JSON at a path such as `$.data.order`, or `null`.
+    ///
+    /// # Errors
+    /// The text is too long, or is no path.
+    pub fn path(path: &str) -> Result<Transform, TransformError> {
+        check_length(path.len())?;
+        Ok(Transform {
+            paths: vec![Path::parse(path)?],
+            pieces: vec![Piece::Value(0, Place::Json)],
+            content_type: JSON,
+        })
+    }
+
+    /// Replaces each `<name>` with the value at that name's path. `paths` holds pairs of a name and a path.
+    ///
+    /// A template that begins with `{`, `[` or `"` yields JSON. Any other template yields text.
+    ///
+    /// # Errors
+    /// A text is too long, a name or a path is wrong, or the template begins like JSON but is none.
+    pub fn template(paths: &[(String, String)], template: &str) -> Result<Transform, TransformError> {
+        check_length(template.len())?;
+        check_length(paths.iter().map(|(name, path)| name.len() + path.len()).sum())?;
+        let (mut names, mut parsed) = (Vec::new(), Vec::new());
+        for (name, path) in paths {
+            if !is_name(name) || names.contains(&name.as_str()) {
+                return Err(TransformError::BadName(name.clone()));
+            }
+            names.push(name.as_str());
+            parsed.push(Path::parse(path)?);
+        }
+        names.extend(WHOLE_EVENT);
+        parsed.extend(WHOLE_EVENT.map(|_| Path::ROOT));
+        let is_json = template.trim_start().starts_with(['{', '[', '"']);
+        let pieces = pieces(template, &names, if is_json { Place::Json } else { Place::Text })?;
+        if is_json {
+            // No other token touches `[]` or takes it as a name, and no escape accepts `-`.
+            let sample = pieces.iter().map(|piece| match piece {
+                Piece::Literal(text) => text,
+                Piece::Value(_, Place::Json) => "[]",
+                Piece::Value(..) => "-",
+            });
+            check_json(&sample.collect::<String>())?;
+        }
+        Ok(Transform { paths: parsed, pieces, content_type: if is_json { JSON } else { TEXT } })
+    }
+
+    /// Makes the data for a target. Paths start at the event in structured mode.
+    ///
+    /// # Errors
+    /// The output or the work exceeds its bound.
+    pub fn apply(&self, event: &Event<'_>) -> Result<Output, TransformError> {
+        let (mut body, mut bytes_left) = (Vec::new(), READ_BYTES_MAX);
+        for piece in &self.pieces {
+            match piece {
+                Piece::Literal(text) => body.extend_from_slice(text.as_bytes()),
+                Piece::Value(at, place) => place.write(self.paths[*at].find(event.json(), &mut bytes_left)?, &mut body),
+            }
+            if body.len() > OUTPUT_BYTES_MAX {
+                return Err(TransformError::OutputTooLong);
+            }
+        }
+        Ok(Output { body, content_type: self.content_type })
+    }
+}
+
+impl Place {
+    fn write(self, json: Option<&str>, body: &mut Vec<u8>) {
+        let text = || json.map_or("".into(), |json| serde_json::from_str(json).map_or(json.into(), |Name(text)| text));
+        match self {
+            Place::Json => body.extend_from_slice(json.unwrap_or("null").as_bytes()),
+            Place::JsonString => {
+                let quoted = serde_json::Value::from(text()).to_string();
+                body.extend_from_slice(&quoted.as_bytes()[1..quoted.len() - 1]);
+            }
+            Place::Text => body.extend_from_slice(text().as_bytes()),
+        }
+    }
+}
+
+/// Splits a template at its placeholders. A `<` that starts no name in angle brackets is text.
+fn pieces(template: &str, names: &[&str], mut place: Place) -> Result<Vec<Piece>, TransformError> {
+    let (mut pieces, mut start, mut is_escaped) = (Vec::new(), 0, false);
+    for (at, character) in template.char_indices() {
+        match (character, place) {
+            ('"', Place::Json) => place = Place::JsonString,
+            ('"', Place::JsonString) if !is_escaped => place = Place::Json,
+            ('<', _) => {
+                if let Some((name, _)) = template[at + 1..].split_once('>').filter(|(name, _)| is_name(name)) {
+                    let position = names.iter().position(|known| *known == name);
+                    let position = position.ok_or_else(|| TransformError::UnknownName(name.to_owned()))?;
+                    pieces.extend([Piece::Literal(template[start..at].to_owned()), Piece::Value(position, place)]);
+                    start = at + name.len() + 2;
+                }
+            }
+            _ => {}
+        }
+        is_escaped = character == '\\' && !is_escaped;
+    }
+    pieces.push(Piece::Literal(template[start..].to_owned()));
+    Ok(pieces)
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+}
+
+fn check_length(bytes: usize) -> Result<(), TransformError> {
+    if bytes > TEXT_BYTES_MAX { Err(TransformError::TooLong) } else { Ok(()) }
+}
+
+fn check_json(text: &str) -> Result<(), TransformError> {
+    serde_json::from_str::<IgnoredAny>(text).map(|_| ()).map_err(|error| TransformError::NotJson(error.to_string()))
+}
+
+impl fmt::Display for TransformError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TransformError::TooLong => write!(f, "the transform has more than {TEXT_BYTES_MAX} bytes"),
+            TransformError::BadPath(path) => write!(f, "{path} is no path to one value, such as $.data.items[0].name"),
+            TransformError::BadName(name) => {
+                write!(f, "the name {name:?} must be unique, of letters, digits, _, - or .")
+            }
+            TransformError::UnknownName(name) => write!(f, "the template uses <{name}>, but no path has that name"),
+            TransformError::NotJson(why) => write!(f, "the transform yields no JSON: {why}"),
+            TransformError::OutputTooLong => write!(f, "the transform's output exceeds {OUTPUT_BYTES_MAX} bytes"),
+            TransformError::TooCostly => write!(f, "the transform's paths read more than {READ_BYTES_MAX} bytes"),
+        }
+    }
+}
+
+impl std::error::Error for TransformError {}
