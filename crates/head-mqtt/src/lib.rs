@@ -9,6 +9,7 @@
 pub mod conversion;
 mod coordinator;
 mod errors;
+mod events;
 mod head;
 pub mod inspect;
 mod message;

@@ -6,9 +6,10 @@
 //! QoS u8 | retain u8 | publisher u64 | since ms u64 | topic string | properties block | payload
 //! ```
 
+use crate::events;
 use crate::wire::decode::Publish;
 use crate::wire::properties::MESSAGE_EXPIRY;
-use crate::wire::{Fault, Properties, Put, Qos, Reader};
+use crate::wire::{Fault, Properties, Put, Qos, Reader, Version};
 use bytes::BufMut;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +26,9 @@ pub struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    pub fn new(publish: &Publish<'a>, publisher: u64, since_ms: u64) -> Message<'a> {
+    pub fn new(publish: &Publish<'a>, version: Version, publisher: u64, since_ms: u64) -> Message<'a> {
         let Publish { qos, retain, topic, properties, payload, .. } = *publish;
+        let properties = if version == Version::V5 { properties } else { events::implied_properties(payload) };
         Message { qos, retain, publisher, since_ms, topic, properties, payload }
     }
 

@@ -7,21 +7,23 @@
 //! the rest                                          header `mqtt`, always first
 //! content type, correlation data, response topic    headers `content-type`, `correlation-id`, `reply-to` (swapped)
 //! topic name, if a user property is `subject`       header `subject`, swapped
-//! user properties                                   further headers, in order
+//! user properties                                   further headers, in order; `events.rs` renames a CloudEvent's
 //!
 //! header `mqtt`: flags u8 | count of named headers u8 | publisher u64 | [expires ms u64] | [subscription id u32]
-//! flags: bits 0-1 QoS, 2 retain, 3 has a payload format, 4 the payload format, 5 expires, 6 addressed
+//! flags: bits 0-1 QoS, 2 retain, 3 has a payload format, 4 the payload format, 5 expires, 6 addressed, 7 an event
 //! ```
 //! Invariant: the head believes the header `mqtt` only in records of its own origin.
 
 use crate::message::Message;
 use crate::wire::properties::{self, *};
 use crate::wire::{Fault, Qos, Reader, as_text};
-use crate::{ORIGIN, topic};
+use crate::{ORIGIN, events, topic};
 use bytes::Bytes;
 use kernel::origin::Origin;
 use kernel::queue::{Delivery, Route};
 use model::batch::{self, Builder, Record};
+use model::cloud_event::{CloudEvent, Spelling};
+use std::borrow::Cow;
 
 const MQTT: &[u8] = b"mqtt";
 /// Overrides the key of another protocol's record as its routing key.
@@ -35,6 +37,7 @@ const HAS_FORMAT: u8 = 1 << 3;
 const IS_UTF8: u8 = 1 << 4;
 const EXPIRES: u8 = 1 << 5;
 const ADDRESSED: u8 = 1 << 6;
+const IS_EVENT: u8 = 1 << 7;
 
 /// The content of the header `mqtt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub struct Marks {
     pub expires_ms: Option<u64>,
     /// Set in a copy for one subscription, whose QoS and retain flag are final. Holds the subscription id, or 0.
     pub addressed: Option<u32>,
+    /// The user properties are the attributes of a CloudEvent, and have their stored names.
+    pub is_event: bool,
 }
 
 impl Marks {
@@ -59,6 +64,7 @@ impl Marks {
         publisher: 0,
         expires_ms: None,
         addressed: None,
+        is_event: false,
     };
 
     fn put(&self, headers: &mut Vec<u8>) {
@@ -68,7 +74,8 @@ impl Marks {
             | bit(HAS_FORMAT, self.is_utf8.is_some())
             | bit(IS_UTF8, self.is_utf8 == Some(true))
             | bit(EXPIRES, self.expires_ms.is_some())
-            | bit(ADDRESSED, self.addressed.is_some());
+            | bit(ADDRESSED, self.addressed.is_some())
+            | bit(IS_EVENT, self.is_event);
         let (expires, addressed) = (self.expires_ms.map(u64::to_be_bytes), self.addressed.map(u32::to_be_bytes));
         let (expires, addressed) = (expires.as_slice().as_flattened(), addressed.as_slice().as_flattened());
         let pieces = [&[flags, self.named_count][..], &self.publisher.to_be_bytes(), expires, addressed];
@@ -86,6 +93,7 @@ impl Marks {
             publisher: reader.u64()?,
             expires_ms: has(EXPIRES).then(|| reader.u64()).transpose()?,
             addressed: has(ADDRESSED).then(|| reader.u32()).transpose()?,
+            is_event: has(IS_EVENT),
         })
     }
 }
@@ -110,14 +118,15 @@ impl Writer {
     pub fn push(&mut self, now_ms: u64, key: &[u8], message: &Message<'_>, addressed: Option<u32>) {
         let Message { qos, retain, publisher, properties, payload, .. } = *message;
         let named = NAMED.map(|(id, name)| Some((id, name, properties.bytes(id)?)));
+        let is_event = events::is_binary(properties);
         // Other protocols would take a user property `subject` for the routing key, unless the key comes first.
-        let states_key = properties.iter().any(|(_, value)| matches!(value, Value::Pair(SUBJECT, _)));
+        let states_key = !is_event && properties.iter().any(|(_, value)| matches!(value, Value::Pair(SUBJECT, _)));
         let named_count = named.iter().flatten().count() as u8 + u8::from(states_key);
         let is_utf8 = properties.number(PAYLOAD_FORMAT).map(|format| format == 1);
         let headers = &mut self.headers;
         headers.clear();
         headers.reserve(32 + properties.0.len());
-        Marks { qos, retain, is_utf8, named_count, publisher, expires_ms: message.expires_ms(), addressed }
+        Marks { qos, retain, is_utf8, named_count, publisher, expires_ms: message.expires_ms(), addressed, is_event }
             .put(headers);
         for (id, name, value) in named.into_iter().flatten() {
             let swapped: Option<Vec<u8>> = (id == RESPONSE_TOPIC).then(|| topic::swapped(value).collect());
@@ -129,7 +138,8 @@ impl Writer {
         let mut count = 1 + i32::from(named_count);
         for (_, value) in properties.iter() {
             if let Value::Pair(name, value) = value {
-                batch::write_header(headers, name, Some(value));
+                let name = if is_event { events::stored_name(name) } else { name.into() };
+                batch::write_header(headers, &name, Some(value));
                 count += 1;
             }
         }
@@ -217,6 +227,25 @@ impl<'a> Delivered<'a> {
 
     /// Appends the message's properties. Headers that MQTT cannot express are left out.
     pub fn put_properties(&self, now_ms: u64, out: &mut Vec<u8>) {
+        if self.marks.is_event {
+            self.put_renamed(now_ms, out, |name| Some(events::published_name(name).into()));
+        } else if !self.is_own
+            && let Some(event) = CloudEvent::of_binary(&self.record)
+        {
+            self.put_renamed(now_ms, out, |name| event.other_header(Spelling::Bare, name));
+            put_attributes(&event, &self.record, out);
+        } else {
+            self.put_stored_properties(now_ms, out);
+        }
+    }
+
+    /// Like [`Delivered::put_properties`], but the attributes of a CloudEvent keep their stored names.
+    pub(crate) fn put_stored_properties(&self, now_ms: u64, out: &mut Vec<u8>) {
+        self.put_renamed(now_ms, out, |name| Some(name.into()));
+    }
+
+    /// `rename` gives the user property of a header, or `None` to leave the header out.
+    fn put_renamed(&self, now_ms: u64, out: &mut Vec<u8>, rename: impl Fn(&'a [u8]) -> Option<Cow<'a, [u8]>>) {
         if let Some(is_utf8) = self.marks.is_utf8 {
             properties::put(out, PAYLOAD_FORMAT, Value::Number(is_utf8.into()));
         }
@@ -229,10 +258,19 @@ impl<'a> Delivered<'a> {
             let may_be_named = !self.is_own || index < self.marks.named_count.into();
             let named = unused.iter_mut().find_map(|slot| slot.take_if(|(_, known)| may_be_named && *known == name));
             let is_key = may_be_named && name == SUBJECT && !std::mem::replace(&mut has_seen_key, true);
-            if !is_key {
-                put_header(out, named.map_or(USER_PROPERTY, |(id, _)| id), name, value.unwrap_or_default());
+            if let Some((id, _)) = named {
+                put_header(out, id, name, value.unwrap_or_default());
+            } else if !is_key && let Some(name) = rename(name) {
+                put_header(out, USER_PROPERTY, &name, value.unwrap_or_default());
             }
         }
+    }
+}
+
+/// Appends the attributes of another protocol's event as user properties.
+pub(crate) fn put_attributes(event: &CloudEvent<'_>, record: &Record<'_>, out: &mut Vec<u8>) {
+    for (name, value) in event.delivered_headers(record, Spelling::Bare) {
+        put_header(out, USER_PROPERTY, name.as_bytes(), value.as_bytes());
     }
 }
 

@@ -65,7 +65,7 @@ pub enum Spelling {
 }
 
 impl Spelling {
-    /// The spellings that a table of typed headers may use. Stored events are delivered in the first one.
+    /// The spellings that a table of typed headers may use. Records keep an index into this list.
     pub const OF_TABLES: [Spelling; 3] = [Spelling::Long, Spelling::LongWithColon, Spelling::Dashed];
 
     pub const fn prefix(self) -> &'static str {
@@ -326,6 +326,13 @@ impl<'a> CloudEvent<'a> {
     pub fn headers(&self, spelling: Spelling) -> impl Iterator<Item = (String, &str)> {
         let named = self.attributes.iter().filter(|one| one.name != DATA_CONTENT_TYPE);
         named.map(move |one| (spelling.header(&one.name), &*one.value))
+    }
+
+    /// Like [`CloudEvent::headers`], for a delivery of this event's `record`. A content type that the record states
+    /// only as an attribute stays an attribute.
+    pub fn delivered_headers(&self, record: &Record<'_>, spelling: Spelling) -> impl Iterator<Item = (String, &str)> {
+        let unplaced = self.content_type().filter(|_| content_type_of(record).is_none());
+        self.headers(spelling).chain(unplaced.map(|value| (spelling.header(DATA_CONTENT_TYPE), value)))
     }
 
     /// The headers of a record in binary mode, with the content type.

@@ -9,6 +9,7 @@
 //! stores its arguments, always including `x-queue-type`.
 
 mod checks;
+mod events;
 pub mod policy;
 pub mod queue;
 pub mod record;

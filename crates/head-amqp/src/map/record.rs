@@ -19,10 +19,12 @@
 //! ```
 //! The flags are the property flags, whose two lowest bits are unused. Bit 0 means that `subject` is the second header.
 //! That header also precedes an application's own `subject`, because other protocols route by the first one.
+//! Bit 1 marks a CloudEvent, whose attributes have other names and marks (`events.rs`).
 //!
 //! The `amqp` header is trusted only in records that this head wrote. Other records' headers become properties only
 //! where harmless: an unverified `user-id` stays a plain header.
 
+use super::events::{self, Published};
 use super::put_short;
 use crate::errors::Refusal;
 use crate::session::publish_checks::expiration_ms;
@@ -33,6 +35,7 @@ use kernel::origin::Origin;
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
 use kernel::queue_ledger::SettleReason;
 use model::batch::{self, Builder, Record};
+use model::cloud_event::{CloudEvent, Spelling};
 use model::{Now, Offset};
 use std::sync::Arc;
 
@@ -42,6 +45,8 @@ const SUBJECT: &[u8] = b"subject";
 
 /// Flag in [`AMQP`]: the `subject` header follows.
 const HAS_SUBJECT: u16 = 1;
+/// Flag in [`AMQP`]: the marks of an event replace the tags.
+const IS_EVENT: u16 = 2;
 
 /// Flag bits of the properties that need special handling.
 const HEADERS: u16 = 13;
@@ -117,6 +122,9 @@ struct RoutingHeaders {
     record_key: Option<Bytes>,
     /// The application has a header `subject`, which other protocols must not take for the routing key.
     has_own_subject: bool,
+    /// A header may be the attribute `specversion`. Only such a message pays for a closer look.
+    may_be_event: bool,
+    event: Option<Published>,
     delay_ms: Option<u64>,
 }
 
@@ -133,6 +141,9 @@ impl Writer {
         let mut found = RoutingHeaders::default();
         if let Some(headers) = &properties.headers {
             headers.raw().for_each(|field| self.scan_header(headers, &field, &mut found));
+            if found.may_be_event {
+                self.scan_event(properties, headers, &mut found);
+            }
         }
         let is_default = method.exchange.is_empty();
         let attributes = if is_default { None } else { attributes(properties) };
@@ -201,9 +212,17 @@ impl Writer {
             b"x-key" if matches!(field.tag, b'S' | b'x') => found.record_key = Some(headers.slice_ref(field.value)),
             SUBJECT => found.has_own_subject = true,
             b"x-delay" => found.delay_ms = delay_ms(field),
-            _ => {}
+            name => found.may_be_event |= name.ends_with(b"specversion"),
         }
         self.tags.push(field.tag);
+    }
+
+    fn scan_event(&mut self, properties: &Properties, headers: &Table, found: &mut RoutingHeaders) {
+        found.event = Published::of(properties);
+        let Some(event) = found.event else { return };
+        found.record_key = found.record_key.take().or_else(|| event.partition_key(headers));
+        self.tags.clear();
+        event.put_marks(kept_fields(headers), &mut self.tags);
     }
 
     fn record(&mut self, now: Now, publish: &Publish, found: &RoutingHeaders, reply_to: Option<&ShortString>) {
@@ -214,6 +233,9 @@ impl Writer {
         let mut flags = (&content.properties[..]).try_get_u16().unwrap_or(0);
         if has_subject {
             flags |= HAS_SUBJECT;
+        }
+        if found.event.is_some() {
+            flags |= IS_EVENT;
         }
 
         let out = &mut self.headers;
@@ -254,8 +276,11 @@ impl Writer {
             if flag == 10
                 && let Some(headers) = &properties.headers
             {
-                for field in headers.raw().filter(|field| field.name != b"BCC") {
-                    put(out, field.name, (field.tag != b'V').then_some(field.value));
+                for field in kept_fields(headers) {
+                    match found.event.and_then(|event| event.stored(&field)) {
+                        Some((name, text)) => put(out, name.as_bytes(), Some(text.as_bytes())),
+                        None => put(out, field.name, (field.tag != b'V').then_some(field.value)),
+                    }
                 }
             }
             if flag == 5
@@ -274,6 +299,11 @@ impl Writer {
             open.records.push(timestamp_ms, key, Some(&content.body), (header_count, &self.headers));
         }
     }
+}
+
+/// The headers that consumers see.
+fn kept_fields(headers: &Table) -> impl Iterator<Item = RawField<'_>> {
+    headers.raw().filter(|field| field.name != b"BCC")
 }
 
 /// Reads `x-delay` as RabbitMQ's plugin does, which truncates fractions and parses text.
@@ -356,9 +386,10 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
     let delivery_mode = if has(flags, DELIVERY_MODE) { vector.try_get_u8().ok()? } else { 0 };
     let priority = if has(flags, PRIORITY) { vector.try_get_u8().ok()? } else { 0 };
     let exchange_bytes = usize::from(vector.try_get_u8().ok()?);
-    let (exchange, tags) = vector.split_at_checked(exchange_bytes)?;
+    let (exchange, marks) = vector.split_at_checked(exchange_bytes)?;
     let key = if flags & HAS_SUBJECT != 0 { headers.next()?.1 } else { record.key };
-    flags &= !HAS_SUBJECT;
+    let is_event = flags & IS_EVENT != 0;
+    flags &= !(HAS_SUBJECT | IS_EVENT);
 
     let mut expiration = None;
     let additions = |expiration| BrokerHeaders { expiration, ..additions };
@@ -366,8 +397,10 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
     out.put_u16(0);
     for flag in (LAST..=FIRST).rev() {
         if flag == HEADERS && (has(flags, HEADERS) || additions(None).is_any()) {
-            let is_written = has(flags, HEADERS);
+            let tags = if has(flags, HEADERS) && !is_event { marks } else { &[] };
             flags |= 1 << HEADERS;
+            let is_replaced = |name: &[u8]| additions(None).replace(name);
+            let restored = if is_event { Some(events::restore(marks, &mut headers, is_replaced)?) } else { None };
             // `x-death` needs the expiration, which is stored after the headers.
             if delivery.deaths.is_some() && has(flags, EXPIRATION) {
                 let between = tags.len() + usize::from(has(flags, 10)) + usize::from(has(flags, 9));
@@ -375,7 +408,10 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
             }
             let additions = additions(expiration);
             put_table(out, |out| {
-                for tag in if is_written { tags } else { &[] } {
+                if let Some(restored) = &restored {
+                    out.put_slice(restored);
+                }
+                for tag in tags {
                     let (name, value) = headers.next()?;
                     let field = RawField { name, tag: *tag, value: value.unwrap_or_default() };
                     if !additions.replace(field.name) {
@@ -427,6 +463,7 @@ fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut
     let mut properties = Properties::default();
     let mut subject = None;
     let mut headers = TableWriter::new();
+    let event = CloudEvent::of_binary(record);
     // Only the head that wrote a record can read that record's first header.
     let shared = record.headers().skip(usize::from(additions.delivery.origin > Origin::VERBATIM));
     for (name, value) in shared.filter(|(name, _)| name.len() <= 255 && !additions.replace(name)) {
@@ -448,12 +485,19 @@ fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut
             *place = Some(value);
             continue;
         }
+        let kept = event.as_ref().map_or(Some(name.into()), |event| event.other_header(Spelling::Long, name));
+        let Some(name) = kept.as_deref() else { continue };
         let tag = match value {
             None => b'V',
             Some(text) if std::str::from_utf8(text).is_ok() => b'S',
             Some(_) => b'x',
         };
         headers = headers.raw(&RawField { name, tag, value: value.unwrap_or_default() });
+    }
+    if let Some(event) = &event {
+        for (name, text) in event.delivered_headers(record, Spelling::Long) {
+            headers = headers.raw(&RawField { name: name.as_bytes(), tag: b'S', value: text.as_bytes() });
+        }
     }
     let routing_key = subject.or_else(|| record.key.and_then(short)).unwrap_or_default();
     if let Some(key) = record.key.filter(|key| *key != routing_key.as_bytes()) {

@@ -97,6 +97,43 @@ proptest! {
 }
 
 #[test]
+fn an_event_is_stored_as_text_and_comes_back_with_its_prefix_and_types() {
+    for prefix in ["cloudEvents_", "cloudEvents:", "ce-"] {
+        let text = |text: &'static str| Value::String(Bytes::from(text));
+        let attributes = [
+            ("specversion", text("1.0"), "1.0"),
+            ("id", Value::I32(-7), "-7"),
+            ("source", Value::Binary("/s".into()), "/s"),
+            ("type", text("t"), "t"),
+            ("time", Value::Timestamp(86_400), "1970-01-02T00:00:00Z"),
+            ("urgent", Value::Bool(true), "true"),
+            ("hash", Value::Binary(Bytes::from_static(b"\0\xff")), "AP8="),
+            ("partitionkey", text("k"), "k"),
+        ];
+        let table = TableWriter::new().field("ce_own", &text("x")).field(&format!("{prefix}void"), &Value::Void);
+        let table = attributes.iter().fold(table, |table, one| table.field(&format!("{prefix}{}", one.0), &one.1));
+        let mut publish = publish(Vec::new(), b"data");
+        publish.method.routing_key = "key".into();
+        publish.properties =
+            Properties { headers: Some(table.table()), expiration: Some("9".into()), ..Properties::default() };
+        publish.content.properties = frame::properties_bytes(&publish.properties);
+        let mut writer = Writer::default();
+        assert_eq!(writer.put(Now::default(), &publish, None), Ok(true));
+        let batch = writer.finish().unwrap().batch;
+        let records = batch::inflate(batch.bytes(), batch.header()).unwrap();
+        let record = Records::of(&records, batch.header()).next().unwrap().unwrap();
+        let event = model::cloud_event::CloudEvent::of_binary(&record).unwrap();
+        for (name, _, stored) in &attributes {
+            assert_eq!(event.attribute(name), Some(*stored));
+        }
+        assert_eq!(record.key, Some(&b"k"[..]));
+        let delivery = delivery(records.slice_ref(record.fields), 0, crate::ORIGIN);
+        let came = message(&delivery, &mut BytesMut::new()).unwrap();
+        assert_eq!((came.routing_key, came.content), ("key".into(), publish.content));
+    }
+}
+
+#[test]
 fn a_delay_may_be_any_number_or_a_text() {
     let text = |text: &'static str| Value::String(Bytes::from(text));
     for (value, delay_ms) in [

@@ -10,7 +10,7 @@
 
 use super::{EXPIRY, Options, QOS, RETAIN, TOPIC, check_filter, is_reserved};
 use crate::message::Message;
-use crate::record::{NAMED, SUBJECT};
+use crate::record::{NAMED, SUBJECT, put_attributes};
 use crate::topic;
 use crate::wire::properties::{self, CORRELATION_DATA, MESSAGE_EXPIRY, RESPONSE_TOPIC, USER_PROPERTY, Value};
 use crate::wire::{Properties, Qos, as_text};
@@ -19,6 +19,7 @@ use kernel::origin::Origin;
 use kernel::queue::{Bind, BindTo};
 use kernel::survey::BindingFigures;
 use model::batch::Record;
+use model::cloud_event::{CloudEvent, Spelling};
 
 /// The highest value of `mqtt.packet_bytes_max`, for which the notes of retained messages are made.
 const BYTES_MAX: usize = 7 * 1024 * 1024;
@@ -133,16 +134,21 @@ fn header<'a>(record: &Record<'a>, wanted: &str) -> Option<&'a [u8]> {
 fn put_properties(record: &Record<'_>, origin: Origin, out: &mut Vec<u8>) {
     let mut unused = NAMED.map(Some);
     let has_reserved_header = origin > Origin::VERBATIM;
-    for (name, value) in record.headers().skip(has_reserved_header.into()) {
-        let value = value.unwrap_or_default();
+    let event = CloudEvent::of_binary(record);
+    for (stored, value) in record.headers().skip(has_reserved_header.into()) {
+        let kept = event.as_ref().map_or(Some(stored.into()), |event| event.other_header(Spelling::Bare, stored));
+        let (Some(name), value) = (kept.as_deref(), value.unwrap_or_default()) else { continue };
         let named = unused.iter_mut().find_map(|slot| slot.take_if(|(_, known)| *known == name));
         match named.map_or(USER_PROPERTY, |(id, _)| id) {
-            _ if is_reserved(name) || (has_reserved_header && name == SUBJECT) => {}
+            _ if is_reserved(name) || (has_reserved_header && stored == SUBJECT) => {}
             id @ CORRELATION_DATA if value.len() <= u16::MAX.into() => properties::put(out, id, Value::Bytes(value)),
             _ if as_text(name).is_none() || as_text(value).is_none() => {}
             RESPONSE_TOPIC if !topic::is_name(value) => {}
             USER_PROPERTY => properties::put(out, USER_PROPERTY, Value::Pair(name, value)),
             id => properties::put(out, id, Value::Bytes(value)),
         }
+    }
+    if let Some(event) = &event {
+        put_attributes(event, record, out);
     }
 }

@@ -151,7 +151,7 @@ pub(crate) fn convert(now_ms: u64, choice: &RecordKey, unconverted: &Unconverted
         headers.put(QOS, [b'0' + message.marks.qos as u8]);
         headers.put(RETAIN, if message.marks.retain { "true" } else { "false" });
         properties.clear();
-        message.put_properties(now_ms, &mut properties);
+        message.put_stored_properties(now_ms, &mut properties);
         headers.put_properties(Properties(&properties));
         records.push(message.record.timestamp_ms, Some(&key), message.record.value, (headers.count, &headers.bytes));
     }

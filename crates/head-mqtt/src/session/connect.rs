@@ -75,7 +75,7 @@ impl Connection {
             clean_start: connect.clean_start,
             expiry_s: self.expiry_s,
             seed: random.u64(),
-            will: connect.will.map(|will| Message::new(&will, self.publisher, now.wall_ms)),
+            will: connect.will.map(|will| Message::new(&will, self.encoder.version, self.publisher, now.wall_ms)),
         };
         login.open = Verb::Open(open).encode();
         self.reserve(self.grown_bytes() + login.open.len())?;

@@ -12,11 +12,11 @@
 use super::output::pop;
 use super::{Connection, ControlKind, Pending};
 use crate::record::{Delivered, Marks, Writer};
-use crate::topic;
 use crate::wire::decode::Options;
 use crate::wire::encode::PublishHeader;
 use crate::wire::properties::{self, SUBSCRIPTION_ID, TOPIC_ALIAS, Value};
 use crate::wire::{Qos, as_text};
+use crate::{events, topic};
 use kernel::Command;
 use kernel::auth::{Action, Resource};
 use kernel::demand::{deliveries_price, record_price};
@@ -208,13 +208,17 @@ impl Connection {
             _ => self.flights.own_id(delivery.lease.handle.key),
         };
         let Some(packet_id) = packet_id else { return Outcome::Blocked };
-        let payload = message.record.value.unwrap_or_default();
+        let structured = if self.encoder.is_v5() { None } else { events::structured_payload(&message.record) };
+        let (owner, payload) = match &structured {
+            Some(json) => (json, &json[..]),
+            None => (&delivery.record, message.record.value.unwrap_or_default()),
+        };
         let header =
             PublishHeader { dup, qos, retain, packet_id, topic: &[], properties: &[], payload_bytes: payload.len() };
         if !self.put_header(now, &message, header, pass) {
             return Outcome::Dropped(DropReason::TooLarge);
         }
-        self.output.put_payload(&delivery.record, payload);
+        self.output.put_payload(owner, payload);
         self.flights.start(packet_id, qos, self.lease_of(delivery));
         Outcome::Taken
     }

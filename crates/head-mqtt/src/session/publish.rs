@@ -143,8 +143,8 @@ impl Connection {
         if publish.qos == Qos::ExactlyOnce {
             self.remember(publish.packet_id)?;
         }
-        let message =
-            Message { topic, ..Message::new(publish, self.publisher, now.wall_ms + u64::from(delay_s) * 1000) };
+        let since_ms = now.wall_ms + u64::from(delay_s) * 1000;
+        let message = Message { topic, ..Message::new(publish, self.encoder.version, self.publisher, since_ms) };
         let needs_receipt = publish.qos == Qos::ExactlyOnce && self.is_durable && !planted(Bug::PacketIdForgotten);
         if !needs_receipt && !publish.retain {
             self.add_to_batch(now, &message, delay_s, batch);
