@@ -214,9 +214,9 @@ impl Show {
             Ok(trace) => super::trace::timeline(trace),
             Err(error) => format!("the trace is missing: {}\n", plain(&error.text)),
         };
-        let ([position, properties, headers, groups, body], mut document) = (describe(&answer), json!(answer));
+        let ([position, event, properties, headers, groups, body], mut document) = (describe(&answer), json!(answer));
         document["trace"] = json!(trace.ok());
-        let parts = [position, properties, headers, groups, steps, body];
+        let parts = [position, event, properties, headers, groups, steps, body];
         output.document_or_texts(&document, parts.into_iter().filter(|part| !part.is_empty()))
     }
 }
@@ -267,7 +267,7 @@ fn time(ms: i64) -> String {
     write_rfc3339(ms).unwrap_or_else(|| ms.to_string())
 }
 
-fn describe(answer: &MessageAnswer) -> [String; 5] {
+fn describe(answer: &MessageAnswer) -> [String; 6] {
     let message = &answer.message;
     let decoded = message.value.as_ref().and_then(|value| value.decoded.as_ref());
     let schema = |it: &Decoded| match &it.error {
@@ -293,6 +293,8 @@ fn describe(answer: &MessageAnswer) -> [String; 5] {
     };
     let properties = message.properties.iter().map(|(name, value)| [name.clone(), cell(value)]);
     let headers = message.headers.iter().map(|header| [header.name.clone(), shown(header.value.as_ref())]);
+    let event = message.event.iter().flatten().map(|(name, value)| [name.clone(), cell(value)]);
+    let event = pairs("EVENT ATTRIBUTE", event.collect());
     let mut groups = Table::new(&["GROUP", "PROTOCOL", "STATUS"].map(Column::Text));
     for group in &answer.groups {
         groups.row([group.group_id.clone(), group.protocol.clone(), cell(&json!(group.status))]);
@@ -309,5 +311,12 @@ fn describe(answer: &MessageAnswer) -> [String; 5] {
     if let Some(value) = message.value.as_ref().filter(is_cut) {
         text += &format!("(the start of {}; --raw prints all)\n", ops::text::bytes(value.bytes));
     }
-    [position, pairs("PROPERTY", properties.collect()), pairs("HEADER", headers.collect()), groups + missing, text]
+    [
+        position,
+        event,
+        pairs("PROPERTY", properties.collect()),
+        pairs("HEADER", headers.collect()),
+        groups + missing,
+        text,
+    ]
 }

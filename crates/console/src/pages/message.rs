@@ -11,9 +11,9 @@ use crate::view::{Ask, Outcome, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
-use ops::admin::Result;
 use ops::admin::looks::{GroupStatus, MessageAnswer, Status};
 use ops::admin::messages::{MessageState, Payload};
+use ops::admin::{Fields, Result};
 use ops::text::body::{self, Form};
 use ops::text::moment::write_rfc3339;
 
@@ -28,6 +28,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let (headers, has_properties) =
         (fields(view, ("Headers", "消息头"), headers.collect()), !message.properties.is_empty());
     let content = html! {
+        @if let Some(attributes) = &message.event { (event(view, attributes)) }
         (payload(view, message.value.as_ref()))
         @if partition.is_some() { (groups(view, &answer)) }
         (timeline)
@@ -164,6 +165,14 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
         facts.push((("Failed deliveries", "失败的投递"), text::count(message.failures)));
     }
     parts::facts(view, ("Position", "位置"), facts)
+}
+
+/// The attributes that tell an event from others come first.
+fn event(view: &View, attributes: &Fields) -> Markup {
+    const FIRST: [&str; 5] = ["type", "source", "subject", "id", "time"];
+    let mut shown: Vec<_> = attributes.iter().map(|(name, value)| (name.as_str(), text::plain(value))).collect();
+    shown.sort_by_key(|(name, _)| FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len()));
+    fields(view, ("CloudEvent attributes", "CloudEvent 属性"), shown)
 }
 
 fn fields(view: &View, title: Words, fields: Vec<(&str, String)>) -> Markup {

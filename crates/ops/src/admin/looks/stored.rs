@@ -9,6 +9,7 @@ use crate::admin::messages::{Encoding, MessageState, Payload, RecordHeader};
 use crate::admin::schemas::Decoder;
 use crate::admin::{AdminError, Fields, Result};
 use bytes::Bytes;
+use contract::cloud_event;
 use kernel::browse::{BrowsedRecord, Standing};
 use kernel::find::ID_HEADER;
 use kernel::origin::Origin;
@@ -43,6 +44,8 @@ pub struct StoredMessage {
     pub properties: Fields,
     /// The first 100 headers, each cut at 4 KiB.
     pub headers: Vec<RecordHeader>,
+    /// The first 100 attributes of a CloudEvent in binary or structured mode, each cut at 4 KiB; null for no event.
+    pub event: Option<Fields>,
     /// The body.
     pub value: Option<Payload>,
     /// The state in a queue; null outside a queue.
@@ -111,6 +114,10 @@ impl Seen {
             }
         };
         let id = record.headers().find(|(name, _)| *name == ID_HEADER).and_then(|(_, id)| id);
+        let event = cloud_event::of_record(&record).map(|event| {
+            let attributes = event.attributes().iter().take(HEADERS_MAX);
+            attributes.map(|one| (one.name.to_string(), field(one.value.as_bytes()).data.into())).collect()
+        });
         Ok(StoredMessage {
             partition: self.partition,
             offset: self.offset(),
@@ -120,6 +127,7 @@ impl Seen {
             id: id.map(|id| field(id).data),
             properties,
             headers,
+            event,
             value: record.value.map(|value| Payload::new(value, Encoding::Text, value_bytes_max)),
             state: self.standing.map(|standing| match standing.state {
                 RecordState::Ready => MessageState::Ready,
