@@ -10,7 +10,6 @@ use crate::turns::{Turn, Turns};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use contract::memory::{Budget, ClientMemory, Owner};
-use kernel::auth::Network;
 use node::Node;
 use node::settings::StorageMode;
 use node::shards::disk_usage::DiskUsage;
@@ -38,8 +37,6 @@ pub struct About {
     pub cluster_id: String,
     /// The origin of a reverse proxy, without a path. Empty for none.
     pub public_url: String,
-    /// The private networks that requests to users' addresses may reach.
-    pub egress_allow: Vec<Network>,
     pub alerts_interval: Duration,
     pub started_at_ms: u64,
     pub started: Instant,

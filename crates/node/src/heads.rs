@@ -4,6 +4,7 @@
 //! Settings, listeners, coordinators, metrics and start lines all derive from that table.
 
 use crate::settings::Settings;
+use contract::service::Open;
 use contract::settings::{Declaration, Values};
 use contract::{Head, Protocol};
 use kernel::Command;
@@ -30,6 +31,16 @@ pub struct Service {
     pub coordinator: fn() -> Box<dyn Coordinator>,
     /// The command that makes the coordinator forget a namespace.
     pub purge: fn() -> Command,
+    /// The node runs each of these sessions once for every shard that the node owns.
+    pub sessions: &'static [Open],
+    pub settings: &'static [Declaration],
+}
+
+impl Service {
+    /// A service without sessions and settings.
+    pub const fn of(coordinator: fn() -> Box<dyn Coordinator>, purge: fn() -> Command) -> Service {
+        Service { coordinator, purge, sessions: &[], settings: &[] }
+    }
 }
 
 /// The tables of the protocols and of the services that a node runs.
@@ -41,9 +52,16 @@ impl Heads {
         self.0.iter().map(|head| head.protocol)
     }
 
-    /// Every setting: the node's own, then those of each head.
+    /// Every setting: the node's own, then those of each head and service.
     pub fn settings(self) -> impl Iterator<Item = &'static Declaration> {
-        Settings::LIST.iter().chain(self.protocols().flat_map(|protocol| protocol.settings))
+        Settings::LIST
+            .iter()
+            .chain(self.protocols().flat_map(|protocol| protocol.settings))
+            .chain(self.service_settings())
+    }
+
+    pub fn service_settings(self) -> impl Iterator<Item = &'static Declaration> {
+        self.1.iter().flat_map(|service| service.settings)
     }
 
     /// Makes the coordinators of all heads and services for one shard.

@@ -18,6 +18,7 @@ pub mod own_records;
 pub mod peers;
 pub mod process;
 pub mod quotas;
+pub mod services;
 pub mod settings;
 pub mod shards;
 pub mod table_files;

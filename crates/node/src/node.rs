@@ -6,6 +6,7 @@
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
 use crate::bucket::tiering::Tiering;
+use crate::egress::{Client, Guard};
 use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
@@ -31,7 +32,7 @@ use kernel::{Catalog, Shard};
 use model::ShardId;
 use ops::{Health, Metrics};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Handles to all parts of a running node.
 pub struct Node {
@@ -70,6 +71,8 @@ pub struct Node {
     pub visitors: crate::net::visitors::Visitors,
     pub loops: Loops,
     pub logins: Logins,
+    /// The way out to addresses that users chose.
+    pub egress: Client,
     pub sql_worker: Arc<Supervisor>,
     pub connection_limits: Arc<ConnectionLimits>,
 }
@@ -92,7 +95,8 @@ impl Node {
     pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         let questions = Arc::new(Questions::new(parts.metrics.clone()));
-        Arc::new(Node {
+        Arc::new_cyclic(|node| Node {
+            egress: egress_client(&parts.loaded, node.clone()),
             sql_worker: Arc::new(Supervisor::new(&parts.loaded.settings, parts.metrics.clone())),
             heads: parts.loaded.heads,
             settings: Effective::new(parts.loaded),
@@ -179,4 +183,21 @@ impl Node {
     pub fn shard(&self, shard: ShardId) -> Option<&ShardMailbox> {
         self.shards.get(shard.0 as usize)
     }
+}
+
+fn egress_client(loaded: &Loaded, node: Weak<Node>) -> Client {
+    let listeners = move || node.upgrade().map(|node| announced_listeners(&node)).unwrap_or_default();
+    Client::new(Guard::new(loaded.egress_allow.clone(), Arc::new(listeners)), &loaded.settings.egress_ca_file)
+}
+
+/// The hosts and ports that the nodes of the cluster announce.
+fn announced_listeners(node: &Node) -> Vec<(String, u16)> {
+    let mut found = Vec::new();
+    for view in node.peers.get().into_iter().flat_map(|peers| peers.view().nodes.into_values()) {
+        for (host, port) in [&view.profile.address, &view.profile.http].iter().filter_map(|at| at.rsplit_once(':')) {
+            found.extend(port.parse().ok().map(|port| (host.trim_matches(['[', ']']).to_owned(), port)));
+        }
+        found.extend(view.profile.listeners.iter().map(|listener| (listener.host.clone(), listener.port)));
+    }
+    found
 }

@@ -11,6 +11,6 @@ const _: () = assert!(service_sql::SQL_JOBS == CoordinatorNumber::SqlJobs as u8)
 
 #[rustfmt::skip]
 pub const SERVICES: &[Service] = &[
-    Service { coordinator: service_schemas::coordinator, purge: service_schemas::purge },
-    Service { coordinator: service_sql::coordinator, purge: service_sql::purge },
+    Service::of(service_schemas::coordinator, service_schemas::purge),
+    Service::of(service_sql::coordinator, service_sql::purge),
 ];

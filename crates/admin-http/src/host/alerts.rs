@@ -6,11 +6,12 @@
 
 use crate::about;
 use crate::pages::Pages;
+use contract::service::{ANSWER_BYTES_MAX, HttpRequest};
 use kernel::auth::registry::Change;
 use model::ShardId;
 use node::Node;
 use node::access::changes;
-use node::egress::{self, EgressError, Guard};
+use node::egress;
 use node::net::listener::local_address;
 use node::net::tls::Offer;
 use node::net::views;
@@ -27,7 +28,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Interval, MissedTickBehavior, timeout};
 
 /// A silent receiver and a stalled write together last one round of the default length.
-const POST_TIMEOUT: Duration = Duration::from_secs(8);
+const POST_TIMEOUT_MS: u64 = 8_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Every node looks this often whether shard 0 has come to the node.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,7 +38,6 @@ const VIEWS_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub struct NodeOutlet {
     node: Arc<Node>,
-    guard: Guard,
     board: Mutex<Board>,
     cluster_id: String,
     origin: String,
@@ -59,10 +59,8 @@ impl NodeOutlet {
             "" => format!("http://{}", announced.or_else(local).unwrap_or_default()),
             public => public.to_owned(),
         };
-        let member = node.clone();
-        let guard = Guard::new(pages.about.egress_allow.clone(), Arc::new(move || listeners(&member)));
         let cluster_id = pages.about.cluster_id.clone();
-        NodeOutlet { node: node.clone(), guard, board: Mutex::default(), cluster_id, origin }
+        NodeOutlet { node: node.clone(), board: Mutex::default(), cluster_id, origin }
     }
 }
 
@@ -87,16 +85,19 @@ impl Outlet for NodeOutlet {
         egress::host_of(url).map_err(|error| error.to_string())
     }
 
-    fn post(&self, post: Post) -> Pending<'static, std::result::Result<egress::Answer, String>> {
-        let guard = self.guard.clone();
-        let send = move || guard.post(&post.url, &post.headers, &post.body, POST_TIMEOUT);
-        let sending = self.node.runtime.spawn_blocking(send);
+    fn post(&self, post: Post) -> Pending<'static, std::result::Result<(u16, Vec<u8>), String>> {
+        let headers = post.headers.into_iter().chain([("content-type", "application/json".to_owned())]);
+        let request = HttpRequest {
+            url: post.url.into(),
+            headers: headers.map(|(name, value)| (name.to_owned(), value)).collect(),
+            body: post.body.into(),
+            timeout_ms: POST_TIMEOUT_MS,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        };
+        let sending = self.node.runtime.spawn(self.node.egress.clone().post(request));
         Box::pin(async {
             let answer = sending.await.map_err(|_| "the node is stopping".to_owned())?;
-            if let Err(refusal @ EgressError::Private(_)) = &answer {
-                kernel::refusal::Requester::default().refused("a notification", "egress.allow", refusal);
-            }
-            answer.map_err(|error| error.to_string())
+            answer.map(|answer| (answer.status, answer.body.into())).map_err(|error| error.to_string())
         })
     }
 
@@ -185,16 +186,4 @@ impl Throttled {
         self.throttle_count = count;
         self.next_look = began + VIEWS_PAUSE_MAX.min(began.elapsed() * VIEWS_PAUSE_FACTOR);
     }
-}
-
-/// The hosts and ports that the nodes of the cluster announce.
-fn listeners(node: &Node) -> Vec<(String, u16)> {
-    let mut found = Vec::new();
-    for view in node.peers.get().into_iter().flat_map(|peers| peers.view().nodes.into_values()) {
-        for (host, port) in [&view.profile.address, &view.profile.http].iter().filter_map(|at| at.rsplit_once(':')) {
-            found.extend(port.parse().ok().map(|port| (host.trim_matches(['[', ']']).to_owned(), port)));
-        }
-        found.extend(view.profile.listeners.iter().map(|listener| (listener.host.clone(), listener.port)));
-    }
-    found
 }

@@ -166,6 +166,7 @@ impl ShardTask<'_> {
     }
 
     async fn quiesce(&mut self) -> Result<(), End> {
+        self.mailbox.is_served.send_replace(false);
         self.node.router().releasing(self.node, self.config.shard);
         self.mailbox.send(self.node, Mail::Quiesce);
         self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await
@@ -259,6 +260,7 @@ impl ShardTask<'_> {
         *self.mailbox.trouble.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
         self.node.router().opened(self.node, id, epoch);
+        self.mailbox.is_served.send_replace(true);
         inventory::collect(self.node, id);
         self.host.report(id, ShardEvent::Serving { epoch });
         let open_ms = (now_us() - self.started_us) / 1000;
@@ -297,6 +299,7 @@ impl ShardTask<'_> {
     /// Vacates the mailbox, and frees the shard's memory, budget and scratch files.
     fn vacate(&mut self) {
         self.stage = Stage::Empty;
+        self.mailbox.is_served.send_replace(false);
         let Some(shard) = self.mailbox.vacate() else { return };
         self.node.router().closed(self.node, self.config.shard);
         self.mailbox.drain(self.node);

@@ -137,6 +137,11 @@ pub fn own_ports() -> BTreeSet<u16> {
     OWN_PORTS.lock().clone()
 }
 
+/// Counts the port of a child process among [`own_ports`].
+pub fn note_own_port(port: u16) {
+    OWN_PORTS.lock().insert(port);
+}
+
 /// Binds and listens with `BACKLOG`. Fails if the address is in use. An IPv4-mapped address (`[::ffff:127.0.0.1]`)
 /// binds as IPv4.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {

@@ -150,7 +150,7 @@ fn first_expiry_ms(files: &TlsFiles) -> Option<u64> {
     certificates(&files.certificate).ok()?.iter().filter_map(|one| certificate::expiry_ms(one)).min()
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: cannot read a certificate: {error}", file.display());
     let certificates = CertificateDer::pem_file_iter(file).map_err(|error| wrong(&error))?;
     let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(|error| wrong(&error))?;

@@ -180,7 +180,9 @@ contract::declare_settings! {
     alerts_interval_ms: u64 = "alerts.interval_ms", Kind::Time { min_ms: 100, max_ms: 300 * SECOND }, "10s", None,
         "Interval between evaluations of the alert rules. A notification waits one interval for further alerts.";
     egress_allow: String = "egress.allow", Kind::Text, "", None,
-        "Private addresses and ranges, with commas between them, that the channels of alerts may reach.";
+        "Private addresses and ranges, with commas between them, that alerts and webhooks may reach.";
+    egress_ca_file: String = "egress.ca_file", Kind::Text, "", None,
+        "A PEM file with certificate authorities that alerts and webhooks trust beside those of the system.";
 
     #[scope(Live)]
     fairness: bool = "fairness", Kind::Switch, "true", None,

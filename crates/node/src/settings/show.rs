@@ -60,7 +60,7 @@ pub fn table(loaded: &Loaded) -> String {
 /// Leaves out the example protocol, so that debug and release builds show the same list.
 pub(super) fn shown(loaded: &Loaded) -> impl Iterator<Item = &'static Declaration> {
     let protocols = loaded.heads.protocols().filter(|protocol| !protocol.is_example);
-    Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings))
+    Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings)).chain(loaded.heads.service_settings())
 }
 
 fn quoted(text: &str) -> String {

@@ -119,7 +119,7 @@ impl ShardClient {
             if !self.is_asking {
                 return Ok(());
             }
-            self.send(wave);
+            send(&self.node, &self.mailbox, wave);
             let mailbox = &self.mailbox;
             // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
             let arrived = poll_fn(|context| mailbox.poll(context, true));
@@ -161,44 +161,57 @@ impl ShardClient {
 
     /// Sends a command that has no reply.
     pub fn tell(&self, shard: ShardId, command: Command) {
-        self.send(vec![self.submission(0, (shard, command))]);
+        send(&self.node, &self.mailbox, vec![self.submission(0, (shard, command))]);
     }
 
     fn submission(&self, number: usize, (shard, command): (ShardId, Command)) -> Submission {
         Submission { shard, ctx: self.ctx.clone(), ticket: Ticket(number as u64), command }
     }
-
-    fn send(&self, wave: Vec<Submission>) {
-        if let Some(forwarding) = self.node.forwarding.get() {
-            return forwarding.submit(&self.node, wave);
-        }
-        let shards: BTreeSet<ShardId> = wave.iter().map(|submission| submission.shard).collect();
-        for Submission { shard, ctx, ticket, command } in wave {
-            if let Some(shard_mailbox) = self.node.shard(shard) {
-                shard_mailbox.put(Mail::Command { ctx, ticket, command });
-            } else if let Some(reply) = Reply::not_owner(&command) {
-                self.mailbox.tell(ConnectionMail::Reply(ticket, reply));
-            }
-        }
-        shards
-            .into_iter()
-            .filter_map(|shard| self.node.shard(shard))
-            .for_each(|shard_mailbox| shard_mailbox.drain(&self.node));
-    }
 }
 
 impl Drop for ShardClient {
     fn drop(&mut self) {
-        self.node.holders.leave(self.holder);
-        if let Some(forwarding) = self.node.forwarding.get() {
-            forwarding.leave(&self.node, self.holder, Vec::new());
-        } else if self.is_asking {
-            for shard_mailbox in &self.node.shards {
-                shard_mailbox.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(0), command: Command::Gone });
-                shard_mailbox.drain_soon(&self.node);
-            }
+        if self.is_asking || self.node.forwarding.get().is_some() {
+            leave(&self.node, &self.ctx, Vec::new());
+        } else {
+            self.node.holders.leave(self.holder);
         }
     }
+}
+
+/// Hands a holder's commands to their shards, on this node or on another node.
+pub(crate) fn send(node: &Arc<Node>, mailbox: &ConnectionMailbox, wave: Vec<Submission>) {
+    if let Some(forwarding) = node.forwarding.get() {
+        return forwarding.submit(node, wave);
+    }
+    let shards: BTreeSet<ShardId> = wave.iter().map(|submission| submission.shard).collect();
+    for Submission { shard, ctx, ticket, command } in wave {
+        if let Some(shard_mailbox) = node.shard(shard) {
+            shard_mailbox.put(Mail::Command { ctx, ticket, command });
+        } else if let Some(reply) = Reply::not_owner(&command) {
+            mailbox.tell(ConnectionMail::Reply(ticket, reply));
+        }
+    }
+    shards.into_iter().filter_map(|shard| node.shard(shard)).for_each(|shard_mailbox| shard_mailbox.drain(node));
+}
+
+/// Ends a holder on every shard, behind its `last` commands. The calling thread may be unwinding.
+pub(crate) fn leave(node: &Arc<Node>, ctx: &Arc<Ctx>, last: Vec<Submission>) {
+    if let Some(forwarding) = node.forwarding.get() {
+        forwarding.leave(node, ctx.holder, last);
+    } else {
+        for Submission { shard, ctx, ticket, command } in last {
+            if let Some(shard_mailbox) = node.shard(shard) {
+                shard_mailbox.put(Mail::Command { ctx, ticket, command });
+            }
+        }
+        for shard_mailbox in &node.shards {
+            shard_mailbox.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
+            shard_mailbox.drain_soon(node);
+        }
+    }
+    // A stopping node writes its checkpoint once no holder is left, so the last commands go first.
+    node.holders.leave(ctx.holder);
 }
 
 impl Link for ShardClient {

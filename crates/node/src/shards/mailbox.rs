@@ -179,6 +179,8 @@ pub struct ShardMailbox {
     token: Mutex<Option<Occupant>>,
     /// The reason why this node cannot serve a shard that the node should serve.
     pub trouble: Mutex<Option<String>>,
+    /// True while the node owns the shard and is not releasing it. The services of the shard run meanwhile.
+    pub is_served: tokio::sync::watch::Sender<bool>,
     /// A panic left the shard inconsistent, so it handles no more mail.
     broken: AtomicBool,
     /// A drain task is already scheduled.
@@ -215,6 +217,7 @@ impl ShardMailbox {
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
             is_crowded: AtomicBool::new(false),
+            is_served: tokio::sync::watch::Sender::new(shard.is_some()),
             token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
             trouble: Mutex::default(),
             broken: AtomicBool::new(false),

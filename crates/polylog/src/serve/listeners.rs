@@ -82,7 +82,8 @@ pub fn share(
     // A flood of clients must not take the sockets that the log needs.
     let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };
     let spare_files = (admission::SPARE_COUNT + linger::SOCKETS_MAX + proxied_count * proxy::WAITING_MAX) as u64;
-    let sockets_max = open_files_max.saturating_sub(other_files + spare_files).max(16);
+    let egress_files = (open_files_max / 16).min(node::egress::SOCKETS_MAX as u64);
+    let sockets_max = open_files_max.saturating_sub(other_files + spare_files + egress_files).max(16);
     let shared = Arc::new(Shared {
         node: node.clone(),
         admission: Admission::new(Counts::default()),

@@ -64,6 +64,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let runtime = runtime()?;
     let _inside = runtime.enter();
     let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
+    node::egress::check_authorities(&settings.egress_ca_file)?;
     let parts = parts(loaded, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded, parts.schemas.clone())?;
@@ -71,7 +72,6 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let mut info = node_info(settings, &storage, &runtime);
     let about = About {
         cluster_id: storage.cluster_id.clone(),
-        egress_allow: loaded.egress_allow.clone(),
         alerts_interval: Duration::from_millis(settings.alerts_interval_ms),
         started_at_ms: parts.clock.now().wall_ms,
         started,
@@ -132,6 +132,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     runtime.spawn(renewal::run(hangups, offers));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     let sql = sql::start(loaded, server.clone(), shared.clone())?;
+    node::services::start(&shared, &loaded.values)?;
     node.health.ready();
     let report = Report {
         node_id,

@@ -8,7 +8,7 @@ use crate::heads::{SQL_LINK, TABLE, private_addresses};
 use admin_http::Server;
 use contract::settings::Values;
 use node::net::accept::Shared;
-use node::net::listener::Bound;
+use node::net::listener::{Bound, note_own_port};
 use node::process::supervisor::{self, Presence};
 use node::settings::{Grants, Listener, ListenerLogin, Loaded, Proxies, Source};
 use secrets::random;
@@ -46,6 +46,9 @@ pub fn start(loaded: &Loaded, server: Arc<Server>, shared: Arc<Shared>) -> Resul
         (_, Some((_, Ok(address)))) => format!("{address} (PostgreSQL's protocol; also `polylog sql`)"),
         (_, Some((wanted, Err(error)))) => format!("`polylog sql` and the console; not on {wanted}: {error}"),
     };
+    if let Some(address) = free.or(wanted) {
+        note_own_port(address.port());
+    }
     let postgres = free.or(wanted).map(|bind| Postgres { bind, tls_certificate, tls_key });
     let scratch = if settings.storage.uses_directory() {
         std::path::absolute(settings.data_dir.join("sql-scratch")).map_err(|error| format!("data_dir: {error}"))?
