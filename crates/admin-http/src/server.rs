@@ -121,6 +121,7 @@ impl Server {
         let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());
+        node.administration.get_or_init(|| host.clone());
         self.serve_visitors(node);
         let answering = host.clone();
         node.questions.answerer.get_or_init(|| {

@@ -3,6 +3,7 @@
 //!
 //! Must not know: how the node binds sockets, loads certificates or prints its start lines.
 
+use crate::arguments::QueueArguments;
 use crate::memory::ClientMemory;
 use crate::session::{Machine, Stream};
 use crate::settings::{Declaration, Values};
@@ -66,6 +67,11 @@ pub trait Head: Clone + Send + Sync + 'static {
 
     /// The command that makes the head's coordinators forget a namespace. The node sends it to delete the namespace.
     fn purge() -> Option<Command> {
+        None
+    }
+
+    /// The head that defines the arguments of queues lends them to the others: see [`NodeInfo::queue_arguments`].
+    fn queue_arguments() -> Option<Arc<dyn QueueArguments>> {
         None
     }
 
@@ -142,6 +148,8 @@ pub struct NodeInfo {
     pub volume: Arc<Volume>,
     /// The start of the process, in milliseconds since 1970.
     pub started_ms: u64,
+    /// `None` if no head of the node defines the arguments of queues.
+    pub queue_arguments: Option<Arc<dyn QueueArguments>>,
 }
 
 /// The size of the data volume, which the driver updates. Negative means unknown.

@@ -12,6 +12,7 @@
 //!
 //! Must not know: any head, and any socket, clock, thread or random source.
 
+pub mod arguments;
 pub mod cloud_event;
 mod flow;
 pub mod grpc;
@@ -20,6 +21,7 @@ pub mod login;
 pub mod memory;
 pub mod numbers;
 mod outage;
+pub mod redrives;
 pub mod service;
 mod session;
 pub mod settings;

@@ -8,6 +8,7 @@
 //! Enter(namespace)  -> Granted(context of the connection) | Refused
 //! Request { proof } -> Granted(context of one request)    | Refused
 //! EditUser(request) -> Edited
+//! Redrive(request)  -> Redriven
 //! ```
 //! Invariants:
 //! - A session has no rights before `Granted`. The node closes a session that submits a command earlier.
@@ -15,6 +16,7 @@
 //! - A refusal changes nothing: the connection keeps its earlier identity, and the head decides whether to close.
 //! - `Debug` output contains no secret.
 
+use crate::redrives::{RedriveError, RedriveRequest, Redrives};
 use crate::users::{EditError, EditUser};
 use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -41,6 +43,8 @@ pub enum Question {
     Request { proof: Proof, namespace: Option<Arc<str>> },
     /// Creates, changes or deletes a user. The node hashes or encrypts the secrets.
     EditUser(EditUser),
+    /// Starts, lists or cancels the redrive jobs of a queue.
+    Redrive(RedriveRequest),
 }
 
 /// The evidence that a client offers for its identity.
@@ -142,6 +146,8 @@ pub enum Verdict {
     Refused(Refusal),
     /// The only answer to [`Question::EditUser`]. A successful edit is durable.
     Edited(Result<(), EditError>),
+    /// The only answer to [`Question::Redrive`].
+    Redriven(Redrives),
 }
 
 /// The reason why the driver refused a [`Question`].
@@ -208,6 +214,9 @@ pub fn trust(question: &Question, ctx: &Ctx, catalog: &Catalog) -> Verdict {
             return Verdict::LoggedIn { message: Secret::default(), expires_at_ms: None };
         }
         Question::EditUser(_) => return Verdict::Edited(Err(EditError::Unavailable)),
+        Question::Redrive(_) => {
+            return Verdict::Redriven(Err(RedriveError::Unavailable("this driver runs no jobs".to_owned())));
+        }
     };
     let name = namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let namespace = match catalog.access.namespace(name) {

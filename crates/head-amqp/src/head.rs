@@ -2,8 +2,10 @@
 //! Plugs AMQP into a node: the connections and the start lines.
 
 use crate::connection::Connection;
+use crate::map::guests::GuestArguments;
 use crate::settings::{Declared, Settings};
 use crate::traces::Traces;
+use contract::arguments::QueueArguments;
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
 use kernel::coordinator::Coordinator;
@@ -39,6 +41,10 @@ impl Head for Amqp {
 
     fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
         vec![Box::new(Traces)]
+    }
+
+    fn queue_arguments() -> Option<Arc<dyn QueueArguments>> {
+        Some(Arc::new(GuestArguments::default()))
     }
 
     fn open(&self, peer: &Peer) -> Connection {

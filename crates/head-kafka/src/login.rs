@@ -76,7 +76,10 @@ impl Login {
         match verdict {
             Verdict::LoggedIn { .. } => self.question = Some(Question::Visit),
             Verdict::Granted(_) => self.phase = WITHOUT_SASL,
-            Verdict::Refused(Refusal::Credentials) | Verdict::Challenge(_) | Verdict::Edited(_) => {
+            Verdict::Refused(Refusal::Credentials)
+            | Verdict::Challenge(_)
+            | Verdict::Edited(_)
+            | Verdict::Redriven(_) => {
                 return Err("the client must log in with SASL, or with the certificate of a user".to_owned());
             }
             Verdict::Refused(refusal) => return Err(explain(*refusal)),

@@ -176,7 +176,9 @@ impl Client {
         match (verdict, verb.ok_or("Cancelled")?) {
             (Verdict::Challenge(challenge), _) => Ok(Some(format!("MORE {}", String::from_utf8_lossy(&challenge.0)))),
             // This head does not end a session when a token expires, and edits no users.
-            (Verdict::LoggedIn { expires_at_ms: Some(_), .. } | Verdict::Edited(_), _) => Err("Unsupported".into()),
+            (Verdict::LoggedIn { expires_at_ms: Some(_), .. } | Verdict::Edited(_) | Verdict::Redriven(_), _) => {
+                Err("Unsupported".into())
+            }
             (Verdict::LoggedIn { message, .. }, verb) => {
                 let answer = format!("HELLO {}", message.0.escape_ascii());
                 self.state.answers.push_back(Part { call: self.last_call, answer, is_last: false });

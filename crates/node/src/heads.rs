@@ -4,12 +4,14 @@
 //! Settings, listeners, coordinators, metrics and start lines all derive from that table.
 
 use crate::settings::Settings;
+use contract::arguments::QueueArguments;
 use contract::service::Open;
 use contract::settings::{Declaration, Values};
 use contract::{Head, Protocol};
 use kernel::Command;
 use kernel::coordinator::Coordinator;
 use std::fmt;
+use std::sync::Arc;
 
 /// One head with its type erased.
 #[derive(Clone, Copy)]
@@ -17,11 +19,17 @@ pub struct Description {
     pub protocol: &'static Protocol,
     pub coordinators: fn(&Values) -> Vec<Box<dyn Coordinator>>,
     pub purge: fn() -> Option<Command>,
+    pub queue_arguments: fn() -> Option<Arc<dyn QueueArguments>>,
 }
 
 impl Description {
     pub const fn of<H: Head>() -> Description {
-        Description { protocol: H::PROTOCOL, coordinators: H::coordinators, purge: H::purge }
+        Description {
+            protocol: H::PROTOCOL,
+            coordinators: H::coordinators,
+            purge: H::purge,
+            queue_arguments: H::queue_arguments,
+        }
     }
 }
 

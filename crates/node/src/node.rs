@@ -68,6 +68,8 @@ pub struct Node {
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
     pub questions: Arc<Questions>,
+    /// Set before any listener accepts a client.
+    pub administration: OnceLock<Arc<dyn ops::admin::host::Host>>,
     pub visitors: crate::net::visitors::Visitors,
     pub loops: Loops,
     pub logins: Logins,
@@ -105,6 +107,7 @@ impl Node {
             health: parts.health,
             failure: parts.failure,
             damage: Damage::default(),
+            administration: OnceLock::new(),
             visitors: Default::default(),
             own_records: OwnRecords::default(),
             holders: Holders::new(fetch_memory.clone()),

@@ -220,7 +220,7 @@ impl Connection {
         let opened = match verdict {
             Verdict::LoggedIn { .. } => return self.session.handle_login(now, true),
             // This head edits no users.
-            Verdict::Edited(_) => return,
+            Verdict::Edited(_) | Verdict::Redriven(_) => return,
             // No mechanism that this head announces has a challenge.
             Verdict::Challenge(_) | Verdict::Refused(login::Refusal::Credentials) => {
                 return self.session.handle_login(now, false);

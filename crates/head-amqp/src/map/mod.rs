@@ -10,6 +10,7 @@
 
 mod checks;
 mod events;
+pub mod guests;
 pub mod policy;
 pub mod queue;
 pub mod record;

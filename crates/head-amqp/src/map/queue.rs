@@ -21,6 +21,8 @@ use std::sync::Arc;
 
 /// The pseudo-queue for direct reply-to (`verbs/basic_consume.rs`), and the prefix of real reply queues.
 pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+/// A second TTL, which a declaration need not repeat. Other heads set this argument (`guests.rs`).
+pub(super) const RETENTION_MS: &str = "x-retention-ms";
 /// Default delivery limit of a quorum queue.
 const DELIVERY_LIMIT: u32 = 20;
 /// Default acknowledgement timeout: RabbitMQ's 30 minutes.
@@ -301,7 +303,7 @@ pub(super) fn made(
         priority_max: number("x-max-priority").and_then(|max| u8::try_from(max).ok()).unwrap_or(0),
         consumers_only: is_quorum && single_active,
         ledger: Arc::new(queue_ledger::Settings {
-            ttl_ms: number("x-message-ttl"),
+            ttl_ms: number("x-message-ttl").into_iter().chain(number(RETENTION_MS)).min(),
             records_max: number("x-max-length"),
             bytes_max: number("x-max-length-bytes"),
             overflow,

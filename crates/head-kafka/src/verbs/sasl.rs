@@ -82,7 +82,7 @@ impl Running {
                 Some(outcome)
             }
             Verdict::Refused(refusal) => Some(fail(cx, ErrorCode::SaslAuthenticationFailed, &explain(refusal))),
-            Verdict::Edited(_) => Some(unexpected_reply()),
+            Verdict::Edited(_) | Verdict::Redriven(_) => Some(unexpected_reply()),
         }
     }
 }

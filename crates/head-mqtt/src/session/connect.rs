@@ -195,7 +195,9 @@ impl Connection {
                 Err(Reason::NOT_AUTHORIZED.because("the credentials are missing or wrong"))
             }
             Verdict::Refused(refusal) => Err(errors::of_login(refusal)),
-            Verdict::Edited(_) => Err(Reason::UNSPECIFIED.because("the node answered another question")),
+            Verdict::Edited(_) | Verdict::Redriven(_) => {
+                Err(Reason::UNSPECIFIED.because("the node answered another question"))
+            }
         }
     }
 

@@ -108,7 +108,7 @@ impl Login {
                 return Some(Outcome::Granted(ctx, request));
             }
             Verdict::Refused(why) => why,
-            Verdict::Challenge(_) | Verdict::Edited(_) => login::Refusal::Credentials,
+            Verdict::Challenge(_) | Verdict::Edited(_) | Verdict::Redriven(_) => login::Refusal::Credentials,
         };
         Some(Outcome::Refused(request, refusal(why)))
     }

@@ -13,7 +13,7 @@
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
-use super::{edits, grants, password_check};
+use super::{edits, grants, password_check, redrives};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
@@ -163,6 +163,10 @@ impl Gate {
                 let node = node.clone();
                 Some(Step::Later(Box::pin(async move { Checked::Edited(edits::run(&node, request).await) })))
             }
+            Question::Redrive(request) => {
+                let (node, peer) = (node.clone(), self.peer);
+                Some(Step::Later(Box::pin(async move { Checked::Redriven(redrives::run(&node, peer, request).await) })))
+            }
         };
         let step = step.unwrap_or_else(|| {
             self.report(LoginFailure::Wrong, claimed.as_deref(), None);
@@ -180,6 +184,7 @@ impl Gate {
                 self.accept(node, access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
             }
             (Checked::Edited(result), _) => Verdict::Edited(result),
+            (Checked::Redriven(result), _) => Verdict::Redriven(result),
             (Checked::RightPassword | Checked::Refused, _) => REFUSED,
         }
     }
@@ -196,7 +201,7 @@ impl Gate {
         let proof = match question {
             Question::Login(proof) | Question::Request { proof, .. } => proof,
             Question::Respond(_) => return Some(self.scram.as_ref()?.user.clone()),
-            Question::Enter { .. } | Question::Visit | Question::EditUser(_) => return None,
+            Question::Enter { .. } | Question::Visit | Question::EditUser(_) | Question::Redrive(_) => return None,
         };
         match proof {
             Proof::Absent | Proof::Certificate => self.certificate.clone(),

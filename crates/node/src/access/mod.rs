@@ -15,5 +15,6 @@ mod jwt;
 pub mod login_queue;
 pub mod logins;
 pub mod password_check;
+mod redrives;
 mod replays;
 mod sasl;

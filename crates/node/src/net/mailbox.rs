@@ -63,6 +63,7 @@ pub enum Checked {
     RightPassword,
     Refused,
     Edited(Result<(), EditError>),
+    Redriven(contract::redrives::Redrives),
 }
 
 #[derive(Debug, Default)]

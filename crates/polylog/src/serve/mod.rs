@@ -240,6 +240,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
         cluster_id: storage.cluster_id.as_str().into(),
         location: storage.mode().name().into(),
         started_ms: Clock::start().now().wall_ms,
+        queue_arguments: heads::TABLE.iter().find_map(|row| (row.head.queue_arguments)()),
         ..NodeInfo::default()
     };
     if storage.has_local_log() {

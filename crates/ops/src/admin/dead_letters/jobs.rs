@@ -23,6 +23,14 @@ const PREVIEW_US_MAX: u64 = 1_000_000;
 /// A preview leaves out the smallest further groups of messages.
 const PLAN_ROWS_MAX: usize = 50;
 
+/// The way in which a job was asked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Starter {
+    Operator,
+    /// The owner needs no tag. The redrive takes every ready message, may name a destination, and may find nothing.
+    Client,
+}
+
 impl Admin {
     /// Starts a job, or only previews the job. The job runs with the caller's rights of each moment.
     ///
@@ -30,11 +38,15 @@ impl Admin {
     /// `Forbidden` for a discard if the caller may only read the topic.
     /// `Conflict` if no message matches, if the source has a running job, or if the namespace runs too many jobs.
     pub async fn start_job(&self, namespace: &str, kind: JobKind, new: NewJob) -> Result<StartedJob> {
-        let scope = self.enter(namespace)?;
-        self.check_changeable(&scope)?;
+        self.start_in(&self.enter(namespace)?, kind, new, Starter::Operator).await
+    }
+
+    pub(super) async fn start_in(&self, scope: &Scope, kind: JobKind, new: NewJob, by: Starter) -> Result<StartedJob> {
+        let namespace = &*scope.name;
+        self.check_changeable(scope)?;
         let (source_kind, name) = named_source(new.queue.as_deref(), new.topic.as_deref())?;
-        let (choice, rate) = checked(kind, &new)?;
-        let source = Source::open(&scope, source_kind, name).await?;
+        let (choice, rate) = checked(kind, &new, by)?;
+        let source = Source::open(scope, source_kind, name).await?;
         source.check_job(kind)?;
         let job = Job {
             id: 0,
@@ -57,6 +69,7 @@ impl Admin {
             job,
             address: self.address,
             choice,
+            is_of_client: by == Starter::Client,
             is_forced: new.force == Some(true),
             source_id: source.id.clone(),
             ends: source.waiting.iter().map(|range| range.end).collect(),
@@ -76,11 +89,11 @@ impl Admin {
         if new.dry_run == Some(true) {
             return Ok(StartedJob { preview, job: None });
         }
-        if preview.count == 0 && preview.sample_count.is_none() {
+        if preview.count == 0 && preview.sample_count.is_none() && by == Starter::Operator {
             return Err(AdminError::conflict("no waiting message matches"));
         }
         progress.job.expected_count = preview.count;
-        let created = store::create(&scope, self.trusted(namespace), &progress).await;
+        let created = store::create(scope, self.trusted(namespace), &progress).await;
         // A request that has timed out may still have stored the job.
         self.host.wake_jobs();
         progress.job.id = created?;
@@ -106,11 +119,14 @@ impl Admin {
     /// # Errors
     /// `Conflict` if the job has ended.
     pub async fn cancel_job(&self, namespace: &str, id: &str) -> Result<Job> {
-        let (scope, id) = (self.enter(namespace)?, self.job(namespace, id).await?.id);
+        self.cancel_in(&self.enter(namespace)?, self.job(namespace, id).await?.id).await
+    }
+
+    pub(super) async fn cancel_in(&self, scope: &Scope, id: u64) -> Result<Job> {
         let now_ms = self.host.now().wall_ms;
-        let cancelled = store::update(&scope, id, None, |it: &mut Progress| it.end(JobState::Cancelled, now_ms));
+        let cancelled = store::update(scope, id, None, |it: &mut Progress| it.end(JobState::Cancelled, now_ms));
         let job = cancelled.await?.ok_or_else(|| AdminError::conflict(format!("job {id} has already ended")))?.job;
-        self.audit_job(namespace, &job, "cancelled");
+        self.audit_job(&scope.name, &job, "cancelled");
         Ok(job)
     }
 
@@ -126,7 +142,7 @@ impl Admin {
 }
 
 /// Returns the request's choice and rate.
-fn checked(kind: JobKind, new: &NewJob) -> Result<(Choice, u32)> {
+fn checked(kind: JobKind, new: &NewJob, by: Starter) -> Result<(Choice, u32)> {
     let rate @ 1..=RATE_MAX = new.rate.unwrap_or(RATE_DEFAULT) else {
         return Err(AdminError::invalid(format!("rate must be between 1 and {RATE_MAX}")));
     };
@@ -136,8 +152,8 @@ fn checked(kind: JobKind, new: &NewJob) -> Result<(Choice, u32)> {
     if new.reason.as_ref().is_some_and(|reason| !(1..=NAME_BYTES_MAX).contains(&reason.len())) {
         return Err(AdminError::invalid(format!("a reason has 1 to {NAME_BYTES_MAX} bytes")));
     }
-    let takes_living = kind == JobKind::Move;
-    if takes_living && (new.to.is_none() || new.queue.is_none()) {
+    let takes_living = kind == JobKind::Move || by == Starter::Client;
+    if kind == JobKind::Move && (new.to.is_none() || new.queue.is_none()) {
         return Err(AdminError::invalid("a move needs the fields queue and to"));
     }
     if !takes_living && new.to.is_some() {

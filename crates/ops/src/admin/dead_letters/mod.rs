@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `source.rs`, `marks.rs` | the waiting messages of a queue or a topic |
 //! | `jobs.rs` | the operations on jobs, and the preview |
+//! | `clients.rs` | the jobs that clients start through their own protocol |
 //! | `runner.rs`, `sending.rs` | one step of a job |
 //! | `progress.rs`, `store.rs` | a job's durable state |
 //!
@@ -13,6 +14,7 @@
 //! The broker keeps no index of dead letters. A search looks at one message of each queue and topic, and samples the
 //! objects that show a dead letter there or that have a telling name.
 
+mod clients;
 mod jobs;
 mod marks;
 mod progress;

@@ -21,6 +21,9 @@ pub(super) struct Progress {
     /// The owner's address at the start, for rules with a source.
     pub address: IpAddr,
     pub choice: Choice,
+    /// The owner needs no tag.
+    #[serde(default)]
+    pub is_of_client: bool,
     pub is_forced: bool,
     pub source_id: String,
     /// The end offset of each partition at the start.
@@ -92,6 +95,7 @@ impl Progress {
         let outcome = match self.job.kind {
             JobKind::Discard => return (None, JobOutcome::Discarded),
             JobKind::Move => return (self.job.to.clone(), JobOutcome::Sent),
+            JobKind::Redrive if self.job.to.is_some() => return (self.job.to.clone(), JobOutcome::Sent),
             JobKind::Redrive if letter.destination.is_none() => JobOutcome::NoDestination,
             JobKind::Redrive if letter.redrives >= REDRIVES_MAX && !self.is_forced => JobOutcome::TooManyRedrives,
             JobKind::Redrive => JobOutcome::Sent,

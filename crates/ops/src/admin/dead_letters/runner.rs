@@ -108,7 +108,7 @@ impl Runner {
             Some(user) => Admin::new(self.host.clone(), user.as_str().into(), seen.address),
             None => Admin::operator(self.host.clone(), seen.address),
         };
-        let scope = owner.enter(&system.name)?;
+        let scope = if seen.is_of_client { owner.enter_as_client(&system.name) } else { owner.enter(&system.name) }?;
         let mut source = Source::open(&scope, seen.job.source_kind, &seen.job.source).await?;
         if source.id != seen.source_id {
             return Err(AdminError::conflict("the source was deleted, and a new object has its name"));

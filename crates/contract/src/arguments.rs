@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lets a head keep its own settings among the arguments of a queue, whose encoding belongs to another head.
+//!
+//! Policies, definitions and the console then work on such a queue as on any other.
+//! Must not know: either head.
+
+use kernel::auth::facts::Namespace;
+use kernel::queue::QueueSettings;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// The longest name of an argument in bytes, with its prefix.
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// One head's arguments of a queue. No client has to repeat these arguments when the client declares the queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnArguments {
+    /// The queue drops older messages. A lower TTL of the declaration or of a policy wins.
+    pub retention_ms: Option<u64>,
+    /// By name, without the head's prefix. Any client that declares a queue can write such a text.
+    pub texts: BTreeMap<String, String>,
+}
+
+/// Reads and replaces the arguments whose names start with a head's `prefix`.
+pub trait QueueArguments: Debug + Send + Sync {
+    fn read(&self, prefix: &str, settings: &QueueSettings) -> OwnArguments;
+
+    /// Returns the settings with `own`, under the namespace's policies. `current` is `None` for a new durable queue.
+    ///
+    /// Returns `None` for a queue that the broker has made for its own use, and for a name that is too long.
+    fn write(
+        &self,
+        prefix: &str,
+        queue: (&Arc<Namespace>, &str),
+        current: Option<&QueueSettings>,
+        own: &OwnArguments,
+    ) -> Option<QueueSettings>;
+}
