@@ -85,6 +85,10 @@ impl Outlet for NodeOutlet {
         egress::host_of(url).map_err(|error| error.to_string())
     }
 
+    fn judge<'a>(&'a self, url: &'a str) -> Pending<'a, std::result::Result<(), String>> {
+        Box::pin(async move { self.node.egress.judge(url).await.map_err(|error| error.to_string()) })
+    }
+
     fn post(&self, post: Post) -> Pending<'static, std::result::Result<(u16, Vec<u8>), String>> {
         let headers = post.headers.into_iter().chain([("content-type", "application/json".to_owned())]);
         let request = HttpRequest {

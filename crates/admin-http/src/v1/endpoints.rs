@@ -17,6 +17,9 @@ use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::dead_letters::LetterQuery;
 use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSources, NewJob, StartedJob};
+use ops::admin::events::Kind;
+use ops::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger};
+use ops::admin::events::shapes::{TriggerReplay, TriggerTest, Webhook, WebhookAttempts, WebhookRotation, WebhookTest};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::history::{Busiest, History};
@@ -253,10 +256,69 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the jobs that redrive, discard or move messages.
     jobs: GET "/v1/jobs", Manage, [NAMESPACE] -> Jobs = call.admin()?.jobs(call.namespace()).await;
     /// Describes a job with its results.
-    job: GET "/v1/jobs/{id}", Manage, [NAMESPACE] -> Job = call.admin()?.job(call.namespace(), call.name()).await;
+    job: GET "/v1/jobs/{id}", Connect, [NAMESPACE] -> Job = call.admin()?.job(call.namespace(), call.name()).await;
     /// Stops a job, or answers 409 if the job has ended.
-    cancel_job: POST "/v1/jobs/{id}/cancel", Manage, [NAMESPACE] -> Job =
+    cancel_job: POST "/v1/jobs/{id}/cancel", Connect, [NAMESPACE] -> Job =
         call.admin()?.cancel_job(call.namespace(), call.name()).await;
+
+    /// Lists triggers with their backlogs.
+    triggers: GET "/v1/triggers", Connect, [NAMESPACE, LIST] -> Page<Trigger> =
+        call.admin()?.triggers(call.namespace(), &call.query()?).await;
+    /// Describes a trigger.
+    trigger: GET "/v1/triggers/{name}", Connect, [NAMESPACE] -> Trigger =
+        call.admin()?.trigger(call.namespace(), call.name()).await;
+    /// Creates a trigger at its topic's end, or changes a trigger.
+    save_trigger: PUT "/v1/triggers/{name}", Connect, [NAMESPACE] (new: NewTrigger) -> SavedTrigger =
+        call.admin()?.save_trigger(call.namespace(), call.name(), new).await;
+    /// Shows whether a sample or the newest records match, and the data for each target.
+    test_trigger: POST "/v1/triggers/{name}/test", Connect, [NAMESPACE] (test: TriggerTest) -> TestedEvents =
+        call.admin()?.test_trigger(call.namespace(), call.name(), test).await;
+    /// Sends the matching events since a time once more.
+    replay_trigger: POST "/v1/triggers/{name}/replay", Connect, [NAMESPACE] (replay: TriggerReplay) -> Trigger =
+        call.admin()?.replay_trigger(call.namespace(), call.name(), replay).await;
+    /// Deletes a trigger with its waiting events and its dead letters.
+    delete_trigger: DELETE "/v1/triggers/{name}", Connect, [NAMESPACE] =
+        call.admin()?.delete_definition(call.namespace(), Kind::Trigger, call.name()).await;
+    /// Pauses a trigger. Its events wait.
+    pause_trigger: POST "/v1/triggers/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
+        call.admin()?.pause_definition(call.namespace(), Kind::Trigger, call.name(), pause).await;
+    /// Resumes a paused or stopped trigger.
+    resume_trigger: POST "/v1/triggers/{name}/resume", Connect, [NAMESPACE] =
+        call.admin()?.resume_definition(call.namespace(), Kind::Trigger, call.name()).await;
+    /// Starts a job that gives a trigger's dead letters another try.
+    redrive_trigger: POST "/v1/triggers/{name}/redrive", Connect, [NAMESPACE] (job: NewJob) -> StartedJob =
+        call.admin()?.redrive_definition(call.namespace(), Kind::Trigger, call.name(), job).await;
+
+    /// Lists webhooks with their backlogs.
+    webhooks: GET "/v1/webhooks", Connect, [NAMESPACE, LIST] -> Page<Webhook> =
+        call.admin()?.webhooks(call.namespace(), &call.query()?).await;
+    /// Describes a webhook, without its secrets.
+    webhook: GET "/v1/webhooks/{name}", Connect, [NAMESPACE] -> Webhook =
+        call.admin()?.webhook(call.namespace(), call.name()).await;
+    /// Creates or changes a webhook. Only this answer shows a new secret.
+    save_webhook: PUT "/v1/webhooks/{name}", Connect, [NAMESPACE] (new: NewWebhook) -> SavedWebhook =
+        call.admin()?.save_webhook(call.namespace(), call.name(), new).await;
+    /// Lists a webhook's latest requests.
+    webhook_attempts: GET "/v1/webhooks/{name}/attempts", Connect, [NAMESPACE] -> WebhookAttempts =
+        call.admin()?.webhook_attempts(call.namespace(), call.name()).await;
+    /// Puts a test event into a webhook's queue. The attempts show the outcome.
+    test_webhook: POST "/v1/webhooks/{name}/test", Connect, [NAMESPACE] -> WebhookTest =
+        call.admin()?.test_webhook(call.namespace(), call.name()).await;
+    /// Gives a webhook a new secret. The old secret signs too for a while.
+    rotate_webhook: POST "/v1/webhooks/{name}/rotate", Connect, [NAMESPACE] (new: WebhookRotation) -> SavedWebhook =
+        call.admin()?.rotate_webhook(call.namespace(), call.name(), new).await;
+    /// Deletes a webhook with its waiting events and its dead letters.
+    delete_webhook: DELETE "/v1/webhooks/{name}", Connect, [NAMESPACE] =
+        call.admin()?.delete_definition(call.namespace(), Kind::Webhook, call.name()).await;
+    /// Pauses a webhook. Its events wait.
+    pause_webhook: POST "/v1/webhooks/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
+        call.admin()?.pause_definition(call.namespace(), Kind::Webhook, call.name(), pause).await;
+    /// Resumes a paused or stopped webhook.
+    resume_webhook: POST "/v1/webhooks/{name}/resume", Connect, [NAMESPACE] =
+        call.admin()?.resume_definition(call.namespace(), Kind::Webhook, call.name()).await;
+    /// Starts a job that gives a webhook's dead letters another try.
+    redrive_webhook: POST "/v1/webhooks/{name}/redrive", Connect, [NAMESPACE] (job: NewJob) -> StartedJob =
+        call.admin()?.redrive_definition(call.namespace(), Kind::Webhook, call.name(), job).await;
 
     /// Lists SQL's sources, sinks and views, and the tables of topics.
     sql_objects: GET "/v1/sql/objects", Connect, [NAMESPACE, LIST] -> Page<Object> =

@@ -27,6 +27,7 @@ pub mod consoles;
 pub mod dead_letters;
 pub mod dialect;
 mod error;
+pub mod events;
 pub mod exchanges;
 pub mod grants;
 pub mod groups;

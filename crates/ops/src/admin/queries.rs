@@ -92,7 +92,7 @@ impl Admin {
     }
 
     /// A session or a job must not multiply itself.
-    fn require_own_login(&self) -> Result<()> {
+    pub(super) fn require_own_login(&self) -> Result<()> {
         self.require(Right::Connect)?;
         match self.granted_namespace() {
             Some(_) => Err(AdminError::forbidden("a token of SQL does not open this operation")),

@@ -31,6 +31,9 @@ pub trait Outlet: Send + Sync {
     /// Checks the form of an address, and returns its host. The error does not repeat the address.
     fn host_of(&self, url: &str) -> std::result::Result<String, String>;
 
+    /// Asks the egress guard about the host's present addresses. A name that does not resolve now passes.
+    fn judge<'a>(&'a self, url: &'a str) -> Later<'a, std::result::Result<(), String>>;
+
     /// Starts the request at once, through the egress guard. Yields the status and the start of the answer.
     fn post(&self, post: Post) -> Later<'static, std::result::Result<(u16, Vec<u8>), String>>;
 

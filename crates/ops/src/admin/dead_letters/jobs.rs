@@ -41,6 +41,11 @@ impl Admin {
         self.start_in(&self.enter(namespace)?, kind, new, Starter::Operator).await
     }
 
+    /// Like a redrive of [`Admin::start_job`], for a caller who needs no tag.
+    pub(in crate::admin) async fn start_redrive(&self, namespace: &str, new: NewJob) -> Result<StartedJob> {
+        self.start_in(&self.enter_as_client(namespace)?, JobKind::Redrive, new, Starter::Operator).await
+    }
+
     pub(super) async fn start_in(&self, scope: &Scope, kind: JobKind, new: NewJob, by: Starter) -> Result<StartedJob> {
         let namespace = &*scope.name;
         self.check_changeable(scope)?;
@@ -69,7 +74,7 @@ impl Admin {
             job,
             address: self.address,
             choice,
-            is_of_client: by == Starter::Client,
+            is_of_client: by == Starter::Client || !self.has(Right::Manage),
             is_forced: new.force == Some(true),
             source_id: source.id.clone(),
             ends: source.waiting.iter().map(|range| range.end).collect(),
@@ -108,9 +113,11 @@ impl Admin {
     }
 
     /// # Errors
-    /// `NotFound` also for another user's job, unless the caller is an administrator.
+    /// `NotFound` also for another user's job, unless the caller is an administrator. Own jobs need no tag.
     pub async fn job(&self, namespace: &str, id: &str) -> Result<Job> {
-        let (scope, missing) = (self.enter(namespace)?, || AdminError::not_found("job", id));
+        self.require_own_login()?;
+        let scope = self.enter_as_client(namespace)?;
+        let missing = || self.require(Right::Manage).err().unwrap_or_else(|| AdminError::not_found("job", id));
         self.visible_jobs(&scope, Some(id.parse().map_err(|_| missing())?)).await?.pop().ok_or_else(missing)
     }
 
@@ -119,7 +126,7 @@ impl Admin {
     /// # Errors
     /// `Conflict` if the job has ended.
     pub async fn cancel_job(&self, namespace: &str, id: &str) -> Result<Job> {
-        self.cancel_in(&self.enter(namespace)?, self.job(namespace, id).await?.id).await
+        self.cancel_in(&self.enter_as_client(namespace)?, self.job(namespace, id).await?.id).await
     }
 
     pub(super) async fn cancel_in(&self, scope: &Scope, id: u64) -> Result<Job> {

@@ -8,6 +8,7 @@
 //! | `cursor.rs` | the position of a search or a tail, as text |
 //! | `scan.rs` | the walk through partitions and queues, within the bounds of one call |
 //! | `search.rs`, `tail.rs`, `single.rs` | the operations |
+//! | `newest.rs` | the newest records of a topic, for the test of a trigger |
 //! | `append.rs` | the two writes that accompany a look: a new record, and a copy |
 //!
 //! Invariants: a look leases and settles no message of a client's queue. A look sees only committed records.
@@ -15,6 +16,7 @@
 
 mod append;
 mod cursor;
+mod newest;
 mod scan;
 mod search;
 mod single;
@@ -23,6 +25,7 @@ mod tail;
 mod terms;
 
 pub use append::{Appended, NewRecord};
+pub(super) use newest::visit_newest;
 pub use search::{Matches, Search};
 pub use single::{GroupStatus, MessageAnswer, Place, Status};
 pub use stored::StoredMessage;

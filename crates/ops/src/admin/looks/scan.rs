@@ -32,7 +32,7 @@ const CALL_US_MAX: u64 = 1_000_000;
 const SCANNED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const ANSWER_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// One read is small, so that a shard serves its publishers between two reads.
-const READ_BYTES_MAX: u32 = 1024 * 1024;
+pub(super) const READ_BYTES_MAX: u32 = 1024 * 1024;
 const VALUE_BYTES_DEFAULT: usize = 1024;
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
@@ -336,7 +336,7 @@ async fn browse(scope: &Scope, queue: &Arc<str>, from: u64, records_max: u32) ->
 }
 
 /// Reads committed batches. The inner `Err` is the partition's start, for an offset outside the partition.
-async fn read(
+pub(super) async fn read(
     scope: &Scope,
     topic: &Topic,
     partition: u32,
@@ -353,14 +353,14 @@ async fn read(
 }
 
 /// Splits a piece, which the kernel has verified, into its batches.
-fn batches(mut piece: Bytes) -> impl Iterator<Item = (Header, Bytes)> {
+pub(super) fn batches(mut piece: Bytes) -> impl Iterator<Item = (Header, Bytes)> {
     std::iter::from_fn(move || {
         let header = Header::read(&piece).filter(|header| header.bytes <= piece.len())?;
         Some((header, piece.split_to(header.bytes)))
     })
 }
 
-fn records<'a>(inflated: &'a [u8], header: &Header) -> impl Iterator<Item = (u64, Record<'a>)> + use<'a> {
+pub(super) fn records<'a>(inflated: &'a [u8], header: &Header) -> impl Iterator<Item = (u64, Record<'a>)> + use<'a> {
     let (base, records) = (header.base_offset.0, batch::Records::of(inflated, header));
     records.map_while(|record| record.ok()).map(move |it| (base.saturating_add_signed(it.offset_delta.into()), it))
 }

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Triggers and webhooks. This file holds the operations that both kinds share.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `shapes.rs`, `targets.rs` | the requests and answers, and the short text of a target |
+//! | `triggers.rs`, `trials.rs` | the operations on triggers, and the test of a definition |
+//! | `webhooks.rs` | the operations on webhooks, their secrets and their addresses |
+//! | `rows.rs` | backlogs and states, for callers, metrics and alerts |
+//! | `cell.rs` | the way to the coordinator of `service-events` |
+//!
+//! A caller needs no tag. The coordinator checks each request against the caller's rights on the definition's queues.
+//! Invariant: no answer, error or audit line holds a given secret, a header's value, or a URL's password or query.
+//! Must not know: how an event travels.
+
+mod cell;
+mod rows;
+pub mod shapes;
+mod targets;
+mod trials;
+mod triggers;
+mod webhooks;
+
+pub use rows::Census;
+pub use service_events::definitions::Kind;
+
+use super::dead_letters::shapes::{NewJob, StartedJob};
+use super::{Admin, AdminError, Result};
+use cell::ask;
+use service_events::requests::{Delete, DescribeTrigger, DescribeWebhook, Resume, SetPause};
+use shapes::NewPause;
+
+impl Admin {
+    /// Deletes a trigger or a webhook, with its waiting events and its dead letters.
+    pub async fn delete_definition(&self, namespace: &str, kind: Kind, name: &str) -> Result<()> {
+        let scope = self.enter_changing_events(namespace)?;
+        ask(&scope, Delete(kind, name.to_owned())).await?;
+        self.audit_events(&scope, kind, name, "deleted");
+        Ok(())
+    }
+
+    /// Events wait until [`Admin::resume_definition`].
+    pub async fn pause_definition(&self, namespace: &str, kind: Kind, name: &str, pause: NewPause) -> Result<()> {
+        let scope = self.enter_changing_events(namespace)?;
+        ask(&scope, SetPause::by_user(kind, name, &pause.reason.unwrap_or_default())).await?;
+        self.audit_events(&scope, kind, name, "paused");
+        Ok(())
+    }
+
+    /// If the owner is gone or lacks a right, the caller becomes the owner.
+    pub async fn resume_definition(&self, namespace: &str, kind: Kind, name: &str) -> Result<()> {
+        let scope = self.enter_changing_events(namespace)?;
+        ask(&scope, Resume(kind, name.to_owned())).await?;
+        self.audit_events(&scope, kind, name, "resumed");
+        Ok(())
+    }
+
+    /// Starts the job that gives a definition's dead letters another try.
+    ///
+    /// # Errors
+    /// As for [`Admin::start_job`], but the caller needs no tag.
+    pub async fn redrive_definition(&self, namespace: &str, kind: Kind, name: &str, job: NewJob) -> Result<StartedJob> {
+        let scope = self.enter_events(namespace)?;
+        if job.queue.is_some() || job.topic.is_some() {
+            return Err(AdminError::invalid(format!("the {kind} names the source: leave out queue and topic")));
+        }
+        match kind {
+            Kind::Trigger => ask(&scope, DescribeTrigger(name.to_owned())).await.map(drop)?,
+            Kind::Webhook => ask(&scope, DescribeWebhook(name.to_owned())).await.map(drop)?,
+        }
+        self.start_redrive(namespace, NewJob { queue: Some(kind.dead_queue(name)), ..job }).await
+    }
+}

@@ -1,0 +1,201 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Joins a definition's status with the ends of its topic and the depths of its queues.
+//!
+//! Owns: the meaning of a backlog and of each state, and the hidden parts of a URL. Must not know: who may see a row.
+
+use super::cell::{walk_triggers, walk_webhooks};
+use super::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook, WebhookAttempt, WebhookMode};
+use crate::admin::error::optional;
+use crate::admin::host::Host;
+use crate::admin::scope::surveyed;
+use crate::admin::{Result, Scope, topics};
+use kernel::Command;
+use kernel::auth::Principal;
+use kernel::queue_ledger::Depth;
+use kernel::survey::Survey;
+use model::TopicId;
+use service_events::definitions::{Cause, Kind, Mode, Pause};
+use service_events::requests::{self, Attempt, TriggerStatus, WebhookStatus};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// All triggers and webhooks of one namespace, without their patterns and targets.
+pub struct Census {
+    pub namespace: Arc<str>,
+    pub triggers: Vec<Trigger>,
+    pub webhooks: Vec<Webhook>,
+}
+
+impl Census {
+    /// Checks no right.
+    ///
+    /// # Errors
+    /// The namespace is gone, or its shard does not answer.
+    pub async fn of(host: &Arc<dyn Host>, namespace: &str) -> Result<Census> {
+        let (scope, mut found_triggers, mut found_webhooks) = (Scope::system(host, namespace)?, Vec::new(), Vec::new());
+        let keep = |mut status: TriggerStatus| {
+            (status.trigger.pattern, status.trigger.targets) = Default::default();
+            found_triggers.push(status);
+        };
+        walk_triggers(&scope, keep).await?;
+        walk_webhooks(&scope, |status| found_webhooks.push(status)).await?;
+        let (triggers, webhooks) = (triggers(&scope, found_triggers).await?, webhooks(&scope, found_webhooks).await?);
+        Ok(Census { namespace: scope.name, triggers, webhooks })
+    }
+}
+
+pub(super) async fn triggers(scope: &Scope, statuses: Vec<TriggerStatus>) -> Result<Vec<Trigger>> {
+    let scope = as_broker(scope);
+    let queues = statuses.iter().map(|status| Kind::Trigger.dead_queue(&status.trigger.name)).collect();
+    let (depths, mut ranges, mut rows) = (depths(&scope, queues).await?, BTreeMap::new(), Vec::new());
+    let mut is_answered = true;
+    for (status, dead) in statuses.into_iter().zip(depths) {
+        let topic = status.cursors.topic;
+        // A shard that has let one question time out would do so for every further topic.
+        if is_answered && let Entry::Vacant(place) = ranges.entry(topic) {
+            is_answered = stored_ranges(&scope, topic).await.map(|found| place.insert(found)).is_ok();
+        }
+        rows.push(trigger(status, ranges.get(&topic), &dead));
+    }
+    Ok(rows)
+}
+
+pub(super) async fn webhooks(scope: &Scope, statuses: Vec<WebhookStatus>) -> Result<Vec<Webhook>> {
+    let names = statuses.iter().map(|status| &status.webhook.name);
+    let queues = names.flat_map(|name| [Kind::Webhook.queue(name), Kind::Webhook.dead_queue(name)]).collect();
+    let depths = depths(&as_broker(scope), queues).await?;
+    let rows = statuses.into_iter().zip(depths.as_chunks::<2>().0);
+    Ok(rows.map(|(status, [waiting, dead])| webhook(status, waiting, dead)).collect())
+}
+
+pub(super) fn attempt(attempt: Attempt) -> WebhookAttempt {
+    let Attempt { at_ms, id, number, status, error, took_us, outcome } = attempt;
+    let outcome = match outcome {
+        requests::AttemptOutcome::Delivered => AttemptOutcome::Delivered,
+        requests::AttemptOutcome::Retried => AttemptOutcome::Retried,
+        requests::AttemptOutcome::Dead => AttemptOutcome::Dead,
+        requests::AttemptOutcome::Paused => AttemptOutcome::Stopped,
+    };
+    WebhookAttempt { at_ms, id, number, status, error, took_ms: took_us.div_ceil(1000), outcome }
+}
+
+fn as_broker(scope: &Scope) -> Scope {
+    // Unchecked: the coordinator has shown the caller these definitions, and the figures are part of a definition.
+    scope.acting_as(Principal::System)
+}
+
+/// A missing queue is empty.
+async fn depths(scope: &Scope, queues: Vec<String>) -> Result<Vec<Depth>> {
+    let surveys = queues.into_iter().map(|name| Command::Survey(Survey::Queue { name: name.into() })).collect();
+    let depth = |reply| Ok(optional(surveyed(reply))?.and_then(|mut it| it.queues.pop()).map(|it| it.depth));
+    scope.ask_all(surveys).await?.into_iter().map(|reply| depth(reply).map(Option::unwrap_or_default)).collect()
+}
+
+/// The offsets that each partition holds. A deleted topic has no partitions.
+async fn stored_ranges(scope: &Scope, id: TopicId) -> Result<Vec<Range<u64>>> {
+    let Some(topic) = scope.catalog().by_id(&scope.ctx, id).cloned() else { return Ok(Vec::new()) };
+    let described = topics::describe(scope, &topic.partitions).await?;
+    Ok(described.into_iter().map(|found| found.map_or(0..0, |it| it.start.0..it.high.0)).collect())
+}
+
+fn count(depth: &Depth) -> u64 {
+    depth.ready + depth.leased + depth.held
+}
+
+fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
+    let Some(Pause { cause, reason }) = pause else { return (DeliveryState::Running, None) };
+    let state = if cause == Cause::User { DeliveryState::Paused } else { DeliveryState::Stopped };
+    (state, Some(reason).filter(|reason| !reason.is_empty()))
+}
+
+fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth) -> Trigger {
+    let TriggerStatus { trigger, standing, cursors, replay_count, figures } = status;
+    let sum = |figure: fn(&Range<u64>, u64) -> u64| {
+        let cursors = cursors.offsets.iter().copied().chain(std::iter::repeat(0));
+        ranges.map(|ranges| ranges.iter().zip(cursors).map(|(range, cursor)| figure(range, cursor)).sum::<u64>())
+    };
+    // The router counts a loss only when the router reads, so a paused trigger would hide its loss.
+    let overtaken = sum(|range, cursor| range.start.saturating_sub(cursor)).filter(|_| standing.pause.is_some());
+    let ((state, reason), (last_error_ms, last_error)) = (state(standing.pause), figures.last_error.unzip());
+    Trigger {
+        name: trigger.name,
+        topic: trigger.topic,
+        pattern: serde_json::from_str(&trigger.pattern).unwrap_or_default(),
+        targets: trigger.targets.into_iter().map(Into::into).collect(),
+        state,
+        reason,
+        owner: standing.owner.user,
+        backlog: sum(|range, cursor| range.end.saturating_sub(cursor.max(range.start))),
+        replaying: replay_count,
+        matched: figures.matched,
+        delivered: figures.delivered,
+        dead: figures.dead,
+        lost: figures.lost + overtaken.unwrap_or(0),
+        dead_letters: count(dead),
+        matched_at_ms: figures.matched_ms,
+        last_error,
+        last_error_ms,
+        created_at_ms: standing.created_ms,
+        changed_at_ms: standing.changed_ms,
+    }
+}
+
+fn webhook(status: WebhookStatus, waiting: &Depth, dead: &Depth) -> Webhook {
+    let WebhookStatus { webhook, standing, header_names, previous_secret_until_ms, counts, failure_streak, attempts } =
+        status;
+    let (state, reason) = match state(standing.pause) {
+        (DeliveryState::Running, _) if failure_streak > 0 && count(waiting) > 0 => (DeliveryState::Failing, None),
+        other => other,
+    };
+    Webhook {
+        name: webhook.name,
+        url: shown_url(&webhook.url),
+        headers: header_names,
+        mode: if webhook.mode == Mode::Binary { WebhookMode::Binary } else { WebhookMode::Structured },
+        ordered: webhook.is_ordered,
+        reply_topic: webhook.reply_topic,
+        rate_max: webhook.rate_max,
+        in_flight_max: webhook.in_flight_max,
+        timeout_ms: webhook.timeout_ms,
+        age_ms_max: webhook.age_ms_max,
+        queue_bytes_max: webhook.queue_bytes_max,
+        previous_secret_until_ms,
+        state,
+        reason,
+        owner: standing.owner.user,
+        backlog: count(waiting),
+        backlog_bytes: waiting.bytes,
+        dead_letters: count(dead),
+        delivered: counts.delivered,
+        failed: counts.failed,
+        dead: counts.dead,
+        replies: counts.replies,
+        took_ms: counts.took_us / 1000,
+        failure_streak,
+        last_attempt: attempts.into_iter().next().map(attempt),
+        created_at_ms: standing.created_ms,
+        changed_at_ms: standing.changed_ms,
+    }
+}
+
+/// Hides the parts of a URL in which services expect a token.
+fn shown_url(url: &str) -> String {
+    let (start, query) = url.split_once(['?', '#']).map_or((url, ""), |(start, _)| (start, "?…"));
+    let (scheme, rest) = start.split_once("://").unwrap_or(("", start));
+    match rest[..rest.find('/').unwrap_or(rest.len())].rfind('@') {
+        Some(at) => format!("{scheme}://…{}{query}", &rest[at..]),
+        None => format!("{start}{query}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_shown_url_has_no_password_and_no_query() {
+        let urls = ["https://a.test/in/@b", "https://ann:p@ss@a.test:1/in?token=t", "http://a.test?u=a@b"];
+        let shown = ["https://a.test/in/@b", "https://…@a.test:1/in?…", "http://a.test?…"];
+        assert_eq!(urls.map(super::shown_url), shown);
+    }
+}

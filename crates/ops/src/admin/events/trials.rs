@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tries a trigger's definition on a sample, or on the newest records of its topic.
+//!
+//! Owns: the bounds of a test. Must not know: whether the definition is stored.
+//! Invariant: a test uses the router's own pattern and transforms, and writes nothing.
+
+use super::shapes::{TargetOutput, TestedEvent};
+use crate::admin::looks::visit_newest;
+use crate::admin::messages::{Encoding, Payload};
+use crate::admin::{Admin, AdminError, Result, Scope};
+use model::batch::Record;
+use service_events::definitions::{TARGETS_MAX, TransformText, Trigger};
+use service_events::event::{Event, Position};
+use service_events::pattern::Pattern;
+use service_events::transform::Transform;
+
+pub(super) const NEWEST_DEFAULT: u32 = 5;
+const NEWEST_MAX: u32 = 20;
+/// An event and each output are cut at this size.
+const SHOWN_BYTES_MAX: usize = 4096;
+
+/// A compiled definition.
+pub(super) struct Trial<'a> {
+    trigger: &'a Trigger,
+    pattern: Pattern,
+    /// One for each target.
+    transforms: Vec<Option<Transform>>,
+}
+
+impl<'a> Trial<'a> {
+    pub fn of(trigger: &'a Trigger) -> Result<Trial<'a>> {
+        if trigger.targets.len() > TARGETS_MAX {
+            return Err(AdminError::invalid(format!("a trigger has at most {TARGETS_MAX} targets")));
+        }
+        let pattern = Pattern::parse(&trigger.pattern).map_err(|error| AdminError::invalid(error.to_string()))?;
+        let compiled = trigger.targets.iter().map(|it| it.transform.as_ref().map(TransformText::compile).transpose());
+        let transforms = compiled.collect::<std::result::Result<_, _>>();
+        Ok(Trial { trigger, pattern, transforms: transforms.map_err(|error| AdminError::invalid(error.to_string()))? })
+    }
+
+    /// The sample stands for a record of the trigger's topic, without a key and without headers.
+    pub fn with_sample(&self, body: &str, now_ms: u64) -> TestedEvent {
+        let (timestamp_ms, value, none) = (now_ms as i64, Some(body.as_bytes()), &[][..]);
+        let record =
+            Record { offset_delta: 0, timestamp_ms, key: None, value, headers: none, header_count: 0, fields: none };
+        TestedEvent { partition: None, offset: None, ..self.judge(0, 0, &record) }
+    }
+
+    /// The newest record comes first.
+    pub async fn with_newest(&self, admin: &Admin, scope: &Scope, count: u32) -> Result<Vec<TestedEvent>> {
+        if !(1..=NEWEST_MAX).contains(&count) {
+            return Err(AdminError::invalid(format!("count must be between 1 and {NEWEST_MAX}")));
+        }
+        let mut newest: Vec<(i64, TestedEvent)> = Vec::new();
+        let keep = |partition, offset, record: &Record<'_>| {
+            let place = newest.partition_point(|(at_ms, _)| *at_ms > record.timestamp_ms);
+            if place < count as usize {
+                newest.insert(place, (record.timestamp_ms, self.judge(partition, offset, record)));
+                newest.truncate(count as usize);
+            }
+        };
+        visit_newest(scope, &self.trigger.topic, count.into(), keep).await?;
+        if !newest.is_empty() {
+            admin.audit_view(&scope.name, format_args!("topic {}", self.trigger.topic));
+        }
+        Ok(newest.into_iter().map(|(_, tested)| tested).collect())
+    }
+
+    fn judge(&self, partition: u32, offset: u64, record: &Record<'_>) -> TestedEvent {
+        let at = Position { topic: &self.trigger.topic, partition, offset, timestamp_ms: record.timestamp_ms };
+        let event = Event::read(record, at);
+        let shown = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, SHOWN_BYTES_MAX);
+        let (verdict, mut outputs) = (self.pattern.matches(&event), Vec::new());
+        for (target, transform) in self.trigger.targets.iter().zip(&self.transforms).filter(|_| verdict == Ok(true)) {
+            let (data, error) = match transform.as_ref().map(|transform| transform.apply(&event)) {
+                None => (Some(shown(event.data())), None),
+                Some(Ok(output)) => (Some(shown(&output.body)), None),
+                Some(Err(error)) => (None, Some(error.to_string())),
+            };
+            outputs.push(TargetOutput { target: target.to.to_string(), data, error });
+        }
+        TestedEvent {
+            partition: Some(partition),
+            offset: Some(offset),
+            event: shown(event.json().as_bytes()),
+            matched: verdict == Ok(true),
+            error: verdict.err().map(|why| why.to_string()),
+            outputs,
+        }
+    }
+}
