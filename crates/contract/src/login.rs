@@ -69,7 +69,7 @@ pub enum Proof {
     /// AWS's Signature Version 4 under the secret of one of the user's access keys.
     ///
     /// The user `guest` counts as [`Proof::Absent`], because no SDK sends a request without a key. The node refuses a
-    /// replayed signature in [`Question::Request`], so a head asks that question once for each request.
+    /// replayed signature, so a head presents each such proof only once.
     SigV4(Box<SigV4>),
     /// The client certificate that the driver verified during the TLS handshake.
     Certificate,

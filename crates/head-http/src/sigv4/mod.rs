@@ -186,7 +186,9 @@ fn push_headers(text: &mut String, request: &Request, signed_headers: &str) -> R
 
 /// Whether a header changes what the broker does. SQS ignores the content type, which Java's first SDK does not sign.
 fn has_meaning(name: &str, is_sqs: bool) -> bool {
-    name == wire::TARGET || (!is_sqs && (matches!(name, "content-type" | "last-event-id") || name.starts_with("ce-")))
+    let is_plain_input = matches!(name, "content-encoding" | "content-type" | "last-event-id")
+        || ["ce-", "polylog-"].iter().any(|prefix| name.starts_with(prefix));
+    name == wire::TARGET || (is_plain_input && !is_sqs)
 }
 
 fn is_unreserved(byte: u8) -> bool {

@@ -89,6 +89,7 @@ fn a_signature_that_covers_too_little_is_refused() {
     for (request, error) in [
         (adding(&[("x-amz-target", "AmazonSQS.PurgeQueue")]), Unsigned("x-amz-target".into())),
         (adding(&[("ce-type", "t")]), Unsigned("ce-type".into())),
+        (adding(&[("polylog-header-a", "1")]), Unsigned("polylog-header-a".into())),
         (replacing("content-type;", ""), Unsigned("content-type".into())),
         (replacing("host;", ""), Unsigned("host".into())),
         (adding(&[("ce-id", "three")]), Repeated("ce-id".into())),

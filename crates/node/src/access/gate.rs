@@ -259,8 +259,7 @@ impl Gate {
                 if !node.logins.keyring.has_signed_v4(&identity.user, account, &proof) {
                     return None;
                 }
-                let is_request = matches!(purpose, Purpose::Request { .. });
-                if is_request && !node.logins.signatures.lock().admit(&proof, node.clock.now().wall_ms) {
+                if !node.logins.signatures.lock().admit(&proof, node.clock.now().wall_ms) {
                     self.report(LoginFailure::Replayed, Some(&identity.user), None);
                     return Some(Step::Later(Box::pin(refuse_at(node.logins.refusal_time()))));
                 }
