@@ -39,6 +39,13 @@ const EVENT_PATTERN: [&str; 4] = [
     r#"{"text":"is <a>","all":<event>}"#,
 ];
 
+const SQS_JSON: &str = "/\n\nx-amz-target:AmazonSQS.SendMessageBatch\nhost:h\nx-amz-date:20260131T120000Z\n\
+    authorization:AWS4-HMAC-SHA256 Credential=a/20260131/r/sqs/aws4_request, SignedHeaders=host;x-amz-target, \
+    Signature=0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f\n\n\
+    {\"QueueUrl\":\"q\",\"Entries\":[{\"Id\":\"a\",\"MessageBody\":\"b\",\"DelaySeconds\":1}]}";
+const SQS_QUERY: &str = "/1/q\na=%20\nhost:h\n\n\
+    Action=SendMessage&MessageBody=b&MessageAttribute.1.Name=n&MessageAttribute.1.Value.BinaryValue=AA==";
+
 fn main() -> std::io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join("seeds");
     let put = |target: &str, name: &str, seed: &[u8]| {
@@ -83,6 +90,8 @@ fn main() -> std::io::Result<()> {
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
     put("event_pattern", "operators", EVENT_PATTERN.join("\0").as_bytes())?;
+    put("sqs_request", "json", SQS_JSON.as_bytes())?;
+    put("sqs_request", "query", SQS_QUERY.as_bytes())?;
     put("wal_frame", "slot", &slot(&plain))?;
     put("wal_frame", "body", &[plain.as_ref(), &[0; 8]].concat())?;
     let (base, delta) = (checkpoint_file(true), checkpoint_file(false));
