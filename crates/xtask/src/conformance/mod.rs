@@ -283,12 +283,12 @@ fn run_cases(workspace: &Workspace, suite: &Suite, options: &Options, report: &m
     } else if before == report.passed + report.failed.len() && !report.has_skips() {
         report.fail(&step, "no case was run");
     }
-    let Some(peer) = &suite.peer else { return };
+    let peer = suite.peer.as_deref();
     if options.peer {
-        if options.write_page {
+        if let Some(peer) = peer.filter(|_| options.write_page) {
             report.check(peer, keep_peer(&place, peer, options, &results));
         }
-    } else if options.only.is_none() && !options.quick && !options.cluster {
+    } else if options.only.is_none() && !options.quick && !options.cluster && place.source.join("page.py").exists() {
         page(&place, &python, peer, options, &results, report);
     }
 }
@@ -333,11 +333,11 @@ fn count(results: &str, report: &mut Report) {
 }
 
 /// Checks that the page matches the results. Skipped if a client is missing or a case failed.
-fn page(place: &SuiteDirs, python: &Path, peer: &str, options: &Options, results: &Path, report: &mut Report) {
+fn page(place: &SuiteDirs, python: &Path, peer: Option<&str>, options: &Options, results: &Path, report: &mut Report) {
     let page = compat(place.workspace, &format!("{}.md", place.name));
     let name = format!("docs/compat/{}.md matches the results", place.name);
     let mut command = place.script(python, "page.py");
-    command.arg(results).arg(compat(place.workspace, peer));
+    command.arg(results).args(peer.map(|peer| compat(place.workspace, peer)));
     let made = match process::answer(&mut command) {
         Ok(made) => made,
         Err(why) => return report.fail(&name, &why),

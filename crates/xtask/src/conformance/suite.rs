@@ -7,7 +7,7 @@ use serde_json::Value;
 pub struct Suite {
     /// The folder in `conformance/` and the page in `docs/compat/`.
     pub name: String,
-    /// The file in `docs/compat/` with the original broker's results. A suite without a peer has no page.
+    /// The file in `docs/compat/` with the original broker's results.
     pub peer: Option<String>,
     /// `cargo xtask test` runs only a part of the suite (`run.py --quick`).
     pub long: bool,
