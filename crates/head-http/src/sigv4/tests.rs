@@ -120,7 +120,7 @@ fn a_signature_is_valid_for_15_minutes_in_both_directions() {
 
 proptest! {
     #[test]
-    fn no_edit_of_a_header_causes_a_panic(header in 0..5usize, at in 0..200usize, cut in 0..9usize, new in "[/;,= é0]{0,4}") {
+    fn no_edit_causes_a_panic(header in 0..5usize, at in 0..200usize, cut in 0..9usize, new in "[/;,= é0]{0,4}") {
         let mut request = signed();
         let value = &mut request.headers[header].1;
         value.replace_range(at.min(value.len())..(at + cut).min(value.len()), &new);

@@ -26,7 +26,8 @@ fn attributes() -> MessageAttributes {
 fn both_protocols_decode_to_the_same_operation() {
     let entry = "SendMessageBatchRequestEntry";
     let batch = format!(
-        "{entry}.10.Id=b&{entry}.10.MessageBody=y&{entry}.9.Id=a&{entry}.9.MessageBody=x+%C3%A9&{entry}.9.DelaySeconds=-1\
+        "{entry}.10.Id=b&{entry}.10.MessageBody=y&{entry}.9.Id=a&{entry}.9.MessageBody=x+%C3%A9\
+         &{entry}.9.DelaySeconds=-1\
          &{entry}.9.MessageAttribute.1.Name=n.m&{entry}.9.MessageAttribute.1.Value.DataType=Binary\
          &{entry}.9.MessageAttribute.1.Value.BinaryValue=AP8%3D"
     );
