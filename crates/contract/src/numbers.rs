@@ -16,6 +16,7 @@ pub enum CoordinatorNumber {
     Sqs = 8,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
+    DelayCounts = kernel::delay_counts::DELAY_COUNTS,
     Outbox = kernel::outbox::OUTBOX,
     Writers = kernel::writers::WRITERS,
     Jobs = kernel::jobs::JOBS,

@@ -258,7 +258,9 @@ pub fn share_fetch(error: &LeaseError) -> Refusal {
             Refusal::new(ErrorCode::KafkaStorageError, "A partition's next record is unreadable.")
         }
         // The verb checks the group's id and the number of items.
-        LeaseError::Invalid | LeaseError::Unsupported => Refusal::new(ErrorCode::InvalidRequest, ""),
+        LeaseError::Invalid | LeaseError::Unsupported | LeaseError::HasConsumers => {
+            Refusal::new(ErrorCode::InvalidRequest, "")
+        }
     }
 }
 
@@ -274,6 +276,7 @@ pub fn acknowledge(error: &LeaseError) -> Refusal {
         | LeaseError::Full(_)
         | LeaseError::Overloaded
         | LeaseError::Unreadable
+        | LeaseError::HasConsumers
         | LeaseError::Unsupported => share_fetch(error),
     }
 }
@@ -296,7 +299,9 @@ pub fn share_offsets(error: &LeaseError) -> Refusal {
         LeaseError::NotFound => Refusal::new(ErrorCode::UnknownTopicOrPartition, ""),
         LeaseError::Denied => Refusal::new(ErrorCode::TopicAuthorizationFailed, ""),
         LeaseError::Full(full) => Refusal::new(ErrorCode::PolicyViolation, full.to_string()),
-        LeaseError::Invalid | LeaseError::Unsupported => Refusal::new(ErrorCode::InvalidGroupId, ""),
+        LeaseError::Invalid | LeaseError::Unsupported | LeaseError::HasConsumers => {
+            Refusal::new(ErrorCode::InvalidGroupId, "")
+        }
         LeaseError::NotOwner | LeaseError::LogFailed | LeaseError::Overloaded | LeaseError::Unreadable => {
             Refusal::new(ErrorCode::CoordinatorLoadInProgress, "")
         }

@@ -67,6 +67,7 @@ fn of_outcome<T>(outcome: &Result<T, QueueError>) -> Reason {
         QueueError::NoTopic
         | QueueError::NoQueue
         | QueueError::Locked
+        | QueueError::Leased
         | QueueError::Unsupported
         | QueueError::InUse
         | QueueError::NotEmpty

@@ -237,7 +237,9 @@ impl From<LeaseError> for Error {
             LeaseError::Full(full) => full.into(),
             LeaseError::Invalid => Error::Invalid("the request names no group, or too many items".to_owned()),
             LeaseError::Overloaded | LeaseError::NotOwner => Error::Busy,
-            LeaseError::Unsupported | LeaseError::Unreadable | LeaseError::LogFailed => Error::failed(error),
+            LeaseError::Unsupported | LeaseError::HasConsumers | LeaseError::Unreadable | LeaseError::LogFailed => {
+                Error::failed(error)
+            }
         }
     }
 }
@@ -253,6 +255,7 @@ impl From<QueueError> for Error {
             QueueError::Full(full) => full.into(),
             QueueError::StorageFull => Error::StorageFull,
             QueueError::Locked
+            | QueueError::Leased
             | QueueError::Unsupported
             | QueueError::LeaseEnded
             | QueueError::InUse

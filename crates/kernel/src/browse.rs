@@ -17,7 +17,7 @@ pub const BYTES_MAX: u64 = 1024 * 1024;
 /// A queue whose name begins like this serves an operator's look, so no client can declare or use the queue.
 pub const TAP_PREFIX: &str = "$tail/";
 
-/// Needs the right to read the queue. A record that a group leases counts as ready.
+/// Needs the right to read the queue.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Browse {
     pub queue: Arc<str>,

@@ -189,7 +189,7 @@ pub enum Command {
     AlterQueue(Alter<QueueSettings>),
     /// Deletes a queue and its records. Replies with [`crate::Reply::Done`] and the number of ready records.
     DeleteQueue { name: Arc<str>, if_unused: bool, if_empty: bool },
-    /// Discards all ready records. Replies with [`crate::Reply::Done`] and their number.
+    /// Discards all records but those that a connection holds. Replies with [`crate::Reply::Done`] and their number.
     Purge { queue: Arc<str> },
     /// Moves or discards chosen ready records. Replies with [`crate::Reply::Moved`].
     Move(Box<crate::queue::Move>),

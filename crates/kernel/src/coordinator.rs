@@ -286,6 +286,11 @@ pub struct Act {
     pub ticket: Ticket,
     /// `Route`, `Recall`, `Settle`, `Bind`, `Unbind`, `Purge`, `Survey`, or a declare, alter or delete of a queue or
     /// routed topic. Other commands fail with [`crate::queue::QueueError::Unsupported`].
+    ///
+    /// An `Atomic` without settles stores every record of every route, or nothing. Its reply is one of these:
+    /// - `Committed(Ok(_))`: all records are in the frame.
+    /// - `Uncommitted(_)`: the listed routes fail. The coordinator may act again without those routes.
+    /// - `Committed(Err(_))`: the shard has no room, or awaits a verdict. `TooLarge` asks for a smaller act.
     pub command: Command,
 }
 

@@ -65,7 +65,8 @@ impl Reply {
             | Reply::Done(_)
             | Reply::Routed(_)
             | Reply::Moved(_)
-            | Reply::Committed(_) => 0,
+            | Reply::Committed(_)
+            | Reply::Uncommitted(_) => 0,
         }
     }
 

@@ -11,6 +11,7 @@
 //! Source: `docs/internals/leases.md`.
 
 use crate::origin::Origin;
+use crate::queue::Deaths;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Record;
@@ -26,6 +27,10 @@ pub const SCOPE_BYTES_MAX: usize = 16;
 pub const ITEMS_MAX: usize = 16_384;
 /// The number of stamps in one millisecond. See [`Receipt::stamp`].
 pub const STAMPS_PER_MS: u64 = 512;
+
+/// The only group that leases from queues, and a group that leases from nothing else. The rights on the queue suffice:
+/// no command asks for a right on this group. Its ledgers can be described, but not opened, reset or deleted.
+pub const QUEUE_GROUP: &str = "receivers\0queue";
 
 /// Separates a group's name from its scope.
 const SCOPE_MARK: char = '\0';
@@ -65,8 +70,9 @@ pub struct Acquire {
     /// Repeating an attempt id returns the records that are still leased under that id, with the same receipts.
     pub attempt: Option<Bytes>,
     /// A record that is ready again after this many deliveries goes to `dead_letters` instead.
+    /// `None` leaves the limit to a queue's own settings.
     pub deliveries_max: Option<u32>,
-    /// `None` drops exhausted records.
+    /// `None` drops exhausted records, unless their queue has a [`crate::queue::DeadLetter`] route of its own.
     pub dead_letters: Option<DeadLetters>,
     pub form: Form,
     /// A record with this many earlier deliveries gets a reply of its own, so that a poison record exhausts no other.
@@ -121,8 +127,8 @@ impl Acquire {
 pub enum Source {
     /// A topic's partition, which keeps its records for other readers.
     Partition(PartitionId),
-    /// A durable queue without priorities, in the namespace's cell. Settling a record removes the record.
-    /// The queue then serves only this group until the group's ledger is deleted. A poll counts as use of the queue.
+    /// A durable queue in the namespace's cell, for [`QUEUE_GROUP`]. Settling a record removes the record.
+    /// Records come in the order of their arrival, whatever their priorities. A poll counts as use of the queue.
     Queue(Arc<str>),
 }
 
@@ -211,16 +217,39 @@ impl PartialEq for Filter {
 
 impl Eq for Filter {}
 
-/// The partition that receives a group's dead letters, on any shard but in the same namespace.
-///
-/// The right to read the group covers this write. A head must therefore derive the topic from the group or from
-/// settings that need a right on the topic, and never from a consumer's request.
+/// The destination and the form of a group's dead letters. A record stays while its destination is missing or full.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeadLetters {
-    pub shard: ShardId,
-    pub partition: PartitionId,
+    pub to: DeadLetterTarget,
     /// Names and values of headers that each dead letter gets after its own headers.
     pub headers: Vec<(Bytes, HeaderValue)>,
+}
+
+/// A place for dead letters, in the namespace of their source.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum DeadLetterTarget {
+    /// A topic's partition on any shard.
+    ///
+    /// The right to read the group covers this write. A head must therefore derive the topic from the group or from
+    /// settings that need a right on the topic, and never from a consumer's request.
+    Partition { shard: ShardId, partition: PartitionId },
+    /// Another durable queue, for the records of a queue. The letter keeps its timestamp and gains a row of [`Deaths`].
+    ///
+    /// Each command checks the present right of `user` to write this queue, or else the right of the caller. A head
+    /// names the user who chose the queue. Without that right the record stays, and the log shows the denial.
+    Queue { name: Arc<str>, user: Option<Arc<str>> },
+}
+
+impl DeadLetters {
+    /// Dead letters without further headers, for a partition.
+    pub fn to_partition(shard: ShardId, partition: PartitionId) -> DeadLetters {
+        DeadLetters { to: DeadLetterTarget::Partition { shard, partition }, headers: Vec::new() }
+    }
+
+    /// Dead letters without further headers, for a queue. See [`DeadLetterTarget::Queue`].
+    pub fn to_queue(name: Arc<str>, user: Option<Arc<str>>) -> DeadLetters {
+        DeadLetters { to: DeadLetterTarget::Queue { name, user }, headers: Vec::new() }
+    }
 }
 
 /// The value of a header that a dead letter gets. Numbers are decimal text.
@@ -300,7 +329,16 @@ pub struct Leased {
     pub deliveries: u32,
     /// The end of the lease, in milliseconds since 1970.
     pub until_ms: u64,
+    /// For a queue's record: the time of the first delivery, in milliseconds since 1970.
+    pub first_leased_ms: Option<u64>,
     pub timestamp_ms: i64,
+    /// The time at which the record reached its queue; a move, a dead letter and the end of a delay arrive anew.
+    /// Equals the timestamp for a topic's record, and may do so in a queue without a TTL.
+    pub arrival_ms: u64,
+    /// See [`crate::queue::Delivery::topic`]. Set only for a queue's record.
+    pub topic: Option<Arc<str>>,
+    /// Set for a queue's record that is a dead letter.
+    pub deaths: Option<Arc<Deaths>>,
     pub origin: Origin,
     /// Encoded key, value and headers, for [`Record::of`].
     pub record: Bytes,
@@ -358,8 +396,10 @@ pub enum Resolution {
     Extend { lease_ms: u64 },
     /// Ends the lease and makes the record ready after the delay. Without `counts`, the delivery is not counted.
     Release { delay_ms: u64, counts: bool },
-    /// Settles the record and sends a dead letter, exactly once. `None` drops the record.
+    /// Settles the record and sends a dead letter, exactly once. See [`Acquire::dead_letters`] for `None`.
     Reject(Option<DeadLetters>),
+    /// Like `Ack`, but also after the lease has run out, until the record's next delivery. A release ends this chance.
+    AckLate,
 }
 
 /// One result for each receipt of a [`Resolve`], in order.
@@ -379,7 +419,7 @@ pub enum ReceiptError {
 /// Creates, resets, deletes or describes ledgers. The reply has the figures of each ledger that exists afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Manage {
-    /// `None` selects every group that the caller may describe, and is valid only with `Describe` and `Inspect`.
+    /// `None` selects every group of topics that the caller may describe. Only `Describe` and `Inspect` allow that.
     pub group: Option<Arc<str>>,
     /// Empty selects the namespace's existing ledgers on the addressed shard.
     pub partitions: Vec<PartitionId>,
@@ -471,8 +511,10 @@ pub enum LeaseError {
     Denied,
     /// The group name is empty or too long, or the command has too many items.
     Invalid,
-    /// The queue is volatile, has priorities, serves consumers or another group, or the poll wants batches.
+    /// The queue is volatile or only for consumers, the poll wants a queue's batches, or [`QUEUE_GROUP`] is misused.
     Unsupported,
+    /// The queue has consumers, or a connection holds unacknowledged records of the queue.
+    HasConsumers,
     /// A bound on polls is reached, or the log has no room. Retry later.
     Overloaded,
     /// The next record cannot be read from storage.

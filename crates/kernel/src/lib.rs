@@ -12,6 +12,7 @@ pub mod check;
 pub mod command;
 mod config;
 pub mod coordinator;
+pub mod delay_counts;
 pub mod demand;
 pub mod drops;
 pub mod effect;

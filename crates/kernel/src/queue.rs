@@ -209,7 +209,8 @@ pub struct Route {
     pub ttl_ms: Option<u64>,
     /// Delay before routing, if the topic supports delays.
     pub delay_ms: Option<u64>,
-    /// `delay_ms` applies to any topic, whatever [`RoutedTopicSettings::delays`] says.
+    /// `delay_ms` applies to any topic, whatever [`RoutedTopicSettings::delays`] says. Records for one durable queue
+    /// by its name count as [`crate::survey::QueueFigures::delayed`], and end with a purge or deletion of that queue.
     pub insists_on_delay: bool,
     /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
     /// An index that the topic lacks fails with [`QueueError::NoTopic`]. After a delay, the records get the time of
@@ -456,8 +457,6 @@ pub struct Handshake {
 }
 
 /// Shows one record of a queue and changes nothing. Needs the right to read the queue.
-///
-/// The queue's own ledger decides the state, so a record that a group leases counts as ready.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Peek {
     pub queue: Arc<str>,
@@ -570,6 +569,25 @@ impl Atomic {
     }
 }
 
+/// A route that has kept a coordinator's [`Atomic`] act from committing. Waiting is unlikely to help.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct FailedRoute {
+    /// The position in [`Atomic::routes`].
+    pub index: u32,
+    pub why: RouteFailure,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum RouteFailure {
+    /// A queue would refuse records. Only the first `fitting_count` records of the route fit behind the earlier routes.
+    Full { fitting_count: u32 },
+    /// A compacted topic would refuse a record without a key.
+    NoKey,
+    /// For example `NoTopic`, `Denied`, `Invalid` or `TooLarge`. A key of the default topic that names nothing gives
+    /// `NoQueue`. A routed topic without a matching binding is no failure.
+    Error(QueueError),
+}
+
 /// The reason why a queue command failed.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum QueueError {
@@ -581,8 +599,10 @@ pub enum QueueError {
     Denied {
         what: Denied,
     },
-    /// The queue is exclusive to another holder, or a group leases its records.
+    /// The queue is exclusive to another holder.
     Locked,
+    /// Timed leases on the queue are running, so no consumer can start and no take can succeed.
+    Leased,
     /// The object does not support the operation: a default, internal or kernel-owned topic, or a consumers-only queue.
     Unsupported,
     /// `if_unused` was set, but the object has consumers or bindings.

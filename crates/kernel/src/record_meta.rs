@@ -13,7 +13,7 @@
 //! ```text
 //! arrival ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
 //! | flags u8 | [1: due ms varint | topic text | ttl ms varint, optional | [2: partition u32] | [4: id bytes]
-//!               | [16: sender (`auth/sender.rs`)] | [32: client text]]
+//!               | [16: sender (`auth/sender.rs`)] | [32: client text] | [128: queue id varint | generation varint]]
 //! | [8: source topic text] | [64: redrives u8]
 //! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
 //!                               | u8 0, or 1 and the route to that queue: sent }]
@@ -26,6 +26,7 @@ use crate::origin::Origin;
 use crate::queue::{DeadLetterRoute, Death, Deaths};
 use crate::queue_ledger::SettleReason;
 use bytes::Bytes;
+use model::PartitionId;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::varint::write_u64;
 use std::borrow::Cow;
@@ -41,6 +42,7 @@ const HAS_TOPIC: u8 = 8;
 const HAS_SENDER: u8 = 16;
 const HAS_CLIENT: u8 = 32;
 const HAS_REDRIVES: u8 = 64;
+const HAS_QUEUE: u8 = 128;
 
 /// Maximum rows in a dead-letter history. The oldest row is dropped first.
 const ROWS_MAX: usize = 64;
@@ -76,6 +78,8 @@ pub struct DelayedRoute {
     pub id: Option<Bytes>,
     pub sender: Option<Box<Sender>>,
     pub client: Option<Arc<str>>,
+    /// The one durable queue that awaits the record, with its generation (`delay_counts.rs`).
+    pub queue: Option<(PartitionId, u64)>,
 }
 
 impl DelayedRoute {
@@ -85,6 +89,7 @@ impl DelayedRoute {
             | self.id.as_ref().map_or(0, |_| HAS_ID)
             | self.sender.as_ref().map_or(0, |_| HAS_SENDER)
             | self.client.as_ref().map_or(0, |_| HAS_CLIENT)
+            | self.queue.map_or(0, |_| HAS_QUEUE)
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -103,6 +108,10 @@ impl DelayedRoute {
         if let Some(client) = &self.client {
             put_text(out, client);
         }
+        if let Some((queue, generation)) = self.queue {
+            write_u64(out, queue.0);
+            write_u64(out, generation);
+        }
     }
 
     fn read(fields: &mut Fields<'_>, flags: u8) -> DelayedRoute {
@@ -114,6 +123,7 @@ impl DelayedRoute {
             id: (flags & HAS_ID != 0).then(|| read_key(fields)),
             sender: (flags & HAS_SENDER != 0).then(|| Box::new(Sender::read(fields))),
             client: (flags & HAS_CLIENT != 0).then(|| fields.text()),
+            queue: (flags & HAS_QUEUE != 0).then(|| (PartitionId(fields.varint()), fields.varint())),
         }
     }
 }
@@ -344,6 +354,7 @@ mod tests {
         let later = Some(DelayedRoute {
             sender: Sender::of(&ann).map(Box::new),
             client: Some("c".into()),
+            queue: Some((PartitionId(300), 2)),
             due_ms: 1 << 40,
             topic: "later".into(),
             ttl_ms: Some(0),

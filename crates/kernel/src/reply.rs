@@ -44,6 +44,8 @@ pub enum Reply {
     Moved(Result<queue::Moved, QueueError>),
     /// One result per route, in order.
     Committed(Result<Vec<Routed>, QueueError>),
+    /// Only for a coordinator's [`queue::Atomic`] act: nothing is stored, because these routes fail. Sorted by index.
+    Uncommitted(Vec<queue::FailedRoute>),
     /// `None`: nothing is ready.
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
     Browsed(Result<crate::browse::Browsed, QueueError>),
@@ -215,7 +217,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
         Reply::Received(_) => Reply::Received(Err(QueueError::LogFailed)),
         Reply::Moved(_) => Reply::Moved(Err(QueueError::LogFailed)),
-        Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
+        Reply::Committed(_) | Reply::Uncommitted(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Browsed(_) => Reply::Browsed(Err(QueueError::LogFailed)),
         Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),

@@ -87,7 +87,10 @@ pub struct BindingFigures {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct QueueFigures {
     pub queue: Arc<Queue>,
+    /// A running timed lease counts as `leased`, and a record that was released with a delay counts as `held`.
     pub depth: Depth,
+    /// Records on their way to the queue: see [`Route::insists_on_delay`]. `depth` does not count them.
+    pub delayed: u64,
     pub consumer_count: u64,
     /// The first consumers; the list may be truncated.
     pub consumers: Vec<ConsumerFigures>,

@@ -155,6 +155,20 @@ pub enum Bug {
     RollbackCommits,
     /// No producer is asked about an undecided half message.
     HalfNeverChecked,
+    /// A router's round commits although the trigger's cursor has moved.
+    CursorNotCompared,
+    /// A trigger's cursor is written one frame after the routes of its round.
+    CursorApartFromRoutes,
+    /// A copy that its target refuses becomes no dead letter.
+    RefusedCopyDropped,
+    /// An event keeps its count of hops on its way through a trigger.
+    HopsNotCounted,
+    /// The sender acknowledges a record before the webhook has answered.
+    AckedBeforeAnswer,
+    /// An ordered webhook gets the records of one key in any order.
+    WebhookKeysUnordered,
+    /// Each attempt has another `webhook-id`.
+    WebhookIdChanges,
     /// A QoS 1 publish is acknowledged on arrival.
     PubackBeforeDurable,
     /// A QoS 1 delivery is settled when it is sent.
@@ -261,7 +275,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 124] = [
+    pub const ALL: [Bug; 131] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -335,6 +349,13 @@ impl Bug {
         Bug::CommittedHalfKept,
         Bug::RollbackCommits,
         Bug::HalfNeverChecked,
+        Bug::CursorNotCompared,
+        Bug::CursorApartFromRoutes,
+        Bug::RefusedCopyDropped,
+        Bug::HopsNotCounted,
+        Bug::AckedBeforeAnswer,
+        Bug::WebhookKeysUnordered,
+        Bug::WebhookIdChanges,
         Bug::PubackBeforeDurable,
         Bug::SettledBeforePuback,
         Bug::PacketIdForgotten,
@@ -486,6 +507,13 @@ impl Bug {
             | Bug::CommittedHalfKept
             | Bug::RollbackCommits
             | Bug::HalfNeverChecked
+            | Bug::CursorNotCompared
+            | Bug::CursorApartFromRoutes
+            | Bug::RefusedCopyDropped
+            | Bug::HopsNotCounted
+            | Bug::AckedBeforeAnswer
+            | Bug::WebhookKeysUnordered
+            | Bug::WebhookIdChanges
             | Bug::PubackBeforeDurable
             | Bug::SettledBeforePuback
             | Bug::PacketIdForgotten

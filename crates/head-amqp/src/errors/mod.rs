@@ -393,6 +393,9 @@ pub enum Refusal {
         received: Compared,
         current: Compared,
     },
+    Leased {
+        queue: Box<Object>,
+    },
     Locked {
         queue: Box<Object>,
     },
@@ -517,7 +520,9 @@ impl Refusal {
             | Refusal::Access { .. }
             | Refusal::TopicAccess { .. } => ReplyCode::AccessRefused,
             Refusal::None { .. } | Refusal::NoneDeclared => ReplyCode::NotFound,
-            Refusal::Locked { .. } | Refusal::GetFromSingleActive { .. } => ReplyCode::ResourceLocked,
+            Refusal::Locked { .. } | Refusal::Leased { .. } | Refusal::GetFromSingleActive { .. } => {
+                ReplyCode::ResourceLocked
+            }
             Refusal::MessageTooLarge { .. }
             | Refusal::Name { .. }
             | Refusal::DelayedType
@@ -710,6 +715,9 @@ impl fmt::Display for Refusal {
             Refusal::NoneDeclared => f.write_str("no previously declared queue"),
             Refusal::Inequivalent { argument, object, received, current } => {
                 write!(f, "inequivalent arg '{argument}' for {object}: received {received} but current is {current}")
+            }
+            Refusal::Leased { queue } => {
+                write!(f, "{queue} has messages in flight over HTTP. Try again when their leases have ended.")
             }
             Refusal::Locked { queue } => write!(
                 f,

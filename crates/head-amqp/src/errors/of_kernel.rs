@@ -49,6 +49,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::NoQueue => Refusal::None { object: about.queue() },
         QueueError::Denied { what } => denied(&what, about),
         QueueError::Locked => Refusal::Locked { queue: about.queue() },
+        QueueError::Leased => Refusal::Leased { queue: about.queue() },
         QueueError::Unsupported if about.exchange.is_empty() => Refusal::DefaultExchange,
         QueueError::Unsupported => Refusal::InternalExchange { exchange: about.exchange() },
         QueueError::LeaseEnded => Refusal::DeliveryEnded,

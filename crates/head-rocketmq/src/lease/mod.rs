@@ -310,7 +310,7 @@ fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {
 
 fn destination(Placement { shard, partition, .. }: Placement, origin: &Topic) -> DeadLetters {
     let origin = HeaderValue::Fixed(origin.name().to_owned().into());
-    DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin)] }
+    DeadLetters { headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin)], ..DeadLetters::to_partition(shard, partition) }
 }
 
 fn deliveries_max(group: &GroupSettings) -> u32 {

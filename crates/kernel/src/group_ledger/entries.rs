@@ -27,6 +27,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The hash of the latest lease's attempt id or of its holder, or 0.
     pub attempt: u64,
+    /// The time of the first counted delivery, or 0. Only a queue's ledger keeps this time.
+    pub first_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,6 +70,12 @@ impl Entries {
 
     pub(super) fn leased_count(&self) -> usize {
         self.leased_count
+    }
+
+    /// Like `leased_count` after an `expire`.
+    pub(super) fn leased_count_at(&self, now_ms: u64) -> usize {
+        let due = self.held.range(..=(now_ms, u64::MAX)).filter_map(|(_, offset)| self.get(*offset));
+        self.leased_count - due.filter(|entry| entry.stamp != 0).count()
     }
 
     pub(super) fn next_deadline_ms(&self) -> Option<u64> {

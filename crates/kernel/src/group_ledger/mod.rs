@@ -25,6 +25,7 @@ pub use entries::Entry;
 use crate::find::StoredRecord;
 use crate::lease::{Filter, Order, Progress, ReceiptError, Totals};
 use crate::origin::Origin;
+use crate::queue_ledger::SettleReason;
 use bytes::Bytes;
 use entries::{Entries, UNORDERED};
 use model::Offset;
@@ -105,6 +106,8 @@ pub(crate) struct Pass<'a> {
     pub stamp: u64,
     pub until_ms: u64,
     pub attempt: u64,
+    /// The [`Entry::first_ms`] of a first delivery.
+    pub first_ms: u64,
     pub order: Order,
     pub filter: Option<&'a Filter>,
     pub limits: Limits,
@@ -123,7 +126,16 @@ pub struct GroupLedger {
 #[derive(Debug, Default)]
 struct Unlogged {
     offsets: BTreeSet<u64>,
-    settled: Vec<(u64, u32)>,
+    settled: Vec<Settled>,
+}
+
+/// A record that the group has settled, for a queue under the ledger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settled {
+    pub offset: u64,
+    /// Size of the record's value.
+    pub bytes: u32,
+    pub why: SettleReason,
 }
 
 impl GroupLedger {
@@ -175,6 +187,15 @@ impl GroupLedger {
         }
     }
 
+    /// Counts the running leases.
+    pub(crate) fn leased_count(&self, now_ms: u64) -> u64 {
+        self.entries.leased_count_at(now_ms) as u64
+    }
+
+    pub(crate) fn is_leased(&self, offset: u64, now_ms: u64) -> bool {
+        self.entries.get(offset).is_some_and(|entry| entry.stamp != 0 && now_ms < entry.until_ms)
+    }
+
     pub(crate) fn next_deadline_ms(&self) -> Option<u64> {
         self.entries.next_deadline_ms()
     }
@@ -210,8 +231,8 @@ impl GroupLedger {
         Delta { summary: self.summary.clone(), entries: entries.collect() }
     }
 
-    /// Returns the delta to log, with the offset and value size of each record that the delta settles.
-    pub(crate) fn take_changes(&mut self) -> Option<(Delta, Vec<(u64, u32)>)> {
+    /// Returns the delta to log, with each record that the delta settles.
+    pub(crate) fn take_changes(&mut self) -> Option<(Delta, Vec<Settled>)> {
         let Unlogged { offsets, settled } = self.unlogged.take()?;
         let entries = offsets.into_iter().map(|offset| (offset, self.entries.get(offset))).collect();
         Some((Delta { summary: self.summary.clone(), entries }, settled))
@@ -226,11 +247,11 @@ impl GroupLedger {
         self.entries.set(offset, Some(entry));
     }
 
-    fn settle(&mut self, offset: u64) {
+    fn settle(&mut self, offset: u64, why: SettleReason) {
         let Some(entry) = self.entries.get(offset) else { return };
         let unlogged = self.mark_changed();
         unlogged.offsets.insert(offset);
-        unlogged.settled.push((offset, entry.bytes));
+        unlogged.settled.push(Settled { offset, bytes: entry.bytes, why });
         self.entries.set(offset, None);
     }
 
@@ -299,7 +320,7 @@ impl GroupLedger {
         pass.followers.remove(&offset);
         let (_, stored) = slot.split();
         if stored.is_none() {
-            self.settle(offset);
+            self.settle(offset, SettleReason::Filtered);
         }
         stored
     }
@@ -352,7 +373,7 @@ impl GroupLedger {
     fn admit(&mut self, pass: &Pass<'_>, key: u64, stored: &StoredRecord, record: &Record<'_>) -> bool {
         let bytes = record.value.map_or(0, <[u8]>::len) as u32;
         if pass.filter.is_some_and(|filter| !filter.accepts(stored.origin, record)) {
-            self.mark_changed().settled.push((stored.offset.0, bytes));
+            self.mark_changed().settled.push(Settled { offset: stored.offset.0, bytes, why: SettleReason::Acked });
             return false;
         }
         self.enter(pass, stored.offset.0, Entry { key, bytes, ..Entry::default() })
@@ -369,7 +390,9 @@ impl GroupLedger {
     pub(crate) fn lease(&mut self, pass: &mut Pass<'_>, offset: u64) -> Entry {
         let known = self.entries.get(offset).unwrap_or_default();
         let Pass { stamp, until_ms, attempt, .. } = *pass;
-        let entry = Entry { deliveries: known.deliveries.saturating_add(1), stamp, until_ms, attempt, ..known };
+        let first_ms = if known.deliveries == 0 { pass.first_ms } else { known.first_ms };
+        let deliveries = known.deliveries.saturating_add(1);
+        let entry = Entry { deliveries, stamp, until_ms, attempt, first_ms, ..known };
         self.put(offset, entry);
         self.summary.stamp = stamp;
         self.summary.totals.delivered += 1;
@@ -377,6 +400,12 @@ impl GroupLedger {
             pass.followers.extend(self.entries.chain(entry.key, offset + 1).next());
         }
         entry
+    }
+
+    /// Delays the record that `next` has just returned, without a delivery.
+    pub(crate) fn put_aside(&mut self, offset: u64, until_ms: u64) {
+        let known = self.entries.get(offset).unwrap_or_default();
+        self.put(offset, Entry { until_ms, stamp: 0, attempt: 0, ..known });
     }
 
     // Ending leases.
@@ -392,15 +421,20 @@ impl GroupLedger {
         }
     }
 
+    /// Like `check`, but a lease that has run out passes until the record's next delivery.
+    pub(crate) fn check_late(&self, offset: u64, stamp: u64) -> Result<Entry, ReceiptError> {
+        self.check(offset, stamp, 0)
+    }
+
     pub(crate) fn ack(&mut self, offset: u64) {
         self.summary.totals.acked += 1;
-        self.settle(offset);
+        self.settle(offset, SettleReason::Acked);
     }
 
     /// Settles a rejected or exhausted record.
-    pub(crate) fn discard(&mut self, offset: u64) {
+    pub(crate) fn discard(&mut self, offset: u64, why: SettleReason) {
         self.summary.totals.dead += 1;
-        self.settle(offset);
+        self.settle(offset, why);
     }
 
     /// Moves the deadline of an entry that `check` has returned.

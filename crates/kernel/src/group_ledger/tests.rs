@@ -71,6 +71,7 @@ struct Plain {
     deliveries: u32,
     stamp: u64,
     until_ms: u64,
+    first_ms: u64,
 }
 
 #[derive(Default)]
@@ -161,7 +162,9 @@ impl Pair {
         let leased_max = self.leased_max.unwrap_or(usize::MAX);
         let limits = Limits { entries_max: usize::MAX, chain_max: 2, skipped_keys_max: 2, leased_max };
         let followers = BTreeSet::new();
-        let mut pass = Pass { stamp, until_ms, attempt: stamp, order, filter: Some(&filter), limits, followers };
+        let first_ms = self.now_ms;
+        let mut pass =
+            Pass { stamp, until_ms, attempt: stamp, first_ms, order, filter: Some(&filter), limits, followers };
         self.ledger.expire(self.now_ms);
         for _ in 0..count {
             let first = (0..self.plain.len()).find(|at| self.is_leasable(order, *at));
@@ -172,8 +175,12 @@ impl Pair {
             let at = stored.offset.0 as usize;
             assert!(self.is_leasable(order, at), "record {at} must wait");
             assert!(order.is_by_key() || first == Some(at));
+            if self.plain[at].deliveries == 0 {
+                self.plain[at].first_ms = first_ms;
+            }
             self.plain[at] = Plain { deliveries: self.plain[at].deliveries + 1, stamp, until_ms, ..self.plain[at] };
-            assert_eq!(self.ledger.lease(&mut pass, at as u64).deliveries, self.plain[at].deliveries);
+            let entry = self.ledger.lease(&mut pass, at as u64);
+            assert_eq!((entry.deliveries, entry.first_ms), (self.plain[at].deliveries, self.plain[at].first_ms));
             self.receipts.push((at as u64, stamp));
         }
     }
@@ -184,6 +191,7 @@ impl Pair {
         let checked = self.ledger.check(offset, stamp, self.now_ms);
         assert_eq!(checked.is_ok(), !plain.is_settled && plain.stamp == stamp && self.now_ms < plain.until_ms);
         assert!(checked != Err(ReceiptError::Settled) || plain.is_settled);
+        assert_eq!(self.ledger.check_late(offset, stamp).is_ok(), !plain.is_settled && plain.stamp == stamp);
         let Ok(entry) = checked else { return };
         match op {
             Op::Extend(_, ms) => {

@@ -6,6 +6,7 @@
 
 use crate::auth::registry::Registry;
 use crate::coordinator::Coordinator;
+use crate::delay_counts::DelayCounts;
 use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Entry};
@@ -33,6 +34,7 @@ pub fn check_known<'a>(
     let own: [&dyn Coordinator; _] = [
         &Registry::new(1),
         &Recalls::default(),
+        &DelayCounts::default(),
         &Jobs::default(),
         &Outbox::default(),
         &Writers::default(),

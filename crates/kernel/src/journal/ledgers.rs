@@ -58,6 +58,13 @@ impl Journal {
         }
     }
 
+    /// Gives the partition's waiting polls a turn at the end of the drain.
+    pub(crate) fn wake_polls(&mut self, id: PartitionId) {
+        if self.state.ledgers.partitions.contains(&id) {
+            self.ledger_events.push_back(LedgerEvent::Changed(id));
+        }
+    }
+
     pub(crate) fn poll_ledger_event(&mut self) -> Option<LedgerEvent> {
         self.ledger_events.pop_front()
     }

@@ -19,6 +19,7 @@ use crate::auth::registry::Registry;
 use crate::catalog::Catalog;
 use crate::config::ShardConfig;
 use crate::coordinator::Coordinator;
+use crate::delay_counts::DelayCounts;
 use crate::effect::Effect;
 use crate::error::OpenError;
 use crate::figures::ShardFigures;
@@ -61,6 +62,7 @@ pub(crate) fn open(
     let own: [Box<dyn Coordinator>; _] = [
         Box::new(registry),
         Box::<Recalls>::default(),
+        Box::<DelayCounts>::default(),
         Box::<crate::jobs::Jobs>::default(),
         Box::new(Outbox::new(wal.epoch)),
         Box::<Writers>::default(),

@@ -526,6 +526,18 @@ impl Ledger {
         depth.ready > 0 || self.turn().is_none()
     }
 
+    /// Like [`Ledger::refuses`] for the last of `count` further records, which have `bytes` together.
+    pub fn refuses_last_of(&mut self, count: u64, bytes: u64) -> bool {
+        let depth = self.depth();
+        match count {
+            1 => self.refuses(bytes),
+            _ => {
+                self.settings.overflow != Overflow::DropHead
+                    && self.is_over(depth.ready + count, depth.ready_bytes + bytes)
+            }
+        }
+    }
+
     /// True if the ready records exceed a length limit.
     pub fn exceeds_limit(&self) -> bool {
         let depth = self.depth();
@@ -637,7 +649,8 @@ impl Ledger {
         }
     }
 
-    fn expires_ms(&self, meta: &Meta) -> Option<u64> {
+    /// The wall-clock time at which a record's TTL ends, if any.
+    pub fn expires_ms(&self, meta: &Meta) -> Option<u64> {
         let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.arrival_ms.saturating_add(ttl_ms));
         match (by_queue, meta.expires_ms) {
             (Some(one), Some(other)) => Some(one.min(other)),
@@ -962,12 +975,53 @@ impl Ledger {
         Ok(())
     }
 
-    /// Settles a record of a queue without priorities that a group has processed, unless the record is settled already.
-    pub fn remove(&mut self, key: u64, bytes: u32, out: &mut Vec<Outcome>) {
-        if !self.is_done(key) {
-            self.settle(0, key, bytes, SettleReason::Acked, out);
-            self.shrink_if_idle();
+    // Timed leases. Their record waits here until their deadline, so every other verb finds the record not ready.
+
+    fn lane_of_unsettled(&self, key: u64) -> Option<u8> {
+        let has_key = |(priority, lane): &&(u8, Lane)| key < lane.end && !self.is_settled(*priority, key);
+        self.lanes.iter().find(has_key).map(|(priority, _)| *priority)
+    }
+
+    /// True if the queue has a consumer, or a holder has a record.
+    pub fn has_holders(&self) -> bool {
+        self.busy.as_ref().is_some_and(|busy| !busy.consumers.is_empty() || !busy.holders.is_empty())
+            || self.received().next().is_some()
+    }
+
+    /// True if a holder has the record, or the record is about to become a dead letter.
+    pub fn is_out(&self, key: u64) -> bool {
+        let mut states = self.lanes.iter().filter_map(|(_, lane)| lane.busy.as_ref());
+        states.any(|busy| busy.leases.contains_key(&key) || busy.half.contains_key(&key))
+    }
+
+    /// Makes a record wait until `until_ms` for a group's lease or delay. A past time makes the record ready.
+    pub fn follow_lease(&mut self, now: Now, key: u64, bytes: u32, until_ms: u64, out: &mut Vec<Outcome>) {
+        let Some(priority) = self.lane_of_unsettled(key).filter(|_| !self.is_out(key)) else { return };
+        let lane = self.lane_mut(priority);
+        if until_ms <= now.wall_ms && !lane.busy.as_ref().is_some_and(|busy| busy.is_held(key)) {
+            return;
         }
+        // A later consumer must learn that the record may have been delivered.
+        lane.granted_before = lane.granted_before.max(key + 1);
+        if key >= lane.granted {
+            self.decide(Outcome::Granted { lane: priority, below: key.saturating_add(GRANTED_AHEAD) }, out);
+        }
+        self.decide(Outcome::Later { lane: priority, key, bytes, due_ms: until_ms }, out);
+        let lane = self.lane_mut(priority);
+        lane.come_due(now.wall_ms);
+        lane.pass_held();
+    }
+
+    /// Makes the records ready that wait until `now_ms` at most.
+    pub fn come_due(&mut self, now_ms: u64) {
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.come_due(now_ms));
+    }
+
+    /// Settles a record for a group. Returns false if the record is settled already.
+    pub fn remove(&mut self, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) -> bool {
+        let Some(lane) = self.lane_of_unsettled(key) else { return false };
+        self.settle_ready(lane, key, bytes, why, out);
+        true
     }
 
     /// Settles a key that [`Ledger::lane_of_ready`] has found.

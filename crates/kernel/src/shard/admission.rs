@@ -104,7 +104,9 @@ impl Gate {
     fn needs_no_room(&self, journal: &Journal, queues: &Queues, ctx: &Ctx, command: &Command) -> bool {
         match command {
             Command::Publish(publish) => producers::needs_no_room(journal, ctx, publish),
-            Command::Route(route) if route.topic.is_empty() && !self.line.has_asked(ctx.holder) => {
+            Command::Route(route)
+                if route.topic.is_empty() && !route.insists_on_delay && !self.line.has_asked(ctx.holder) =>
+            {
                 let [key] = &route.keys[..] else { return false };
                 let id = str::from_utf8(key).ok().and_then(|name| queues.id_of(journal.state(), ctx.namespace, name));
                 id.is_some_and(|id| id.0 >= VOLATILE_FROM)

@@ -2,11 +2,13 @@
 //! Decisions that act, delays and recalls on any topic, source names, and two-step acknowledgements.
 
 use super::client::{WRITER, batch, binding, queue, route, routed_topic, send, topic};
+use super::queue_leases::{ruled, to};
 use super::system::{System, ctx};
 use crate::auth::Principal;
 use crate::command::{Command, Ctx, Origin};
 use crate::coordinator::Coordinator;
-use crate::queue::{Bind, Handshake, QueueError, QueueSettings, Recall, Route};
+use crate::queue::{Atomic, Bind, FailedRoute, Handshake, QueueError, QueueSettings, Recall, Route, RouteFailure};
+use crate::queue_ledger::{Overflow, Settings};
 use crate::recalls::{RECALLS, Recalls};
 use crate::reply::Reply;
 use crate::routing::{Arguments, BindError};
@@ -72,6 +74,26 @@ fn a_coordinator_learns_why_an_act_is_refused() {
         "{results:?}"
     );
     assert_eq!(system.take_all("q").len(), 1);
+}
+
+#[test]
+fn an_atomic_act_stores_all_routes_or_names_each_route_that_fails() {
+    let mut system = bound();
+    let two = ruled(Settings { records_max: Some(2), overflow: Overflow::Reject, ..Settings::default() });
+    system.call_all([queue("two", two), routed_topic("unbound")]);
+    let atomic = |routes: &[Route]| Command::Atomic(Box::new(Atomic { routes: routes.to_vec(), settles: Vec::new() }));
+    let sound = [route("t", "a"), to("two", "b"), route("unbound", "c"), to("two", "d")];
+    let failing = [to("two", "e"), to("none", "f"), route("none", "g")];
+    system.decide(&ctx(1), [atomic(&[&sound[..], &failing[..]].concat())]);
+    let errors = [QueueError::NoQueue, QueueError::NoTopic].map(RouteFailure::Error);
+    let whys = [RouteFailure::Full { fitting_count: 0 }].into_iter().chain(errors);
+    let failed = (4..).zip(whys).map(|(index, why)| FailedRoute { index, why }).collect();
+    assert_eq!(system.counter().results, [Reply::Uncommitted(failed)]);
+    assert!(system.take_all("q").is_empty() && system.take_all("two").is_empty());
+    system.decide(&ctx(1), [atomic(&sound)]);
+    assert!(matches!(&system.counter().results[1], Reply::Committed(Ok(routed)) if routed.len() == 4));
+    system.crash(0);
+    assert_eq!([system.take_all("q"), system.take_all("two")].concat(), ["a", "b", "d"]);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
 use crate::command::{Compaction, Origin, TopicSettings, Trim};
 use crate::lease::*;
-use crate::queue::{DeclareQueue, QueueError, Route};
 use crate::shard::ShardConfig;
 use crate::spread_poll::SpreadPoll;
 use crate::{Command, Ctx, Reply};
@@ -167,7 +166,7 @@ fn rejected_and_exhausted_records_become_one_dead_letter_each() {
         let dead = dead.into_iter().max_by_key(|place| place.shard).unwrap();
         let facts = [HeaderValue::Source, HeaderValue::Offset, HeaderValue::Deliveries];
         let headers = ["from", "at", "after"].into_iter().map(Bytes::from).zip(facts).collect();
-        let to = Some(DeadLetters { shard: dead.shard, partition: dead.partition, headers });
+        let to = Some(DeadLetters { headers, ..DeadLetters::to_partition(dead.shard, dead.partition) });
         let twice = Acquire { deliveries_max: Some(2), dead_letters: to.clone(), ..poll(&places) };
         publish(&mut system, places[0], letters("ab"));
         let first = lease(&mut system, &twice);
@@ -200,7 +199,7 @@ fn a_dead_letter_may_fill_more_than_one_frame_together_with_its_copy_in_a_bound_
     large.push(0, Some(b"a"), Some(&vec![0; 9 << 20]), (0, &[]));
     publish(&mut system, places[0], large.finish(ORIGIN.numbering()));
     let leased = lease(&mut system, &poll(&places));
-    let to = DeadLetters { shard: dead.shard, partition: dead.partition, headers: Vec::new() };
+    let to = DeadLetters::to_partition(dead.shard, dead.partition);
     assert_eq!(resolve(&mut system, &leased, Resolution::Reject(Some(to))), [Ok(())]);
     assert_eq!((show(&lease(&mut system, &poll(&[dead]))).as_str(), system.take_all("q").len()), ("a1", 1));
 }
@@ -208,7 +207,7 @@ fn a_dead_letter_may_fill_more_than_one_frame_together_with_its_copy_in_a_bound_
 #[test]
 fn a_record_stays_while_its_dead_letter_has_no_place() {
     let (mut system, places) = with_topic(1, 1);
-    let to = Some(DeadLetters { shard: ShardId::META, partition: model::PartitionId(77), headers: Vec::new() });
+    let to = Some(DeadLetters::to_partition(ShardId::META, model::PartitionId(77)));
     let once = Acquire { deliveries_max: Some(1), dead_letters: to.clone(), ..poll(&places) };
     publish(&mut system, places[0], letters("a"));
     let first = lease(&mut system, &once);
@@ -292,31 +291,6 @@ fn a_damaged_partition_is_reported_and_holds_up_no_other_partition() {
     publish(&mut system, places[1], letters("b"));
     assert_eq!(show(&lease(&mut system, &poll(&places))), "b1");
     assert_eq!(ask(&mut system, ShardId::META, command(&poll(&places))), Reply::Acquired(Err(LeaseError::Unreadable)));
-}
-
-#[test]
-fn a_leased_queue_drops_settled_records_and_serves_one_group() {
-    let mut system = System::new(1, 1 << 22);
-    let queue = DeclareQueue { name: "q".into(), settings: Some(Default::default()), by_policy: false };
-    ask(&mut system, ShardId::META, Command::DeclareQueue(queue));
-    let poll = Acquire { wait_ms: 100, ..Acquire::plain("g".into(), vec![Source::Queue("q".into())], LEASE_MS) };
-    system.submit(ShardId::META, 1, 1, command(&poll));
-    let route = Route::plain("".into(), vec![Bytes::from("q")], letters("abc"), ORIGIN);
-    ask(&mut system, ShardId::META, Command::Route(Box::new(route)));
-    let leased = records(replies(&mut system).remove(0).1);
-    resolve(&mut system, &leased[2..], Resolution::Ack);
-    spill(&mut system);
-    resolve(&mut system, &leased[..1], Resolution::Ack);
-    system.crash(0);
-    system.advance(LEASE_MS);
-    assert_eq!(show(&lease(&mut system, &poll)), "b2");
-    let other = command(&Acquire { group: "other".into(), ..poll });
-    assert_eq!(ask(&mut system, ShardId::META, other), Reply::Acquired(Err(LeaseError::Unsupported)));
-    let take = Command::Take { queue: "q".into(), no_ack: true };
-    assert_eq!(ask(&mut system, ShardId::META, take.clone()), Reply::Taken(Err(QueueError::Locked)));
-    manage(&mut system, LedgerAction::Delete);
-    let Reply::Taken(Ok(Some(taken))) = ask(&mut system, ShardId::META, take) else { panic!() };
-    assert_eq!((&taken.delivery.record, taken.ready), (&leased[1].record, 0));
 }
 
 #[test]

@@ -26,6 +26,8 @@ mod outbox;
 mod overload;
 mod owners;
 mod queue_check;
+mod queue_lease_check;
+mod queue_leases;
 mod queue_script;
 mod room;
 mod route_script;

@@ -625,7 +625,7 @@ fn an_open_or_aborted_record_that_a_group_has_read_uncommitted_never_becomes_a_d
         }
         let (keys, receipts) = lease(&mut system, &uncommitted);
         assert_eq!(keys, "cao");
-        let to = Some(DeadLetters { shard: dead.shard, partition: dead.partition, headers: Vec::new() });
+        let to = Some(DeadLetters::to_partition(dead.shard, dead.partition));
         let reject = Resolve::each("g".into(), receipts, Resolution::Reject(to.clone()));
         let Reply::Resolved(results) = ask(&mut system, ShardId::META, Command::Resolve(Box::new(reject))) else {
             panic!()

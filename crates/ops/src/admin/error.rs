@@ -104,6 +104,7 @@ impl From<QueueError> for AdminError {
             NoTopic => missing("exchange"),
             NoQueue => missing("queue"),
             QueueError::Denied { what } => denied_on(&what),
+            QueueError::Leased => AdminError::conflict("the queue has messages in flight over HTTP"),
             Locked | ConsumerExclusive => AdminError::conflict("a connection uses the queue exclusively"),
             InUse | ConsumerExists => AdminError::conflict("the object is in use"),
             LeaseEnded => AdminError::conflict("the lease on the message has ended"),

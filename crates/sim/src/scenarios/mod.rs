@@ -108,6 +108,13 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::CommittedHalfKept
         | Bug::RollbackCommits
         | Bug::HalfNeverChecked => "rocketmq",
+        Bug::CursorNotCompared
+        | Bug::CursorApartFromRoutes
+        | Bug::RefusedCopyDropped
+        | Bug::HopsNotCounted
+        | Bug::AckedBeforeAnswer
+        | Bug::WebhookKeysUnordered
+        | Bug::WebhookIdChanges => "events",
         Bug::PubackBeforeDurable
         | Bug::SettledBeforePuback
         | Bug::PacketIdForgotten

@@ -198,7 +198,11 @@ fn refused(refusal: Refusal) -> AdminError {
         (541, _) | (_, Refusal::Busy | Refusal::StorageFull) => AdminError::unavailable(text),
         (
             code,
-            Refusal::Inequivalent { .. } | Refusal::InUse { .. } | Refusal::NotEmpty { .. } | Refusal::Locked { .. },
+            Refusal::Inequivalent { .. }
+            | Refusal::InUse { .. }
+            | Refusal::NotEmpty { .. }
+            | Refusal::Locked { .. }
+            | Refusal::Leased { .. },
         ) => AdminError::conflict(format!("{code} {text}")),
         (code, _) => AdminError::invalid(format!("{code} {text}")),
     }

@@ -33,7 +33,9 @@ async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<Led
             LeaseError::Denied => AdminError::forbidden("a right on the group or on one of its topics is missing"),
             LeaseError::Full(full) => AdminError::conflict(full.to_string()),
             LeaseError::NotFound => AdminError::conflict("a topic of the group has been deleted"),
-            LeaseError::Invalid | LeaseError::Unsupported => AdminError::invalid("the group id is invalid"),
+            LeaseError::Invalid | LeaseError::Unsupported | LeaseError::HasConsumers => {
+                AdminError::invalid("the group id is invalid")
+            }
             LeaseError::Overloaded | LeaseError::Unreadable | LeaseError::LogFailed | LeaseError::NotOwner => {
                 AdminError::unavailable("a partition of the group is not available")
             }

@@ -126,7 +126,7 @@ impl GivenUp {
             ("__dlq.errors.delivery.count", HeaderValue::Deliveries),
         ];
         let headers = headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
-        GivenUp::Sent(DeadLetters { shard: place.shard, partition: place.partition, headers })
+        GivenUp::Sent(DeadLetters { headers, ..DeadLetters::to_partition(place.shard, place.partition) })
     }
 }
 

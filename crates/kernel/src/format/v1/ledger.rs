@@ -11,6 +11,7 @@
 //! form 0, settled:                       no fields
 //! form 1, with the previous entry's lease: key hash | value bytes | deliveries
 //! form 2, with another lease:              key hash | value bytes | deliveries | stamp | until ms | attempt hash
+//! form 1 or 2, plus 4:                     the same fields | time of the first delivery in ms
 //! ```
 //! The records of one reply share their lease, so each further record takes about six bytes.
 
@@ -24,11 +25,12 @@ use std::sync::Arc;
 const SETTLED: u8 = 0;
 const SAME_LEASE: u8 = 1;
 const OTHER_LEASE: u8 = 2;
+const HAS_FIRST_TIME: u8 = 4;
 const VARINT_BYTES_MAX: usize = 10;
 
 /// An upper bound on the bytes that [`put_delta`] writes.
 pub(crate) fn delta_bytes(group: &str, delta: &Delta) -> usize {
-    group.len() + (8 + 3 * delta.summary.skipped.len() + 7 * delta.entries.len()) * VARINT_BYTES_MAX
+    group.len() + (8 + 3 * delta.summary.skipped.len() + 8 * delta.entries.len()) * VARINT_BYTES_MAX
 }
 
 pub(crate) fn put_delta(out: &mut Vec<u8>, group: &str, delta: &Delta) {
@@ -48,10 +50,14 @@ pub(crate) fn put_delta(out: &mut Vec<u8>, group: &str, delta: &Delta) {
             continue;
         };
         let lease = [entry.stamp, entry.until_ms, entry.attempt];
-        out.push(if lease == last_lease { SAME_LEASE } else { OTHER_LEASE });
+        let form = if lease == last_lease { SAME_LEASE } else { OTHER_LEASE };
+        out.push(if entry.first_ms == 0 { form } else { form | HAS_FIRST_TIME });
         put_all(out, [entry.key, entry.bytes.into(), entry.deliveries.into()]);
         if lease != last_lease {
             put_all(out, lease);
+        }
+        if entry.first_ms != 0 {
+            write_u64(out, entry.first_ms);
         }
         last_lease = lease;
     }
@@ -67,8 +73,9 @@ pub(crate) fn read_delta(fields: &mut Fields<'_>) -> (Arc<str>, Delta) {
     let (mut entries, mut offset, mut lease) = (Vec::new(), 0u64, [0; 3]);
     for _ in 0..fields.count(2) {
         offset = offset.saturating_add(fields.varint());
-        let form = fields.u8();
-        fields.require(offset < summary.frontier && form <= OTHER_LEASE);
+        let flagged = fields.u8();
+        let form = flagged & !HAS_FIRST_TIME;
+        fields.require(offset < summary.frontier && form <= OTHER_LEASE && flagged != HAS_FIRST_TIME);
         let entry = (form != SETTLED).then(|| {
             let [key, bytes, deliveries] = read_all(fields);
             fields.require(u32::try_from(bytes.max(deliveries)).is_ok());
@@ -76,7 +83,8 @@ pub(crate) fn read_delta(fields: &mut Fields<'_>) -> (Arc<str>, Delta) {
                 lease = read_all(fields);
             }
             let [stamp, until_ms, attempt] = lease;
-            Entry { key, bytes: bytes as u32, deliveries: deliveries as u32, stamp, until_ms, attempt }
+            let first_ms = if flagged == form { 0 } else { fields.varint() };
+            Entry { key, bytes: bytes as u32, deliveries: deliveries as u32, stamp, until_ms, attempt, first_ms }
         });
         entries.push((offset, entry));
     }

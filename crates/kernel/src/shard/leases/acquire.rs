@@ -16,18 +16,31 @@ use crate::command::Ctx;
 use crate::demand::PORTION_BYTES_MAX;
 use crate::find::message_id;
 use crate::group_ledger::{Limits, Pass, Slot};
-use crate::lease::{Acquire, Form, LeaseError, STAMPS_PER_MS, Source};
+use crate::lease::{Acquire, Form, LeaseError, QUEUE_GROUP, STAMPS_PER_MS, Source};
 use crate::queue::VOLATILE_FROM;
+use crate::queue_ledger::SettleReason;
 use crate::reply::Reply;
 use crate::trace::{Event, Step};
 use model::batch::Record;
 use model::partitioner::stable_hash;
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Sixteen skipped keys hold a quarter of the entries. A full ledger takes 60 MiB of memory.
 const LIMITS: Limits =
     Limits { entries_max: 256 * 1024, chain_max: 4_096, skipped_keys_max: 16, leased_max: usize::MAX };
+
+/// A record that its queue is about to remove comes up again after this time, in case the queue keeps the record.
+const ASIDE_MS: u64 = 1_000;
+
+/// A ready record that a poll does not lease, by its offset.
+#[derive(Clone, Copy, Debug)]
+enum Unleased {
+    Exhausted(u64),
+    /// The record's queue is about to remove the record.
+    Leaving(u64),
+}
 
 impl LeaseOps<'_> {
     pub(in crate::shard) fn acquire(&mut self, ctx: &Ctx, ticket: Ticket, mut acquire: Box<Acquire>) {
@@ -47,7 +60,7 @@ impl LeaseOps<'_> {
     /// Drops missing and repeated sources, creates missing ledgers, and returns the partition of each source.
     fn open_sources(&mut self, ctx: &Ctx, acquire: &mut Acquire) -> Result<Vec<PartitionId>, LeaseError> {
         self.admit(ctx, &acquire.group, Action::Read, acquire.sources.len())?;
-        if acquire.form != Form::Records && acquire.sources.iter().any(|source| matches!(source, Source::Queue(_))) {
+        if acquire.form != Form::Records && *acquire.group == *QUEUE_GROUP {
             return Err(LeaseError::Unsupported);
         }
         if acquire.ends_with_holder && acquire.attempt.is_some() {
@@ -60,6 +73,10 @@ impl LeaseOps<'_> {
                 acquire.sources.push(source);
             }
         }
+        self.check_queues(&ids)?;
+        if let Some(to) = &mut acquire.dead_letters {
+            self.close_if_forbidden(ctx, to);
+        }
         for id in &ids {
             if self.ledger(*id, &acquire.group).is_none() {
                 self.create_ledger(ctx, *id, &acquire.group, acquire.start)?;
@@ -68,6 +85,16 @@ impl LeaseOps<'_> {
             self.queues.with(self.journal).keep_until(*id, self.now.mono_us_after_ms(acquire.wait_ms));
         }
         if ids.is_empty() { Err(LeaseError::NotFound) } else { Ok(ids) }
+    }
+
+    /// Checks that the queues among the sources serve timed leases now.
+    fn check_queues(&self, ids: &[PartitionId]) -> Result<(), LeaseError> {
+        ids.iter().filter_map(|id| self.queue(*id)).try_for_each(|live| {
+            if live.queue.settings.consumers_only {
+                return Err(LeaseError::Unsupported);
+            }
+            if live.ledger.has_holders() { Err(LeaseError::HasConsumers) } else { Ok(()) }
+        })
     }
 
     fn find_source(&self, ctx: &Ctx, source: &Source) -> Result<Option<PartitionId>, LeaseError> {
@@ -97,6 +124,9 @@ impl LeaseOps<'_> {
         if targets.is_empty() {
             return Ok(Reply::Acquired(Err(LeaseError::NotFound)));
         }
+        if let Err(error) = self.check_queues(ids) {
+            return Ok(Reply::Acquired(Err(error)));
+        }
         targets.retain(|target| !unreadable.contains(&target.id));
         let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
         let attempt = match &acquire.attempt {
@@ -122,14 +152,21 @@ impl LeaseOps<'_> {
                 return Err(self.idle(&acquire.group, &targets, until_us));
             }
         }
-        let backlog = |id| Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0));
+        let backlog = |id| match self.queue(id) {
+            Some(live) => Some(live.ledger.depth().ready),
+            None => Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0)),
+        };
         let backlog = ids.iter().copied().filter_map(backlog).sum();
         let acquired = reply.finish(backlog);
         let step = Step { event: Event::Delivered, holder, group: Some(&acquire.group) };
         for leased in &acquired.records {
             let (partition, offset) = (leased.receipt.partition, leased.receipt.offset.0);
             self.journal.count_read(partition, 1, leased.record.len());
-            let is_named = matches!(leased.source, Source::Queue(_)) && self.journal.tracer.has_targets();
+            let is_queued = *acquire.group == *QUEUE_GROUP;
+            if is_queued {
+                self.queues.with(self.journal).count_lease(partition, leased.deliveries);
+            }
+            let is_named = is_queued && self.journal.tracer.has_targets();
             let id = if is_named { Record::of(&leased.record, 0).and_then(|record| message_id(&record)) } else { None };
             self.journal.trace(partition, step, offset..offset + 1, id);
         }
@@ -204,37 +241,64 @@ impl LeaseOps<'_> {
             stamp: reply.stamp,
             until_ms: self.now.wall_ms.saturating_add(acquire.lease_ms.max(1)),
             attempt: reply.attempt,
+            first_ms: self.queue(target.id).map_or(0, |_| self.now.wall_ms),
             order: acquire.order,
             filter: acquire.filter.as_ref(),
             limits: Limits { entries_max, leased_max, ..LIMITS },
             followers: BTreeSet::new(),
         };
-        let mut deliveries_max = acquire.deliveries_max;
-        while let Some(exhausted) = self.lease_ready(reply, target, &mut pass, deliveries_max)? {
-            if !self.discard(target.id, &acquire.group, exhausted, acquire.dead_letters.as_ref())? {
-                // Another delivery is better than a lost record.
-                deliveries_max = None;
+        let own_rules = self.queue(target.id).map(|live| live.ledger.settings()).filter(|rules| rules.counts_failures);
+        let own_max = own_rules.and_then(|rules| rules.failures_max).map(|max| max.saturating_add(1));
+        let mut deliveries_max = acquire.deliveries_max.or(own_max);
+        while let Some(unleased) = self.lease_ready(reply, target, &mut pass, deliveries_max)? {
+            match unleased {
+                Unleased::Leaving(offset) => self.put_aside(target.id, &acquire.group, offset),
+                Unleased::Exhausted(offset) => {
+                    let to = acquire.dead_letters.as_ref();
+                    if !self.discard(target.id, &acquire.group, (offset, SettleReason::Failed), to)? {
+                        // Another delivery is better than a lost record.
+                        deliveries_max = None;
+                    }
+                }
             }
         }
         Ok(())
     }
 
-    /// Leases records until the reply is full or nothing is ready. Returns early with an exhausted offset.
+    /// Delays a record for the group alone. The queue must not follow, because the queue removes only ready records.
+    fn put_aside(&mut self, id: PartitionId, group: &Arc<str>, offset: u64) {
+        self.log_changes(id, group);
+        let until_ms = self.now.wall_ms + ASIDE_MS;
+        let Some((ledger, _)) = self.borrow(id, group).filter(|(ledger, _)| ledger.entries().contains_key(&offset))
+        else {
+            return;
+        };
+        ledger.put_aside(offset, until_ms);
+        if let Some((delta, _)) = ledger.take_changes() {
+            self.journal.log_ledger(id, group, delta);
+        }
+    }
+
+    /// Leases records until the reply is full or nothing is ready. Returns early with a record that must not be leased.
     fn lease_ready(
         &mut self,
         reply: &mut Filling<'_>,
         target: Target<'_>,
         pass: &mut Pass<'_>,
         deliveries_max: Option<u32>,
-    ) -> Result<Option<u64>, Stall> {
+    ) -> Result<Option<Unleased>, Stall> {
+        let now_ms = self.now.wall_ms;
         let Some((ledger, mut reader)) = self.borrow(target.id, &reply.acquire.group) else { return Ok(None) };
         reader.skips_content = reply.acquire.form != Form::Records && !ledger.needs_content(pass);
         reader.reads_uncommitted = reply.acquire.reads_uncommitted && reply.acquire.dead_letters.is_none();
         while !reply.is_full
             && let Some((stored, deliveries)) = ledger.next(pass, &mut reader)?
         {
+            if reader.is_out(stored.offset.0) || reader.is_expired(&stored, now_ms) {
+                return Ok(Some(Unleased::Leaving(stored.offset.0)));
+            }
             if deliveries_max.is_some_and(|max| deliveries >= max.max(1)) {
-                return Ok(Some(stored.offset.0));
+                return Ok(Some(Unleased::Exhausted(stored.offset.0)));
             }
             if reply.admits(target.id, &reader, &stored, deliveries) {
                 let entry = ledger.lease(pass, stored.offset.0);

@@ -1,94 +1,142 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Moves a group's rejected and exhausted records to the group's dead-letter partition.
+//! Moves a group's rejected and exhausted records to a dead-letter partition or queue.
 //!
 //! Owns: the dead letter's form and its frame. Must not know: why the group gave the record up.
 //!
 //! Invariants:
-//! 1. One frame settles the record and holds the dead letter, in the partition or in the outbox to its shard.
+//! 1. One frame settles the record and holds the dead letter, in its destination or in the outbox to another shard.
 //! 2. Only a committed record becomes a dead letter.
 
 use super::LeaseOps;
 use super::reader::Stall;
-use crate::command::Publish;
+use crate::command::{Ctx, Publish};
 use crate::drops::DropReason;
 use crate::find::StoredRecord;
 use crate::group_ledger::{Log, Slot};
-use crate::lease::{DeadLetters, HeaderValue};
+use crate::lease::{DeadLetterTarget, DeadLetters, HeaderValue};
 use crate::log::partition::Partition;
 use crate::origin::Origin;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
-use crate::shard::queues::Screened;
+use crate::queue_ledger::SettleReason;
+use crate::shard::queues::{GivenUp, Handover, Screened};
+use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{NamespaceId, PartitionId};
+use model::{NamespaceId, PartitionId, ShardId};
 use std::sync::Arc;
 
 /// Room for the delta that settles one record, and for a queue's outcome.
 const SETTLE_BYTES: usize = 2_048;
 
+/// A topic's partition that receives dead letters.
+#[derive(Clone, Copy)]
+struct Place {
+    shard: ShardId,
+    partition: PartitionId,
+}
+
 impl LeaseOps<'_> {
+    /// Replaces the name of a dead-letter queue that may not be written with a name that no queue has.
+    pub(super) fn close_if_forbidden(&mut self, ctx: &Ctx, letters: &mut DeadLetters) {
+        if let DeadLetterTarget::Queue { name, user } = &mut letters.to
+            && !self.queues.with(self.journal).may_fill(ctx, name, user.as_deref())
+        {
+            *name = Arc::default();
+        }
+    }
+
     /// Settles a record and sends its dead letter. Returns false, and changes nothing, if the destination refuses
-    /// or the record's transaction is open. Without a destination, the record has exceeded its delivery limit.
+    /// or the record's transaction is open.
     pub(super) fn discard(
         &mut self,
         id: PartitionId,
         group: &Arc<str>,
-        offset: u64,
-        to: Option<&DeadLetters>,
+        (offset, why): (u64, SettleReason),
+        letters: Option<&DeadLetters>,
     ) -> Result<bool, Stall> {
-        let Some(to) = to else {
-            self.journal.count_partition_drop(id, DropReason::DeliveryLimit, 1);
-            self.settle_dead(id, group, offset);
+        if letters.is_none() && self.queue(id).is_none_or(|live| live.queue.settings.dead_letter.is_none()) {
+            let reason = if why == SettleReason::Failed { DropReason::DeliveryLimit } else { DropReason::Rejected };
+            self.journal.count_partition_drop(id, reason, 1);
+            self.settle_dead(id, group, offset, why);
             return Ok(true);
-        };
+        }
         if !self.journal.has_room_for_consumers() {
             return Err(Stall::Yield);
         }
+        // The letter's frame has room for this record alone.
+        self.log_changes(id, group);
         let Some((ledger, mut reader)) = self.borrow(id, group).filter(|(_, reader)| offset < reader.end()) else {
             return Ok(false);
         };
         let Slot::Record(stored) = reader.at(offset)? else {
-            ledger.discard(offset);
+            ledger.discard(offset, why);
             return Ok(true);
         };
+        let (is_queued, meta) = (reader.is_queue(), reader.meta.unwrap_or_default());
         let deliveries = ledger.entries().get(&offset).map_or(0, |entry| entry.deliveries);
-        let letter = self.partition(id).and_then(|source| {
-            Some((super::owner(source).0, dead_letter((source, &stored, deliveries), to, self.now.wall_ms)?))
-        });
-        let Some((namespace, batch)) = letter.filter(|(namespace, batch)| self.accepts(*namespace, to, batch)) else {
+        let (to, headers) = (letters.map(|letters| &letters.to), letters.map_or(&[][..], |letters| &letters.headers));
+        // A topic's retention counts from the timestamp, so the record's own timestamp could expire the letter at once.
+        let is_for_topic = matches!(to, Some(DeadLetterTarget::Partition { .. }));
+        let timestamp_ms = if is_for_topic { self.now.wall_ms as i64 } else { stored.timestamp_ms };
+        let Some((namespace, batch)) = self.partition(id).and_then(|source| {
+            Some((super::owner(source).0, dead_letter((source, &stored, deliveries), headers, timestamp_ms)?))
+        }) else {
             return Ok(false);
         };
-        if to.shard == self.journal.config().shard {
-            let mut queues = self.queues.with(self.journal);
-            match queues.screen_append(self.now, &publish(to, batch.clone())) {
-                Screened::Passes => {}
-                Screened::Waits | Screened::Unavailable => return Err(Stall::Verdict),
-                Screened::Invalid(topic, flaws) => {
-                    queues.drop_invalid(to.partition, &topic, &flaws);
-                    self.settle_dead(id, group, offset);
-                    return Ok(true);
-                }
+        let mut hand_over = |batch, name| {
+            let given_up = GivenUp { queue: id, why, batch, meta: meta.clone() };
+            self.queues.with(self.journal).hand_over(self.now, given_up, name, SETTLE_BYTES)
+        };
+        let handover = match to {
+            Some(&DeadLetterTarget::Partition { shard, partition }) => {
+                self.hand_to_partition(namespace, Place { shard, partition }, batch)
             }
+            Some(DeadLetterTarget::Queue { .. }) if !is_queued => Handover::Refused,
+            Some(DeadLetterTarget::Queue { name, .. }) => hand_over(batch, Some(name)),
+            None => hand_over(batch, None),
+        };
+        match handover {
+            Handover::Begun => {}
+            Handover::Refused => return Ok(false),
+            Handover::AwaitsVerdict => return Err(Stall::Verdict),
         }
-        self.log_changes(id, group);
-        self.send_and_begin_group(namespace, to, batch);
         if planted(Bug::LeaseDeadLetterTwice) {
             self.journal.close_frame();
         }
-        self.settle_dead(id, group, offset);
+        self.settle_dead(id, group, offset, why);
         self.log_changes(id, group);
         self.journal.end_group();
         Ok(true)
     }
 
-    pub(super) fn settle_dead(&mut self, id: PartitionId, group: &str, offset: u64) {
+    fn settle_dead(&mut self, id: PartitionId, group: &str, offset: u64, why: SettleReason) {
         if let Some((ledger, _)) = self.borrow(id, group) {
-            ledger.discard(offset);
+            ledger.discard(offset, why);
         }
     }
 
-    fn accepts(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: &Batch) -> bool {
+    fn hand_to_partition(&mut self, namespace: NamespaceId, to: Place, batch: Batch) -> Handover {
+        if !self.accepts(namespace, to, &batch) {
+            return Handover::Refused;
+        }
+        if to.shard == self.journal.config().shard {
+            let mut queues = self.queues.with(self.journal);
+            match queues.screen_append(self.now, &publish(to, batch.clone())) {
+                Screened::Passes => {}
+                Screened::Waits | Screened::Unavailable => return Handover::AwaitsVerdict,
+                Screened::Invalid(topic, flaws) => {
+                    queues.drop_invalid(to.partition, &topic, &flaws);
+                    self.journal.begin_group(SETTLE_BYTES);
+                    return Handover::Begun;
+                }
+            }
+        }
+        self.send_and_begin_group(namespace, to, batch);
+        Handover::Begun
+    }
+
+    fn accepts(&mut self, namespace: NamespaceId, to: Place, batch: &Batch) -> bool {
         if self.journal.takes_no_publishes()
             || !self.journal.has_room_for_notes()
             || batch.bytes().len() > BATCH_BYTES_MAX
@@ -107,7 +155,7 @@ impl LeaseOps<'_> {
     }
 
     /// Logs an accepted dead letter and keeps its frame open, with `SETTLE_BYTES` of room, until `end_group`.
-    fn send_and_begin_group(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
+    fn send_and_begin_group(&mut self, namespace: NamespaceId, to: Place, batch: Batch) {
         let Some(partition) = self.partition(to.partition).filter(|_| to.shard == self.journal.config().shard) else {
             self.journal.begin_group(batch.bytes().len() + NOTE_BYTES + SETTLE_BYTES);
             self.journal.send_transfer(to.shard, &Transfer::Publish { namespace, partition: to.partition, batch });
@@ -120,7 +168,7 @@ impl LeaseOps<'_> {
     }
 }
 
-fn publish(to: &DeadLetters, batch: Batch) -> Publish {
+fn publish(to: Place, batch: Batch) -> Publish {
     let origin = Origin::of_stored(batch.header());
     Publish {
         partition: to.partition,
@@ -136,8 +184,8 @@ fn publish(to: &DeadLetters, batch: Batch) -> Publish {
 /// Copies a record with its origin and adds the group's headers. A publisher's header of the same name is removed.
 fn dead_letter(
     (source, stored, deliveries): (&Partition, &StoredRecord, u32),
-    to: &DeadLetters,
-    now_ms: u64,
+    extra: &[(Bytes, HeaderValue)],
+    timestamp_ms: i64,
 ) -> Option<Batch> {
     let record = Record::of(&stored.record, stored.timestamp_ms)?;
     let text = |value: &HeaderValue| match value {
@@ -147,15 +195,14 @@ fn dead_letter(
         HeaderValue::Offset => stored.offset.0.to_string().into_bytes(),
         HeaderValue::Deliveries => deliveries.to_string().into_bytes(),
     };
-    let added: Vec<_> = to.headers.iter().map(|(name, value)| (name, text(value))).collect();
-    let own = record.headers().filter(|(name, _)| to.headers.iter().all(|(added, _)| added != name));
+    let added: Vec<_> = extra.iter().map(|(name, value)| (name, text(value))).collect();
+    let own = record.headers().filter(|(name, _)| extra.iter().all(|(added, _)| added != name));
     let (mut headers, mut count) = (Vec::with_capacity(record.headers.len()), 0);
     for (name, value) in own.chain(added.iter().map(|(name, value)| (&name[..], Some(&value[..])))) {
         batch::write_header(&mut headers, name, value);
         count += 1;
     }
     let mut builder = Builder::default();
-    // Retention counts from the timestamp, so the record's own timestamp could expire the dead letter at once.
-    builder.push(now_ms as i64, record.key, record.value, (count, &headers));
+    builder.push(timestamp_ms, record.key, record.value, (count, &headers));
     Some(builder.finish(stored.origin.numbering()))
 }

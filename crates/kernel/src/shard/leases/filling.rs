@@ -84,8 +84,9 @@ impl<'a> Filling<'a> {
         self.bytes += added_bytes.unwrap_or(0);
         self.price += added_bytes.map_or(0, record_price);
         self.count += 1;
+        let arrival_ms = reader.arrival_ms(&stored);
         let StoredRecord { offset, timestamp_ms, origin, record } = stored;
-        let Entry { deliveries, stamp, until_ms, .. } = entry;
+        let Entry { deliveries, stamp, until_ms, first_ms, .. } = entry;
         let is_at_limit = match self.acquire.form {
             Form::Records => {
                 let (source, index) = (target.source.clone(), target.index);
@@ -96,7 +97,11 @@ impl<'a> Filling<'a> {
                     receipt,
                     deliveries,
                     until_ms,
+                    first_leased_ms: (first_ms != 0).then_some(first_ms),
                     timestamp_ms,
+                    arrival_ms,
+                    topic: reader.meta.as_ref().and_then(|meta| meta.topic.clone()),
+                    deaths: reader.meta.as_ref().and_then(|meta| meta.deaths.clone()),
                     origin,
                     record,
                 });

@@ -8,7 +8,9 @@ use crate::auth::Action;
 use crate::command::{Command, Ctx};
 use crate::format::v1::entry::Entry;
 use crate::group_ledger::{Delta, GroupLedger, Summary};
-use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start, unscoped};
+use crate::lease::{
+    ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, QUEUE_GROUP, Start, unscoped,
+};
 use crate::log::partition::Partition;
 use crate::payer::Payer;
 use crate::reply::Reply;
@@ -42,6 +44,9 @@ impl LeaseOps<'_> {
             LedgerAction::Describe { .. } | LedgerAction::Inspect { .. } => (Action::Describe, Some(Action::Describe)),
         };
         match &manage.group {
+            Some(group) if **group == *QUEUE_GROUP && on_group != Action::Describe => {
+                return Err(LeaseError::Unsupported);
+            }
             Some(group) => self.admit(ctx, group, on_group, manage.partitions.len())?,
             None if on_group == Action::Describe && manage.partitions.len() <= ITEMS_MAX => {}
             None => return Err(LeaseError::Invalid),
@@ -89,7 +94,7 @@ impl LeaseOps<'_> {
     ) -> Result<(), LeaseError> {
         let partition = self.partition(id).ok_or(LeaseError::NotFound)?;
         let exists = self.ledger(id, group).is_some();
-        if !exists && is_unfit_queue(partition) {
+        if partition.queue.is_some() != (**group == *QUEUE_GROUP) {
             return Err(LeaseError::Unsupported);
         }
         if !self.journal.has_room_for_consumers() {
@@ -116,7 +121,7 @@ impl LeaseOps<'_> {
         };
         let is_listed = |group: &Arc<str>| match &manage.group {
             Some(wanted) => wanted == group,
-            None => ctx.allows_group(unscoped(group).0, Action::Describe),
+            None => **group != *QUEUE_GROUP && ctx.allows_group(unscoped(group).0, Action::Describe),
         };
         let mut all = Vec::new();
         for partition in ids.iter().filter_map(|id| self.partition(*id)) {
@@ -132,15 +137,6 @@ impl LeaseOps<'_> {
         }
         all
     }
-}
-
-/// True for a queue that has priorities, or whose records another party may hold.
-fn is_unfit_queue(partition: &Partition) -> bool {
-    partition.queue.as_ref().is_some_and(|live| {
-        let depth = live.ledger.depth();
-        let is_used = partition.ledgers.is_some() || live.ledger.consumer_count() > 0 || depth.leased + depth.held > 0;
-        is_used || live.queue.settings.priority_max > 0
-    })
 }
 
 fn first_offset(partition: &Partition, start: Start) -> Offset {
@@ -175,6 +171,9 @@ fn figures(
             });
         }
     }
+    // The ledger learns late of the records that have left a queue in another way.
+    let depth = partition.queue.as_ref().map(|live| live.ledger.depth());
+    let stored_count = depth.map_or(u64::MAX, |depth| depth.ready + depth.held);
     LedgerFigures {
         group: group.clone(),
         source: owner(partition).1.clone(),
@@ -183,7 +182,7 @@ fn figures(
         floor: Offset(ledger.floor()),
         frontier: Offset(ledger.summary().frontier),
         end: partition.next,
-        backlog: ledger.unsettled(partition.next.0) - leased,
+        backlog: (ledger.unsettled(partition.next.0) - leased).min(stored_count.saturating_sub(leased)),
         leased,
         retried,
         totals: ledger.summary().totals,

@@ -28,12 +28,15 @@ use crate::format::v1::entry::entry_bytes;
 use crate::format::v1::ledger::delta_bytes;
 use crate::group_ledger::GroupLedger;
 use crate::journal::{Journal, LedgerEvent, QueueRead, Starved};
-use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError, SCOPE_BYTES_MAX, unscoped};
+use crate::lease::{
+    Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, QUEUE_GROUP, ReceiptError, SCOPE_BYTES_MAX, unscoped,
+};
+use crate::live_queue::LiveQueue;
 use crate::log::partition::{HostedLedger, Partition};
 use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::refusal::Requester;
 use crate::reply::Reply;
-use crate::shard::queues::Queues;
+use crate::shard::queues::{LeaseChanges, Queues};
 use crate::state::ledgers::ENTRY_BYTES;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
@@ -168,6 +171,7 @@ impl LeaseOps<'_> {
         if self.journal.has_failed() {
             return self.give_up(job, Some(LeaseError::LogFailed));
         }
+        self.prepare_queues(&job.task);
         let turned = match &mut job.task {
             Task::Acquire(acquire, ids) => {
                 let price_max = self.journal.price_max(job.holder, job.ticket);
@@ -196,6 +200,16 @@ impl LeaseOps<'_> {
                 self.leases.waiting.park(number, job, wait);
             }
             Err(_) => self.give_up(job, Some(LeaseError::Overloaded)),
+        }
+    }
+
+    fn prepare_queues(&mut self, task: &Task) {
+        let mut queues = self.queues.with(self.journal);
+        let prepare = |id| queues.prepare_for_leases(self.now, id);
+        match task {
+            Task::Acquire(acquire, ids) if *acquire.group == *QUEUE_GROUP => ids.iter().copied().for_each(prepare),
+            Task::Resolve(resolve, _) if *resolve.group == *QUEUE_GROUP => resolve.partitions().for_each(prepare),
+            Task::Acquire(..) | Task::Resolve(..) => {}
         }
     }
 
@@ -244,6 +258,10 @@ impl LeaseOps<'_> {
         self.journal.state().partitions.get(id)
     }
 
+    fn queue(&self, id: PartitionId) -> Option<&LiveQueue> {
+        self.partition(id)?.queue.as_deref()
+    }
+
     fn ledger(&self, id: PartitionId, group: &str) -> Option<&HostedLedger> {
         self.partition(id)?.ledgers.as_ref()?.get(group).map(Box::as_ref)
     }
@@ -255,19 +273,20 @@ impl LeaseOps<'_> {
         Some((ledger, Reader::new(source, &mut self.leases.cache, &mut self.steps_left)))
     }
 
-    /// Logs a ledger's changes. A queue under the ledger removes the settled records in the same frame.
+    /// Logs a ledger's changes. A queue under the ledger follows in the same frame.
     fn log_changes(&mut self, id: PartitionId, group: &Arc<str>) {
         let Some((ledger, source)) = self.journal.ledger_for_change(id, group) else { return };
         let Some((mut delta, settled)) = ledger.take_changes() else { return };
         if planted(Bug::LeaseAckForgotten) {
             delta.entries.retain(|(_, entry)| entry.is_some());
         }
-        if source.queue.is_none() || settled.is_empty() {
+        if source.queue.is_none() {
             return self.journal.log_ledger(id, group, delta);
         }
-        self.journal.begin_group(entry_bytes(delta_bytes(group, &delta)) + entry_bytes(settled.len() * 20));
+        let changes = LeaseChanges::new(&delta, settled);
+        self.journal.begin_group(entry_bytes(delta_bytes(group, &delta)) + changes.frame_bytes());
         self.journal.log_ledger(id, group, delta);
-        self.queues.with(self.journal).remove_leased(id, &settled);
+        self.queues.with(self.journal).follow_leases(self.now, id, &changes);
         self.journal.end_group();
     }
 
@@ -291,12 +310,13 @@ impl LeaseOps<'_> {
         if self.journal.has_failed() {
             return Err(LeaseError::LogFailed);
         }
+        let needs_no_right = group == QUEUE_GROUP;
         let (group, scope) = unscoped(group);
         let is_too_long = group.len() > GROUP_BYTES_MAX || scope.is_some_and(|scope| scope.len() > SCOPE_BYTES_MAX);
         if group.is_empty() || is_too_long || items > ITEMS_MAX {
             return Err(LeaseError::Invalid);
         }
-        if ctx.may_group(group, action) { Ok(()) } else { Err(LeaseError::Denied) }
+        if needs_no_right || ctx.may_group(group, action) { Ok(()) } else { Err(LeaseError::Denied) }
     }
 }
 

@@ -12,12 +12,13 @@ use crate::group_ledger::{Log, Slot};
 use crate::journal::LedgerSource;
 use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
 use crate::origin::Origin;
-use crate::record_meta;
+use crate::queue_ledger::Meta;
+use crate::record_meta::{self, RecordMeta};
 use bytes::Bytes;
 use model::batch::{self, HEADER_BYTES, Header, Records};
 use model::compression::Compression;
 use model::planted::{Bug, planted};
-use model::{Offset, PartitionId};
+use model::{HolderId, Offset, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Estimated memory of a span without its records.
@@ -152,6 +153,8 @@ pub(super) struct Reader<'a> {
     cache: &'a mut BatchCache,
     steps_left: &'a mut usize,
     open: Option<OpenBatch>,
+    /// The metadata of the last record found. Only a queue's record has any.
+    pub meta: Option<RecordMeta>,
     /// A batch without gaps yields [`Slot::Unread`]. Set this before the first lookup.
     pub skips_content: bool,
     /// The records of open and aborted transactions count too.
@@ -161,7 +164,7 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(source: LedgerSource<'a>, cache: &'a mut BatchCache, steps_left: &'a mut usize) -> Reader<'a> {
         cache.renew(source.forget_count);
-        Reader { source, cache, steps_left, open: None, skips_content: false, reads_uncommitted: false }
+        Reader { source, cache, steps_left, open: None, meta: None, skips_content: false, reads_uncommitted: false }
     }
 
     /// The header of the batch that holds the last record found.
@@ -183,8 +186,9 @@ impl<'a> Reader<'a> {
 
     /// Like [`Log::at`], but ignores an exhausted budget.
     pub(super) fn find(&mut self, offset: u64) -> Result<Slot, Stall> {
-        if self.source.queue.is_some_and(|live| live.ledger.is_done(offset)) {
-            return Ok(Slot::Gap { end: offset + 1 });
+        if let Some(live) = self.source.queue.filter(|live| live.ledger.is_done(offset)) {
+            let next = live.ledger.unsettled_from(HolderId(0), offset).map_or(u64::MAX, |(grant, _)| grant.handle.key);
+            return Ok(Slot::Gap { end: next.min(self.end()).max(offset + 1) });
         }
         let is_ahead = |open: &OpenBatch| (open.offset..open.header.next_offset().0).contains(&offset);
         let mut open = match self.open.take().filter(is_ahead) {
@@ -204,12 +208,40 @@ impl<'a> Reader<'a> {
         let mut slot = open.advance_to(offset);
         self.spend(open.at - from);
         self.open = Some(open);
+        self.meta = None;
         if let (Slot::Record(stored), Some(_)) = (&mut slot, self.source.queue)
-            && let Some((.., record)) = record_meta::strip(&stored.record)
+            && let Some((meta, record)) = record_meta::strip(&stored.record)
         {
-            stored.record = record;
+            (self.meta, stored.record) = (Some(meta), record);
         }
         Ok(slot)
+    }
+
+    pub(super) fn is_queue(&self) -> bool {
+        self.source.queue.is_some()
+    }
+
+    /// The arrival of the last record found, by the same rule as the queue's own lookup (`queues/records.rs`).
+    pub(super) fn arrival_ms(&self, stored: &StoredRecord) -> u64 {
+        let (entries, frames) = (self.source.records.entries, self.source.records.frames);
+        let in_tail = || entries.get(entries.partition_point(|entry| entry.end() <= stored.offset));
+        let entry = self.source.queue.and_then(|_| in_tail()).filter(|entry| entry.base <= stored.offset);
+        let known = entry.and_then(|entry| frames.appended_ms(entry)).or_else(|| self.meta.as_ref()?.arrival_ms);
+        known.unwrap_or(stored.timestamp_ms.max(0) as u64)
+    }
+
+    /// True if the queue has given the record to a connection, or is making a dead letter of the record.
+    pub(super) fn is_out(&self, offset: u64) -> bool {
+        self.source.queue.is_some_and(|live| live.ledger.is_out(offset))
+    }
+
+    /// True if the last record found is in a queue and has outlived its TTL.
+    pub(super) fn is_expired(&self, stored: &StoredRecord, now_ms: u64) -> bool {
+        self.source.queue.is_some_and(|live| {
+            let expires_ms = self.meta.as_ref().and_then(|meta| meta.expires_ms);
+            let meta = Meta { bytes: 0, arrival_ms: self.arrival_ms(stored), expires_ms };
+            live.ledger.expires_ms(&meta).is_some_and(|expires_ms| expires_ms <= now_ms)
+        })
     }
 
     fn spend(&mut self, bytes: usize) {

@@ -10,18 +10,22 @@ use super::waiting::{Job, Task, Wait};
 use super::{LeaseOps, may_use};
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::drops::DropReason;
-use crate::lease::{DeadLetters, LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
+use crate::lease::{LeaseError, Receipt, ReceiptError, Resolution, Resolve, Resolved};
+use crate::queue_ledger::SettleReason;
 use crate::reply::Reply;
 use crate::trace::{Event, Step};
 use model::{Offset, PartitionId, Ticket};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 impl LeaseOps<'_> {
-    pub(in crate::shard) fn resolve(&mut self, ctx: &Ctx, ticket: Ticket, resolve: Box<Resolve>) {
+    pub(in crate::shard) fn resolve(&mut self, ctx: &Ctx, ticket: Ticket, mut resolve: Box<Resolve>) {
         if let Err(error) = self.may_resolve(ctx, &resolve) {
             return self.journal.reply_now(ctx.holder, ticket, Reply::Resolved(Err(error)));
+        }
+        for (how, _) in &mut resolve.runs {
+            if let Resolution::Reject(Some(to)) = how {
+                self.close_if_forbidden(ctx, to);
+            }
         }
         let task = Task::Resolve(resolve, Vec::new());
         self.start(Job { holder: ctx.holder, ticket, until_us: self.now.mono_us, unreadable: BTreeSet::new(), task });
@@ -77,7 +81,7 @@ impl LeaseOps<'_> {
             let Some((own, rest)) = results.split_at_checked(receipts.len()) else { return };
             results = rest;
             let event = match how {
-                Resolution::Ack => Event::Acknowledged,
+                Resolution::Ack | Resolution::AckLate => Event::Acknowledged,
                 Resolution::Release { .. } => Event::Released,
                 Resolution::Reject(_) => Event::Rejected,
                 Resolution::Extend { .. } => continue,
@@ -124,16 +128,20 @@ impl LeaseOps<'_> {
         let start = self.partition(id).filter(|_| resolve.is_whole).map_or(Offset(0), |partition| partition.start);
         let mut receipts = receipts.iter();
         // A reject needs the journal, so each reject ends the borrow.
-        while let Some((ledger, _)) = self.borrow(id, &resolve.group) {
-            let rejected = loop {
+        while let Some((ledger, reader)) = self.borrow(id, &resolve.group) {
+            let (offset, to) = loop {
                 let Some(&Receipt { offset: Offset(offset), stamp, .. }) = receipts.next() else { return Ok(()) };
-                match (ledger.check(offset, stamp, now_ms), how) {
+                let checked = match how {
+                    Resolution::AckLate if !reader.is_out(offset) => ledger.check_late(offset, stamp),
+                    _ => ledger.check(offset, stamp, now_ms),
+                };
+                match (checked, how) {
                     (Err(_), _) if offset < start.0 => {}
                     (Err(error), _) => {
                         results.push(Err(error));
                         continue;
                     }
-                    (Ok(_), Resolution::Ack) => ledger.ack(offset),
+                    (Ok(_), Resolution::Ack | Resolution::AckLate) => ledger.ack(offset),
                     (Ok(entry), Resolution::Extend { lease_ms }) => {
                         ledger.extend(offset, entry, now_ms.saturating_add(*lease_ms));
                     }
@@ -146,7 +154,7 @@ impl LeaseOps<'_> {
                 }
                 results.push(Ok(()));
             };
-            let has_left = match self.reject(id, &resolve.group, rejected) {
+            let has_left = match self.discard(id, &resolve.group, (offset, SettleReason::Rejected), to) {
                 Err(Stall::Cold(..)) if is_unreadable => false,
                 other => other?,
             };
@@ -154,21 +162,6 @@ impl LeaseOps<'_> {
         }
         results.extend(receipts.map(|_| Err(ReceiptError::Stale)));
         Ok(())
-    }
-
-    /// Returns false, and changes nothing, if the dead letter cannot leave.
-    fn reject(
-        &mut self,
-        id: PartitionId,
-        group: &Arc<str>,
-        (offset, to): (u64, Option<&DeadLetters>),
-    ) -> Result<bool, Stall> {
-        if to.is_some() {
-            return self.discard(id, group, offset, to);
-        }
-        self.journal.count_partition_drop(id, DropReason::Rejected, 1);
-        self.settle_dead(id, group, offset);
-        Ok(true)
     }
 }
 

@@ -11,9 +11,10 @@ use crate::backpressure::{DELAY_MS_MAX, Refusal};
 use crate::command::{Command, Ctx};
 use crate::coordinator::DECISION_BYTES_MAX;
 use crate::error::Full;
-use crate::queue::{QueueError, Route, Routed, Settle};
+use crate::queue::{Atomic, QueueError, Route, Routed, Settle};
 use crate::reply::Reply;
-use crate::shard::queues::intake::OUTCOME_BYTES;
+use crate::shard::queues::all_or_none::Planned;
+use crate::shard::queues::intake::{OUTCOME_BYTES, Plan};
 use crate::shard::queues::{Outcome, QueueOps};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{Lsn, Now};
@@ -42,12 +43,14 @@ impl QueueOps<'_> {
                 let routed = self.route_in_frame(now, ctx, &route, quota);
                 return self.reply_to(routed, Reply::Routed);
             }
+            Command::Atomic(atomic) => return self.commit_in_frame(now, ctx, &atomic, quota),
             Command::Survey(survey) => return (Reply::Surveyed(self.surveyed(now, ctx, &survey)), Lsn(0)),
             Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
             Command::Purge { queue } => {
                 let live = self.queue_id(ctx.namespace, &queue).and_then(|id| self.queue(id));
-                let ready = live.map_or(0, |live| live.ledger.depth().ready as usize);
-                self.fits_frame(ready * RANGE_BYTES).and_then(|()| self.purge(now, ctx, &queue))
+                let depth = live.map(|live| live.ledger.depth()).unwrap_or_default();
+                self.fits_frame((depth.ready + depth.held) as usize * RANGE_BYTES)
+                    .and_then(|()| self.purge(now, ctx, &queue))
             }
             command => return self.change_and_subscribe(now, ctx, command),
         };
@@ -69,23 +72,66 @@ impl QueueOps<'_> {
         if !self.sift_record(now, ctx.namespace, (&mut plan.queues, &plan.batch), &mut plan.conversions) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }
-        let bytes = self.frame_bytes_of_plan(&plan);
-        // Volatile queues need no room in the log.
-        if bytes > 0 {
-            if let Err(full) = quota {
-                ctx.refused(self.journal.describe_route(ctx, route), Measure::StoredBytes.name(), full);
-                return Err(QueueError::Full(full));
+        self.has_room_for_act((ctx, route), self.frame_bytes_of_plan(&plan), quota)?;
+        Ok(self.execute_in_frame(now, (ctx, route), &plan))
+    }
+
+    fn commit_in_frame(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic, quota: Result<(), Full>) -> (Reply, Lsn) {
+        let planned = match atomic.settles.is_empty() {
+            true => self.plan_all(now, ctx, &atomic.routes),
+            false => Err(QueueError::Unsupported),
+        };
+        let plans = match planned {
+            Ok(Planned::All(plans)) => plans,
+            Ok(Planned::Failed(failed)) => {
+                // A missing destination is an observation too.
+                let state = self.journal.state();
+                let after = state.queue_names.last_lsn.max(state.routes.last_lsn).max(state.topics.last_lsn);
+                return (Reply::Uncommitted(failed), after);
             }
-            if self.journal.refuses_records() {
-                return Err(QueueError::StorageFull);
-            }
-            self.has_room_for_queues()?;
-            self.fits_frame(bytes)?;
+            Err(error) => return (Reply::Committed(Err(error)), Lsn(0)),
+        };
+        let bytes = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
+        if let Some(Err(error)) = atomic.routes.first().map(|route| self.has_room_for_act((ctx, route), bytes, quota)) {
+            return (Reply::Committed(Err(error)), Lsn(0));
         }
-        let (routed, lsn) = self.execute_plan(now, &plan);
+        let (mut all, mut after) = (Vec::with_capacity(plans.len()), Lsn(0));
+        for (route, plan) in atomic.routes.iter().zip(&plans) {
+            let (routed, lsn) = self.execute_in_frame(now, (ctx, route), plan);
+            all.push(routed);
+            after = after.max(lsn);
+        }
+        (Reply::Committed(Ok(all)), after)
+    }
+
+    /// Checks that an act may add `bytes` of records to the frame. A refusal's log line names `route`.
+    fn has_room_for_act(
+        &mut self,
+        (ctx, route): (&Ctx, &Route),
+        bytes: usize,
+        quota: Result<(), Full>,
+    ) -> Result<(), QueueError> {
+        // Volatile queues need no room in the log.
+        if bytes == 0 {
+            return Ok(());
+        }
+        if let Err(full) = quota {
+            ctx.refused(self.journal.describe_route(ctx, route), Measure::StoredBytes.name(), full);
+            return Err(QueueError::Full(full));
+        }
+        if self.journal.refuses_records() {
+            return Err(QueueError::StorageFull);
+        }
+        self.has_room_for_queues()?;
+        self.fits_frame(bytes)
+    }
+
+    #[inline]
+    fn execute_in_frame(&mut self, now: Now, (ctx, route): (&Ctx, &Route), plan: &Plan<'_>) -> (Routed, Lsn) {
+        let (routed, lsn) = self.execute_plan(now, plan);
         self.received(&route.batch, routed);
         self.count_publish(ctx.namespace, route, routed);
-        Ok((routed, lsn.max(self.journal.state().queue_names.last_lsn)))
+        (routed, lsn.max(self.journal.state().queue_names.last_lsn))
     }
 
     fn settle_in_frame(&mut self, ctx: &Ctx, settle: &Settle) -> Outcome<u64> {

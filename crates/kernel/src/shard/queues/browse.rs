@@ -9,7 +9,7 @@ use crate::command::Ctx;
 use crate::demand::record_price;
 use crate::journal::{RecordBytes, Taking};
 use crate::queue::QueueError;
-use crate::queue_ledger::RecordLookup;
+use crate::queue_ledger::{RecordLookup, RecordState};
 use crate::record_meta;
 use crate::reply::Reply;
 use crate::shard::queues::consume::Taker;
@@ -25,7 +25,7 @@ impl QueueOps<'_> {
         }
     }
 
-    pub(super) fn browse_from(&mut self, taker: Taker, mut next: u64, records_max: u32) {
+    pub(super) fn browse_from(&mut self, now: Now, taker: Taker, mut next: u64, records_max: u32) {
         let Taker { queue: id, holder, ticket, .. } = taker;
         let (mut after, price_max) = (self.queue_lsn(id), self.journal.price_max(holder, ticket).min(BYTES_MAX));
         let logged_end = self.journal.state().partitions.get(id).map_or(0, |partition| partition.next.0);
@@ -64,7 +64,10 @@ impl QueueOps<'_> {
         if !self.journal.pay(holder, ticket, price) {
             return self.journal.demand(holder, price, taker.starved());
         }
-        let records = collected.into_iter().map(|(grant, standing, found)| {
+        let records = collected.into_iter().map(|(grant, mut standing, found)| {
+            if self.has_timed_lease(now, id, grant.handle.key) {
+                (standing.state, standing.due_ms) = (RecordState::Leased, None);
+            }
             let (mut delivery, place) = (self.delivery(id, &grant, &found), found.place());
             if let RecordBytes::Here(bytes) = place.fields {
                 delivery.record = bytes;

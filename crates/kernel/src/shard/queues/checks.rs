@@ -78,7 +78,7 @@ impl QueueOps<'_> {
         if may_feed_checks && matches!(screened, Screened::Passes) { self.screen_feed(now, publish) } else { screened }
     }
 
-    fn screen_routes(&mut self, now: Now, ctx: &Ctx, routes: &[Route], asked: Asked) -> Screened {
+    pub(super) fn screen_routes(&mut self, now: Now, ctx: &Ctx, routes: &[Route], asked: Asked) -> Screened {
         let mut questions = Vec::new();
         for route in routes {
             let before = questions.len();

@@ -37,7 +37,7 @@ impl Taker {
 
 impl QueueOps<'_> {
     pub(super) fn consume(&mut self, now: Now, ctx: &Ctx, consume: &Consume) -> Outcome<u64> {
-        let id = self.find_queue(ctx, &consume.queue, Action::Read).and_then(|id| self.without_group(id))?;
+        let id = self.find_queue(ctx, &consume.queue, Action::Read).and_then(|id| self.without_leases(now, id))?;
         if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
             return Err(QueueError::ConsumerExists);
         }
@@ -70,6 +70,7 @@ impl QueueOps<'_> {
             let pauses = self.queues.consumer_table.join(number, pool.id, std::iter::empty());
             self.pause(&pauses);
         }
+        self.journal.wake_polls(id);
         // The consume reply must precede the first delivery.
         let after = self.queue_lsn(id);
         if let Some(live) = self.queue_uncaptured(id) {
@@ -144,7 +145,7 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn take(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, name: &Arc<str>, no_ack: bool) {
-        let found = self.find_queue(ctx, name, Action::Read).and_then(|id| self.without_group(id));
+        let found = self.find_queue(ctx, name, Action::Read).and_then(|id| self.without_leases(now, id));
         let is_for_consumers =
             |id: &PartitionId| self.queue(*id).is_some_and(|live| live.queue.settings.consumers_only);
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });

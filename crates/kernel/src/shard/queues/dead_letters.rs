@@ -22,15 +22,16 @@
 
 use crate::coordinator::LogRoom;
 use crate::drops::{DropReason, Dropped};
+use crate::format::v1::entry::weigh;
 use crate::journal::RecordBytes;
 use crate::origin::Origin;
-use crate::queue::{Attributes, DeadLetter, DeadLetterRoute, Death, Deaths, Queue, Route};
+use crate::queue::{Attributes, DeadLetter, DeadLetterRoute, Death, Deaths, Queue, Route, VOLATILE_FROM};
 use crate::queue_ledger::{Handle, RecordLookup, SettleReason};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::copies::{ChosenPartition, Conversions, Passing, QueueCopy};
 use crate::shard::queues::delays::{self, DelayTarget};
 use crate::shard::queues::dispatch::Discards;
-use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, WhenFull, batch_of_one};
+use crate::shard::queues::intake::{OUTCOME_BYTES, QUEUED_BYTES_MAX, QueueBatch, WhenFull, batch_of_one};
 use crate::shard::queues::records::FoundRecord;
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
@@ -108,6 +109,26 @@ enum Disposition {
     Dropped(DropReason),
     /// A delayed record is dropped. The drop belongs to the record's topic, because nobody sees the internal queue.
     Undeliverable(Dropped),
+    /// A purge or a deletion of its queue has counted the delayed record's drop.
+    Forgotten,
+}
+
+/// A queue's record that the group of timed leases has rejected or exhausted.
+pub(in crate::shard) struct GivenUp {
+    pub queue: PartitionId,
+    pub why: SettleReason,
+    /// The record alone, without metadata.
+    pub batch: Batch,
+    pub meta: RecordMeta,
+}
+
+/// The result of [`QueueOps::hand_over`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::shard) enum Handover {
+    /// The letter is logged or its drop is counted. The caller settles the record, and then ends the frame's group.
+    Begun,
+    Refused,
+    AwaitsVerdict,
 }
 
 impl QueueOps<'_> {
@@ -138,7 +159,8 @@ impl QueueOps<'_> {
                 Err(RecordLookup::Absent | RecordLookup::Known(_)) => None,
             };
             let origin = found.as_ref().map(|found| found.origin);
-            let mut fate = found.and_then(|found| self.fate(now, id, why, found));
+            let mut counted_by = None;
+            let mut fate = found.and_then(|found| self.fate(now, (id, why), found, &mut counted_by));
             if let Some(Disposition::Goes(letter)) = &mut fate
                 && !self.sift_letter(now, id, letter)
             {
@@ -155,6 +177,7 @@ impl QueueOps<'_> {
                     self.journal.count_topic_drop(namespace, &topic, reason, 1);
                     None
                 }
+                Disposition::Forgotten => None,
                 Disposition::Goes(letter) if self.can_send(&letter) => Some(letter),
                 Disposition::Goes(_) | Disposition::Stays => {
                     self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
@@ -172,19 +195,78 @@ impl QueueOps<'_> {
                 if let (Some(letter), Some(origin)) = (&letter, origin) {
                     ops.append_letter(now, letter, origin, WhenFull::Reject);
                 }
+                if let Some(queue) = counted_by {
+                    ops.count_delayed(queue, -1);
+                }
             };
-            if planted(Bug::DeadLetterTwice) || bytes + 2 * OUTCOME_BYTES > FRAME_BODY_BYTES_MAX {
+            if planted(Bug::DeadLetterTwice) || bytes + 3 * OUTCOME_BYTES > FRAME_BODY_BYTES_MAX {
                 append(self);
                 self.journal.close_frame();
                 self.settle_dead_letter(id, handle);
             } else {
-                self.in_one_frame(bytes + 2 * OUTCOME_BYTES, |ops| {
+                self.in_one_frame(bytes + 3 * OUTCOME_BYTES, |ops| {
                     append(ops);
                     ops.settle_dead_letter(id, handle);
                 });
             }
         }
         is_any
+    }
+
+    /// Sends a record of the timed leases to the queue named `to`, or else along its queue's own dead-letter route.
+    /// The frame keeps `settle_bytes` of room.
+    pub(in crate::shard) fn hand_over(
+        &mut self,
+        now: Now,
+        given_up: GivenUp,
+        to: Option<&Arc<str>>,
+        settle_bytes: usize,
+    ) -> Handover {
+        let (id, origin) = (given_up.queue, Origin::of_stored(given_up.batch.header()));
+        let fate = match to {
+            _ if self.journal.takes_no_publishes() || !self.journal.has_room_for_notes() => None,
+            Some(name) => self.letter_for_queue(now, given_up, name).map(Disposition::Goes),
+            None => self.letter_for_own_route(now, given_up),
+        };
+        match fate {
+            Some(Disposition::Goes(mut letter)) if self.can_send(&letter) => {
+                if !self.sift_letter(now, id, &mut letter) {
+                    return Handover::AwaitsVerdict;
+                }
+                let bytes = self.frame_bytes_of_letter(&letter, origin) + settle_bytes;
+                self.journal.begin_group(bytes.min(FRAME_BODY_BYTES_MAX));
+                self.append_letter(now, &letter, origin, WhenFull::Reject);
+            }
+            Some(Disposition::Dropped(reason)) => {
+                self.count_drop(id, reason, 1);
+                self.journal.begin_group(settle_bytes);
+            }
+            _ => return Handover::Refused,
+        }
+        Handover::Begun
+    }
+
+    /// `None` unless another durable queue of this name has room.
+    fn letter_for_queue(&mut self, now: Now, given_up: GivenUp, name: &Arc<str>) -> Option<Letter> {
+        let GivenUp { queue: id, why, batch, meta } = given_up;
+        let source = self.queue(id)?;
+        let to = self.queue_id(source.namespace, name).filter(|to| *to != id && to.0 < VOLATILE_FROM)?;
+        let death = Death { queue: source.queue.name.clone(), why, count: 1, first_ms: now.wall_ms, sent: None };
+        let sent = DeadLetterRoute { topic: Arc::from(""), keys: vec![Bytes::copy_from_slice(name.as_bytes())] };
+        let priority = meta.priority;
+        let batch = meta.dead_lettered(death, sent).attach_to(&batch)?;
+        let (bytes, _) = weigh(Origin::of_stored(batch.header()), batch.bytes(), batch.header());
+        let fits =
+            batch.bytes().len() <= QUEUED_BYTES_MAX && !self.queue_for_change(to)?.ledger.is_full_for(bytes.into());
+        fits.then(|| Letter { batch, queues: vec![to], priority, chosen: None, due_ms: None, conversions: None })
+    }
+
+    fn letter_for_own_route(&mut self, now: Now, given_up: GivenUp) -> Option<Disposition> {
+        let GivenUp { queue: id, why, batch, meta } = given_up;
+        let batch = if meta.is_empty() { batch } else { meta.attach_to(&batch)? };
+        let record = Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).next()?.ok()?;
+        let (namespace, queue) = self.queue(id).map(|live| (live.namespace, live.queue.clone()))?;
+        Some(self.fate_of_letter(now, (namespace, &queue), why, (&record, Origin::of_stored(batch.header()))))
     }
 
     /// Returns false if a letter from this queue must wait for a verdict.
@@ -224,7 +306,14 @@ impl QueueOps<'_> {
     }
 
     /// Routes a discarded or delayed record. `None` if the record is malformed.
-    fn fate(&mut self, now: Now, id: PartitionId, why: SettleReason, found: FoundRecord) -> Option<Disposition> {
+    /// Sets `counted_by` to the queue that has counted the record as delayed so far.
+    fn fate(
+        &mut self,
+        now: Now,
+        (id, why): (PartitionId, SettleReason),
+        found: FoundRecord,
+        counted_by: &mut Option<PartitionId>,
+    ) -> Option<Disposition> {
         let live = self.queue(id)?;
         let (namespace, queue) = (live.namespace, live.queue.clone());
         let fields = match found.fields {
@@ -234,12 +323,13 @@ impl QueueOps<'_> {
         let record = Record::of(&fields, found.timestamp_ms)?;
         let record_meta = RecordMeta::read(&record);
         match record_meta.later {
+            Some(DelayedRoute { queue: Some(queue), .. }) if !self.is_awaited(queue) => Some(Disposition::Forgotten),
             Some(DelayedRoute { due_ms, .. }) if delays::is_interval_queue(&queue) => {
                 self.move_between_intervals(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
             Some(DelayedRoute { sender: Some(_), .. }) if self.awaits_access() => Some(Disposition::Stays),
-            None if queue.owner.is_some() && self.awaits_access() => Some(Disposition::Stays),
             Some(later) => {
+                *counted_by = later.queue.map(|(queue, _)| queue);
                 let (namespace, topic) = (delays::twin_namespace(namespace), later.topic.clone());
                 let undeliverable = |reason| Disposition::Undeliverable(Dropped { namespace, topic, reason });
                 if self.is_recalled(namespace, &later, record_meta.arrival_ms) {
@@ -257,12 +347,21 @@ impl QueueOps<'_> {
                     _ => Some(undeliverable(DropReason::Unroutable)),
                 }
             }
-            None if self.journal.is_far_over_stored(namespace) => Some(Disposition::Stays),
-            None => {
-                let letter = self.build_dead_letter(now, namespace, &queue, why, (&record, found.origin));
-                Some(letter.map_or_else(Disposition::Dropped, Disposition::Goes))
-            }
+            None => Some(self.fate_of_letter(now, (namespace, &queue), why, (&record, found.origin))),
         }
+    }
+
+    fn fate_of_letter(
+        &mut self,
+        now: Now,
+        (namespace, queue): (NamespaceId, &Queue),
+        why: SettleReason,
+        record: (&Record<'_>, Origin),
+    ) -> Disposition {
+        if (queue.owner.is_some() && self.awaits_access()) || self.journal.is_far_over_stored(namespace) {
+            return Disposition::Stays;
+        }
+        self.build_dead_letter(now, namespace, queue, why, record).map_or_else(Disposition::Dropped, Disposition::Goes)
     }
 
     /// Moves a delayed record from an opened interval queue to a narrower interval queue or to the `held` queue.
@@ -277,7 +376,7 @@ impl QueueOps<'_> {
         let fields = record.without_first_header();
         let batch = batch_of_one(&Record::of(&fields, record.timestamp_ms)?, origin);
         Some(match self.place_delayed(now, internal, Some(interval), due_ms, record_meta, &batch) {
-            Ok((DelayTarget { queue, due_ms }, batch)) => {
+            Ok((DelayTarget { queue, due_ms, .. }, batch)) => {
                 let queues = vec![queue];
                 Disposition::Goes(Letter { batch, queues, priority: 0, chosen: None, due_ms, conversions: None })
             }

@@ -30,6 +30,8 @@
 //! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`). So is a record whose
 //! sender a rule denies by then (`denials.rs`).
 //!
+//! Records for one durable queue are counted, and do not outlast a purge or that queue (`delay_counts.rs`).
+//!
 //! An interval queue that is damaged, or that fails ten reads, keeps its records and blocks no other queue.
 //!
 //! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
@@ -39,14 +41,17 @@
 use crate::auth::{Action, Sender};
 use crate::command::Ctx;
 use crate::coordinator::Note;
+use crate::delay_counts::{DELAY_COUNTS, DelayCount, DelayCounts};
+use crate::drops::DropReason;
 use crate::format::v1::entry::Entry;
 use crate::live_queue::LiveQueue;
 use crate::payer::Payer;
-use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed};
+use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed, VOLATILE_FROM};
 use crate::queue_ledger::Settings;
 use crate::recalls::{RECALLS, Recalled, Recalls};
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::intake::{QueueBatch, WhenFull};
+use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -113,6 +118,8 @@ pub(super) struct DelayTarget {
     pub queue: PartitionId,
     /// The due time that the ledger tracks. `None` in an interval queue.
     pub due_ms: Option<u64>,
+    /// The queue that counts the records as delayed.
+    pub counted_by: Option<PartitionId>,
 }
 
 /// One interval of due times.
@@ -170,11 +177,18 @@ impl QueueOps<'_> {
             return Ok(None);
         }
         // The shard itself routes the record later, so this is the only chance to reject the client.
-        if route.topic.is_empty() || topic.is_some_and(|topic| topic.settings.internal) {
+        if topic.is_some_and(|topic| topic.settings.internal) {
             return Err(QueueError::Unsupported);
         }
         let is_log = || self.journal.state().topics.catalog.routed_log(namespace, &route.topic).is_some();
-        if topic.is_none() && route.partition.is_none() && !is_log() {
+        let mut queue = None;
+        if route.topic.is_empty() {
+            // A name without a queue fails now, while the publisher still listens.
+            if self.destinations_of(namespace, Publisher::Client(ctx), &route.topic, &route.keys, None)?.is_empty() {
+                return Ok(None);
+            }
+            queue = self.only_durable_queue(namespace, route).map(|id| (id, self.delay_count(id).generation));
+        } else if topic.is_none() && route.partition.is_none() && !is_log() {
             return Err(QueueError::NoTopic);
         }
         route.id.as_deref().map_or(Ok(()), check_id)?;
@@ -182,7 +196,7 @@ impl QueueOps<'_> {
         let Route { ttl_ms, partition, .. } = *route;
         let sender = route.sender.clone().or_else(|| Sender::of(&ctx.principal).map(Box::new));
         let (topic, id, client) = (route.topic.clone(), route.id.clone(), route.client.clone());
-        let later = DelayedRoute { due_ms, topic, ttl_ms, partition, id, sender, client };
+        let later = DelayedRoute { due_ms, topic, ttl_ms, partition, id, sender, client, queue };
         // Store the arrival time by the queue clock, because the publisher's clock may differ.
         let (arrival_ms, keys) = (Some(now.wall_ms), route.keys.clone());
         let record_meta =
@@ -223,7 +237,51 @@ impl QueueOps<'_> {
         }
         let record_meta = RecordMeta { expires_ms: interval.map(|interval| interval.opens_ms), ..record_meta.clone() };
         let batch = record_meta.attach_to(batch).ok_or(QueueError::Unsupported)?;
-        Ok((DelayTarget { queue, due_ms: interval.is_none().then_some(due_ms) }, batch))
+        let counted_by = record_meta.later.as_ref().and_then(|later| later.queue).map(|(id, _)| id);
+        Ok((DelayTarget { queue, due_ms: interval.is_none().then_some(due_ms), counted_by }, batch))
+    }
+
+    /// The queue that a publish to the default topic names.
+    fn only_durable_queue(&self, namespace: NamespaceId, route: &Route) -> Option<PartitionId> {
+        let [key] = &route.keys[..] else { return None };
+        self.queue_id(namespace, str::from_utf8(key).ok()?).filter(|id| id.0 < VOLATILE_FROM)
+    }
+
+    pub(super) fn delay_count(&self, queue: PartitionId) -> DelayCount {
+        self.journal.state().machine::<DelayCounts>(DELAY_COUNTS).map(|all| all.of(queue)).unwrap_or_default()
+    }
+
+    /// Changes the number of a queue's delayed records. The caller keeps the note in the frame of those records.
+    pub(super) fn count_delayed(&mut self, queue: PartitionId, change: i64) -> Lsn {
+        let count = self.delay_count(queue);
+        self.journal.log(DelayCount { waiting: count.waiting.saturating_add_signed(change), ..count }.entry(queue))
+    }
+
+    /// True unless the queue of a delayed record has been purged or deleted since the publish.
+    pub(super) fn is_awaited(&self, (queue, generation): (PartitionId, u64)) -> bool {
+        self.queue(queue).is_some() && self.delay_count(queue).generation == generation
+    }
+
+    /// Gives up a queue's delayed records. Returns their number, and the frame that the reply must wait for.
+    pub(super) fn purge_delayed(&mut self, queue: PartitionId) -> (u64, Lsn) {
+        let DelayCount { waiting, generation } = self.delay_count(queue);
+        if waiting == 0 {
+            return (0, self.journal.coordinator_depends_on(DELAY_COUNTS, Lsn(0)));
+        }
+        self.count_drop(queue, DropReason::Purged, waiting);
+        (waiting, self.journal.log(DelayCount { waiting: 0, generation: generation + 1 }.entry(queue)))
+    }
+
+    /// Appends a delayed publish to its internal queue. The caller has reserved space in one frame.
+    pub(super) fn append_delayed(&mut self, now: Now, target: DelayTarget, incoming: QueueBatch<'_>) -> (Routed, Lsn) {
+        let (routed, lsn) = match target.due_ms {
+            Some(due_ms) => self.append_held(now, (target.queue, due_ms), incoming),
+            None => self.append_to_each(now, &[target.queue], incoming, WhenFull::Reject),
+        };
+        match target.counted_by.filter(|_| routed.queues > 0) {
+            Some(queue) => (routed, self.count_delayed(queue, incoming.batch.header().record_count.into())),
+            None => (routed, lsn),
+        }
     }
 
     pub(super) fn recall(&mut self, now: Now, ctx: &Ctx, recall: &Recall) -> Outcome<u64> {

@@ -252,8 +252,8 @@ impl QueueOps<'_> {
         let Taker { queue: id, holder, ticket, how } = taker;
         let no_ack = match how {
             Taking::Head { no_ack } => no_ack,
-            Taking::Browse { from, records_max } => return self.browse_from(taker, from, records_max),
-            Taking::Peek { state, after } => return self.peek_one(taker, state, after),
+            Taking::Browse { from, records_max } => return self.browse_from(now, taker, from, records_max),
+            Taking::Peek { state, after } => return self.peek_one(now, taker, state, after),
         };
         if let Some(live) = self.queue_with_turn(id) {
             live.used_us = now.mono_us;

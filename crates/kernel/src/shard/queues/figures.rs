@@ -360,7 +360,8 @@ impl QueueOps<'_> {
             });
             QueueFigures {
                 queue: live.queue.clone(),
-                depth: ledger.depth(),
+                depth: self.with_timed_leases(now, live.queue.id, ledger.depth()),
+                delayed: self.delay_count(live.queue.id).waiting,
                 consumer_count: ledger.consumer_count() as u64,
                 consumers: consumers.collect(),
                 unused_ms: now.mono_us.saturating_sub(live.used_us) / 1_000,

@@ -37,7 +37,7 @@ const SHARES_AN_ENTRY_MAX: usize = 16 * 1024;
 
 /// Inflation, conversions and metadata can make a batch larger than any client may send. The rest of a frame holds the
 /// places of a share.
-const QUEUED_BYTES_MAX: usize = BATCH_BYTES_MAX + 512 * 1024;
+pub(super) const QUEUED_BYTES_MAX: usize = BATCH_BYTES_MAX + 512 * 1024;
 const _: () = assert!(QUEUED_BYTES_MAX + SHARES_AN_ENTRY_MAX * SHARE_PLACE_BYTES + 4096 < FRAME_BODY_BYTES_MAX);
 
 /// A batch to append to queues.
@@ -221,8 +221,8 @@ impl QueueOps<'_> {
     /// Executes a plan. The caller has reserved space in one frame.
     pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
-            Some(DelayTarget { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.batch()),
-            _ => self.append_planned(now, plan, WhenFull::Reject),
+            Some(target) => self.append_delayed(now, target, plan.batch()),
+            None => self.append_planned(now, plan, WhenFull::Reject),
         }
     }
 
@@ -237,7 +237,8 @@ impl QueueOps<'_> {
     /// An upper bound on the frame bytes of `execute_plan`.
     pub(super) fn frame_bytes_of_plan(&self, plan: &Plan<'_>) -> usize {
         let converted_bytes = plan.conversions.as_deref().map_or(0, |all| self.frame_bytes_of_conversions(all));
-        self.frame_bytes_of(&plan.queues, plan.batch()) + converted_bytes
+        let counted_bytes = if plan.held.is_some() { OUTCOME_BYTES } else { 0 };
+        self.frame_bytes_of(&plan.queues, plan.batch()) + converted_bytes + counted_bytes
     }
 
     /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one

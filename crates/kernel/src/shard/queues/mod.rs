@@ -16,6 +16,7 @@
 //! `ShardConfig::volatile_bytes_max`, and are rejected at that limit or at their owner's share (`volatile_room`).
 
 mod acts;
+mod all_or_none;
 mod browse;
 mod catch_up;
 mod checks;
@@ -50,11 +51,14 @@ mod volatile_room;
 
 pub(super) use consume::Taker;
 pub(super) use copies::Screened;
+pub(super) use dead_letters::{GivenUp, Handover};
+pub(super) use leased::LeaseChanges;
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;
 use crate::command::{Command, Ctx, Origin};
 use crate::config::{ShardConfig, UsagePart};
+use crate::delay_counts::DelayCount;
 use crate::drops::DropReason;
 use crate::effect::Effect;
 use crate::footprint::Footprint;
@@ -268,7 +272,9 @@ impl QueueOps<'_> {
                 return self.reply_to(declared, Reply::RoutedTopic);
             }
             Command::AlterQueue(alter) => self.alter_queue(ctx, alter),
-            Command::DeleteQueue { name, if_unused, if_empty } => self.delete_queue(ctx, &name, if_unused, if_empty),
+            Command::DeleteQueue { name, if_unused, if_empty } => {
+                self.delete_queue(now, ctx, &name, if_unused, if_empty)
+            }
             Command::Purge { queue } => self.purge(now, ctx, &queue),
             Command::Recall(recall) => self.recall(now, ctx, &recall),
             Command::AlterRoutedTopic(alter) => self.alter_routed_topic(ctx, alter),
@@ -543,13 +549,16 @@ impl QueueOps<'_> {
         Ok((1, lsn))
     }
 
-    fn delete_queue(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool, if_empty: bool) -> Outcome<u64> {
+    fn delete_queue(&mut self, now: Now, ctx: &Ctx, name: &Arc<str>, if_unused: bool, if_empty: bool) -> Outcome<u64> {
         let id = self.find_queue(ctx, name, Action::Delete)?;
+        let is_leased = self.without_leases(now, id).is_err();
         let live = self.queue(id).ok_or(QueueError::NoQueue)?;
-        if if_unused && live.ledger.consumer_count() > 0 {
+        if if_unused && (is_leased || live.ledger.consumer_count() > 0) {
             return Err(QueueError::InUse);
         }
-        if if_empty && live.ledger.depth().ready > 0 {
+        let depth = live.ledger.depth();
+        let waiting = self.group_ledger(id).map_or(0, |_| depth.held) + self.delay_count(id).waiting;
+        if if_empty && depth.ready + waiting > 0 {
             return Err(QueueError::NotEmpty);
         }
         // An exclusive queue is its connection's private state, and some clients make one for each call.
@@ -565,7 +574,8 @@ impl QueueOps<'_> {
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
         self.unregister_interval(id);
         let depth = self.queue(id).map(|live| live.ledger.depth()).unwrap_or_default();
-        if let unsettled @ 1.. = depth.ready + depth.leased + depth.held {
+        let delayed = self.delay_count(id);
+        if let unsettled @ 1.. = depth.ready + depth.leased + depth.held + delayed.waiting {
             self.count_drop(id, DropReason::Deleted, unsettled);
             if let Some(row) = self.traffic_of(id) {
                 row.backlog = 0;
@@ -597,7 +607,11 @@ impl QueueOps<'_> {
             }
             self.journal.unbind_queue(id, Vec::new())
         } else {
-            self.journal.unbind_queue(id, vec![Entry::QueueDelete(id)])
+            let mut entries = vec![Entry::QueueDelete(id)];
+            if delayed != DelayCount::default() {
+                entries.push(DelayCount::default().entry(id));
+            }
+            self.journal.unbind_queue(id, entries)
         };
         self.queues.totals.churn.deleted += 1;
         self.queues.pieces.remove(id);
@@ -614,9 +628,15 @@ impl QueueOps<'_> {
     fn purge(&mut self, now: Now, ctx: &Ctx, name: &Arc<str>) -> Outcome<u64> {
         let id = self.find_queue(ctx, name, Action::Read)?;
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
-        let purged = live.ledger.purge(now, &mut live.decided);
+        // Only timed leases and their delays make a client's queue hold records back, and a purge takes those too.
+        live.ledger.come_due(u64::MAX);
+        let stored = live.ledger.purge(now, &mut live.decided);
+        self.log_decided(id);
+        self.forget_purged_leases(id);
+        let (delayed, delayed_lsn) = self.purge_delayed(id);
+        let purged = stored + delayed;
         ctx.audit(format_args!("queue {name}"), format_args!("purged {purged} messages"));
-        Ok((purged, self.log_decided(id)))
+        Ok((purged, self.queue_lsn(id).max(delayed_lsn)))
     }
 }
 

@@ -42,7 +42,7 @@ struct Chosen {
 
 impl QueueOps<'_> {
     pub(super) fn move_records(&mut self, now: Now, ctx: &Ctx, request: &Move) -> Outcome<Moved> {
-        let source = self.find_queue(ctx, &request.queue, Action::Read).and_then(|id| self.without_group(id))?;
+        let source = self.find_queue(ctx, &request.queue, Action::Read)?;
         let destination = match &request.to {
             MoveTo::Queue(name) | MoveTo::Redrive(name) => Some(self.destination_of_move(ctx, name)?),
             MoveTo::Nowhere => None,
@@ -93,10 +93,15 @@ impl QueueOps<'_> {
     }
 
     /// The caller could bind the queue, or could publish to the queue by its name.
-    fn destination_of_move(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
-        if !ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Write) {
-            self.may_publish(ctx, &Arc::from(""), &[name.as_bytes()])?;
+    pub(super) fn may_move_into(&self, ctx: &Ctx, name: &Arc<str>) -> Result<(), QueueError> {
+        if ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Write) {
+            return Ok(());
         }
+        self.may_publish(ctx, &Arc::from(""), &[name.as_bytes()])
+    }
+
+    fn destination_of_move(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
+        self.may_move_into(ctx, name)?;
         self.queue_id(ctx.namespace, name).ok_or(QueueError::Bind(BindError::NoDestination))
     }
 

@@ -40,15 +40,16 @@ impl QueueOps<'_> {
         }
     }
 
-    pub(super) fn peek_one(&mut self, taker: Taker, state: RecordState, mut after: Option<Handle>) {
+    pub(super) fn peek_one(&mut self, now: Now, taker: Taker, state: RecordState, mut after: Option<Handle>) {
         let Taker { queue: id, holder, ticket, .. } = taker;
         let lsn = self.queue_lsn(id);
-        let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
-            return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
-        };
-        let ready = live.ledger.depth().ready;
         for _ in 0..ABSENT_KEYS_MAX {
-            let Some(grant) = live.ledger.peek(holder, state, after) else {
+            let grant = self.peek_with_timed_leases(now, (id, holder), state, after);
+            let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
+                return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
+            };
+            let ready = live.ledger.depth().ready;
+            let Some(grant) = grant else {
                 return self.journal.reply_after(lsn, holder, ticket, Reply::Taken(Ok(None)));
             };
             let Handle { lane, key, .. } = grant.handle;

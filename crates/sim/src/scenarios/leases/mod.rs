@@ -158,7 +158,7 @@ impl<'a> Run<'a> {
     }
 
     fn dead_letters(&self, group: usize) -> DeadLetters {
-        DeadLetters { shard: self.dead[group].shard, partition: self.dead[group].partition, headers: Vec::new() }
+        DeadLetters::to_partition(self.dead[group].shard, self.dead[group].partition)
     }
 
     fn poll(&mut self, poll: Poll) {

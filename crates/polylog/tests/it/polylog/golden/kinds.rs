@@ -101,9 +101,12 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas => Some(&[0, 1, 2, 3]),
-        CoordinatorNumber::AmqpTraces => Some(&[]),
+        CoordinatorNumber::AmqpTraces | CoordinatorNumber::Sqs | CoordinatorNumber::Events => Some(&[]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
-        CoordinatorNumber::KafkaConfigs | CoordinatorNumber::Recalls | CoordinatorNumber::Holdings => None,
+        CoordinatorNumber::KafkaConfigs
+        | CoordinatorNumber::Recalls
+        | CoordinatorNumber::DelayCounts
+        | CoordinatorNumber::Holdings => None,
     }
 }
 
