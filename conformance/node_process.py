@@ -29,7 +29,7 @@ class Node:
             environment["POLYLOG_" + name.upper().replace(".", "_")] = str(value)
         environment.update(self.environment)
         command = [*self.command, "--data-dir", self.data_dir, "--ready-json", str(write_end)]
-        for door in ("kafka", "amqp", "mqtt", "rocketmq", "http"):
+        for door in ("kafka", "amqp", "mqtt", "rocketmq", "web", "http"):
             command += [f"--{door}", self.served_at(door) if self.ready else settings.get(f"{door}.bind", "127.0.0.1:0")]
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(

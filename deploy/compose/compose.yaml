@@ -5,7 +5,8 @@
 #   kcat -L -b 127.0.0.1:19092
 #   docker compose -f deploy/compose/compose.yaml exec node-1 polylog node list
 #
-# Node N publishes Kafka on N9092, AMQP on N5672, RocketMQ on N9876, MQTT on N1883, SQL on N5439 and HTTP on N7070.
+# Node N publishes Kafka on N9092, AMQP on N5672, RocketMQ on N9876, MQTT on N1883, messages over HTTP on N7080,
+# SQL on N5439 and the administration on N7070.
 # The nodes admit anonymous clients and the user guest, so all ports stay on the host's loopback address.
 name: polylog
 
@@ -55,6 +56,7 @@ services:
       - 127.0.0.1:15672:5672
       - 127.0.0.1:19876:9876
       - 127.0.0.1:11883:1883
+      - 127.0.0.1:17080:7080
       - 127.0.0.1:15439:5439
       - 127.0.0.1:17070:7070
 
@@ -72,6 +74,7 @@ services:
       - 127.0.0.1:25672:5672
       - 127.0.0.1:29876:9876
       - 127.0.0.1:21883:1883
+      - 127.0.0.1:27080:7080
       - 127.0.0.1:25439:5439
       - 127.0.0.1:27070:7070
 
@@ -89,6 +92,7 @@ services:
       - 127.0.0.1:35672:5672
       - 127.0.0.1:39876:9876
       - 127.0.0.1:31883:1883
+      - 127.0.0.1:37080:7080
       - 127.0.0.1:35439:5439
       - 127.0.0.1:37070:7070
 

@@ -76,7 +76,7 @@ node)
     # A busy machine can stall one node for seconds. A killed node closes its port, and is still dead after 1 s.
     export POLYLOG_CLUSTER_DEAD_AFTER_MS=${POLYLOG_CLUSTER_DEAD_AFTER_MS:-30s}
     launch "node-$2" polylog serve --bucket "$bucket" --node-id "$2" \
-        --data-dir "$demo/node-$2" --cluster "$host:7071" --http "$host:7070" \
+        --data-dir "$demo/node-$2" --cluster "$host:7071" --http "$host:7070" --web "$host:7080" \
         --kafka "$host:9092" --amqp "$host:5672" --rocketmq "$host:9876" --mqtt "$host:1883" "${@:3}"
     await is_ready
     ;;

@@ -97,15 +97,8 @@ pub fn is_foreign(headers: &HeaderMap) -> bool {
 }
 
 /// True if anybody can own the request's `Host` in the public DNS, and so can point a browser at the node.
-///
-/// An address, a name without a dot, and the private names of containers and clouds cannot be rebound.
 pub fn may_be_rebound(headers: &HeaderMap) -> bool {
-    let is_private = |authority: Authority| {
-        let name = authority.host().trim_matches(['[', ']']).to_ascii_lowercase();
-        let ending = name.rsplit_once('.').map(|(_, ending)| ending);
-        name.parse::<IpAddr>().is_ok() || matches!(ending, None | Some("localhost" | "local" | "internal" | "svc"))
-    };
-    text(headers, "host").is_some_and(|host| !host.parse().is_ok_and(is_private))
+    text(headers, "host").is_some_and(contract::hosts::may_be_rebound)
 }
 
 /// A header that is not ASCII reads as empty, which no check accepts.

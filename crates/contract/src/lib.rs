@@ -17,6 +17,7 @@ pub mod cloud_event;
 mod flow;
 pub mod grpc;
 mod head;
+pub mod hosts;
 pub mod login;
 pub mod memory;
 pub mod numbers;

@@ -45,7 +45,7 @@ pub const ATTRIBUTE_BYTES_MAX: usize = 16 * 1024;
 const NAME_BYTES_MAX: usize = 128;
 
 /// Binary mode has only text, so this header remembers the extensions that were numbers or booleans in JSON.
-const LITERALS: &str = "event-literals";
+pub const LITERALS: &str = "event-literals";
 /// Precedes the name of an ordinary header that would otherwise pass for an attribute.
 pub const CLASH_PREFIX: &str = "user-";
 

@@ -32,7 +32,7 @@ pub(super) fn is_valid(filter: &str) -> bool {
 }
 
 /// True if a filter without variables matches a key.
-pub(crate) fn key_matches(filter: &str, key: &[u8]) -> bool {
+pub fn key_matches(filter: &str, key: &[u8]) -> bool {
     matches(filter, Wanted::Key(key), Variables { username: "", client_id: None, unknown_matches: true })
 }
 

@@ -28,7 +28,7 @@ pub mod views;
 pub use access::Access;
 pub use audit::KeyWords;
 pub use caller::Caller;
-pub(crate) use key_filter::key_matches;
+pub use key_filter::key_matches;
 pub use network::Network;
 pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};

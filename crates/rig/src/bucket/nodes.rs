@@ -33,7 +33,7 @@ impl Nodes {
     /// Starts the nodes `0..count`, with `storage = "bucket"` unless `settings` differ.
     pub fn begin(trial: &Trial, prefix: &str, count: u64, settings: &[(&str, &str)]) -> Outcome<Nodes> {
         let plan = BrokerPlan::new(&trial.program, &trial.folder.join(prefix));
-        let mut plan = plan.with_amqp().with_listener("mqtt").with_listener("rocketmq");
+        let mut plan = plan.with_amqp().with_listener("mqtt").with_listener("rocketmq").with_listener("web");
         plan.environment = trial.store.environment();
         let url = format!("s3://{BUCKET}/{prefix}");
         let nodes = Nodes { url, plan: Mutex::new(plan), running: Mutex::default(), turn: AtomicUsize::new(0) };

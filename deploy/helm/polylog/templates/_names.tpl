@@ -24,6 +24,7 @@ rocketmq: 9876
 rocketmq-vip: 9874
 rocketmq-grpc: 8081
 mqtt: 1883
+web: 7080
 sql: 5439
 http: 7070
 {{- end }}

@@ -18,7 +18,7 @@ fn the_service_manager_is_told_of_recovery_readiness_and_the_stop() {
     manager.set_read_timeout(Some(LONG)).unwrap();
     let mut command = serve(&dir.data());
     command.env("NOTIFY_SOCKET", &socket);
-    command.env("POLYLOG_ROCKETMQ_BIND", "off");
+    command.env("POLYLOG_ROCKETMQ_BIND", "off").env("POLYLOG_WEB_BIND", "off");
     let mut node = Node::from(command);
     let mut message = receive(&manager);
     assert_eq!(message, "STATUS=starting: shard 0: reading its checkpoint\n");

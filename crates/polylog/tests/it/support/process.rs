@@ -105,6 +105,7 @@ pub fn serve(data: &Path) -> Command {
             "1",
         ])
         .env("POLYLOG_ROCKETMQ_BIND", "127.0.0.1:0")
+        .env("POLYLOG_WEB_BIND", "127.0.0.1:0")
         .env("POLYLOG_SQL_ENABLED", "false")
         .env("POLYLOG_MEMORY_TAIL_BYTES_MAX", "8MiB");
     command

@@ -35,7 +35,8 @@ impl TlsNode {
         std::fs::write(&settings, listeners.concat()).unwrap();
         let mut command = polylog();
         command.args(["--http", "127.0.0.1:0", "--mqtt", "off", "--log-format", "json", "--ready-json", "1"]);
-        command.env("POLYLOG_ROCKETMQ_BIND", "off").env("POLYLOG_MEMORY_TAIL_BYTES_MAX", "8MiB");
+        command.env("POLYLOG_ROCKETMQ_BIND", "off").env("POLYLOG_WEB_BIND", "off");
+        command.env("POLYLOG_MEMORY_TAIL_BYTES_MAX", "8MiB");
         command.arg("--config").arg(&settings).arg("--data-dir").arg(dir.data());
         let node = Node::from(command);
         let address = |protocol: &str, at: usize| {

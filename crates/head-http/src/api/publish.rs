@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Publishes the messages of one request. The status 202 means that every durable destination has them durably.
+//!
+//! A request is one command, so a crash keeps all of its messages or none.
+
+use super::names::{NAME_BYTES_MAX, find_topic};
+use super::query::Query;
+use crate::cloud_events::{self, Incoming};
+use crate::errors::{Kind, Refusal};
+use crate::record::{self, Message};
+use crate::{Call, ORIGIN, Request, Response};
+use bytes::Bytes;
+use contract::memory::REQUEST_WORK_BYTES;
+use kernel::auth::Action;
+use kernel::catalog::Topic;
+use kernel::command::Publish;
+use kernel::error::PublishError;
+use kernel::queue::{Atomic, Attributes, QueueError, Route, Routed};
+use kernel::{Command, Reply};
+use model::partitioner::place_of;
+use serde_json::json;
+use std::sync::Arc;
+
+const DELAY_S_MAX: u64 = 366 * 24 * 3600;
+/// A request's header with this prefix becomes a header of the message.
+const HEADER_PREFIX: &str = "polylog-header-";
+/// Each event of a batch gets a copy of the request's key and headers. All copies together have at most this size.
+const SHARED_BYTES_MAX: usize = 512 * 1024;
+/// The memory of one header in a message and among its routing inputs, without the name and the value.
+const HEADER_BYTES: usize = 128;
+/// Every vhost has these exchanges, but the kernel learns of them only when a client needs a binding.
+const GIVEN_EXCHANGES: [&str; 5] = ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    Topic,
+    Queue,
+    Exchange,
+}
+
+pub(super) async fn publish(
+    call: &Call,
+    to: Destination,
+    name: Arc<str>,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let query = Query::of(&request, &["key", "subject", "delay_s"])?;
+    let delay_ms = query.time_ms("delay_s", 0..=DELAY_S_MAX)?.filter(|delay_ms| *delay_ms > 0);
+    let mut messages = messages(request, &query)?;
+    let (count, now_ms) = (messages.len(), call.now().wall_ms as i64);
+    call.memory.spend(count * REQUEST_WORK_BYTES);
+    let route = |topic: Arc<str>, key: Bytes, message: &Message| {
+        let batch = record::batch_of(std::slice::from_ref(message), now_ms);
+        let attributes = if topic.is_empty() { None } else { Attributes::of_first(&batch).map(Box::new) };
+        let plain = Route::plain(topic, vec![key], batch, ORIGIN);
+        Route { attributes, delay_ms, insists_on_delay: delay_ms.is_some(), ..plain }
+    };
+    let routes: Vec<Route> = match to {
+        Destination::Topic => {
+            let topic = find_topic(call, &name, Action::Write)?;
+            let indexes = partitions(call, &topic, &messages);
+            if let Some(index) = indexes.first().filter(|first| indexes.iter().all(|index| index == *first))
+                && delay_ms.is_none()
+            {
+                return append(call, &topic, *index, messages).await;
+            }
+            let routed = |(message, index): (&Message, usize)| {
+                let plain = route(name.clone(), message.routing_key(), message);
+                check_storable(&topic, message, &plain).map(|()| Route { partition: Some(index as u32), ..plain })
+            };
+            messages.iter().zip(indexes).map(routed).collect::<Result<_, PublishError>>()?
+        }
+        Destination::Queue => {
+            let key = Bytes::copy_from_slice(name.as_bytes());
+            messages.iter().map(|message| route("".into(), key.clone(), message)).collect()
+        }
+        Destination::Exchange => {
+            let keyed = |message: &mut Message| {
+                message.key = message.key.take().or_else(|| message.subject.clone());
+                route(name.clone(), message.routing_key(), message)
+            };
+            messages.iter_mut().map(keyed).collect()
+        }
+    };
+    drop(messages);
+    // The routing inputs of a batch of events can be many times larger than the request.
+    let inputs = routes.iter().flat_map(|route| &route.attributes).map(|inputs| inputs.headers.len() * HEADER_BYTES);
+    let _inputs = call.memory.try_charge(inputs.sum()).map_err(|_| Refusal::no_memory())?;
+    let routed = match submit(call, routes).await? {
+        Err(QueueError::NoTopic) if delay_ms.is_none() && GIVEN_EXCHANGES.contains(&&*name) => Vec::new(),
+        Err(QueueError::NoTopic | QueueError::NoQueue) => return Err(Refusal::missing(to.object(&name))),
+        Err(QueueError::Denied { .. }) => return Err(Refusal::lacks("write", to.object(&name))),
+        routed => routed?,
+    };
+    let (copies, refused_count) = routed.iter().fold((0, 0), |sum, one| (sum.0 + one.queues, sum.1 + one.refused));
+    match to {
+        _ if refused_count > 0 => Err(Kind::QueueFull.because(format!(
+            "a full queue has refused {refused_count} of {count} messages, and {copies} copies are stored"
+        ))),
+        Destination::Queue if copies == 0 && count > 0 => Err(Refusal::missing(to.object(&name))),
+        Destination::Exchange if delay_ms.is_none() => {
+            Ok(Response::json(202, &json!({ "count": count, "copies": copies })))
+        }
+        _ => Ok(Response::json(202, &json!({ "count": count }))),
+    }
+}
+
+impl Destination {
+    fn object(self, name: &str) -> String {
+        match self {
+            Destination::Topic => format!("topic {name}"),
+            Destination::Queue => format!("queue {name}"),
+            Destination::Exchange => format!("exchange {name}"),
+        }
+    }
+}
+
+/// The request's message or events. The parameters override an event's own key and subject.
+fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
+    let owned = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    let (key, subject) = (query.text("key").map(owned), query.text("subject").map(owned));
+    if subject.as_ref().or(key.as_ref()).is_some_and(|routing_key| routing_key.len() > NAME_BYTES_MAX) {
+        let why = format!("a subject, or a key without a subject, has at most {NAME_BYTES_MAX} bytes");
+        return Err(Kind::Malformed.because(why));
+    }
+    let events = cloud_events::read(&request.headers, &request.body).map_err(|error| {
+        if cloud_events::status(&error) == 415 { Kind::MediaType } else { Kind::Malformed }.because(error.to_string())
+    })?;
+    let is_named = |name: &str| name == "content-encoding" || (name == "content-type" && events.is_none());
+    let kept = |(name, value): &(String, String)| {
+        let name = name.strip_prefix(HEADER_PREFIX).or(is_named(name).then_some(name.as_str()))?;
+        Some((owned(name), owned(value)))
+    };
+    let shared: Vec<(Bytes, Bytes)> = request.headers.iter().filter_map(kept).collect();
+    let Some(events) = events else { return Ok(vec![Message { key, subject, headers: shared, body: request.body }]) };
+    let header_bytes: usize = shared.iter().map(|(name, value)| HEADER_BYTES + name.len() + value.len()).sum();
+    if events.len() * (header_bytes + key.as_ref().map_or(0, Bytes::len)) > SHARED_BYTES_MAX {
+        return Err(Kind::BodyTooLarge.because("the key and the headers are too large for a batch of so many events"));
+    }
+    let message = |event: Incoming| Message {
+        key: key.clone().or(event.key),
+        subject: subject.clone().or(Some(event.subject)),
+        headers: event.headers.into_iter().chain(shared.iter().cloned()).collect(),
+        body: event.body,
+    };
+    Ok(events.into_iter().map(message).collect())
+}
+
+/// The partition of each message. The messages without a key stay together.
+fn partitions(call: &Call, topic: &Topic, messages: &[Message]) -> Vec<usize> {
+    let random = call.random();
+    messages.iter().map(|message| place_of(message.key.as_deref().unwrap_or(&random), topic.partitions.len())).collect()
+}
+
+async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>) -> Result<Response, Refusal> {
+    let (at, count) = (topic.partitions[index], messages.len());
+    let publish = Publish {
+        partition: at.partition,
+        leader_epoch: None,
+        batch: record::batch_of(&messages, call.now().wall_ms as i64),
+        has_keys: messages.into_iter().all(|message| message.key.is_some()),
+        origin: ORIGIN,
+        feeds_queues: true,
+        writer: None,
+    };
+    let Reply::Published(published) = call.ask(at.shard, Command::Publish(publish)).await else {
+        return Err(Refusal::unexpected());
+    };
+    Ok(Response::json(202, &json!({ "count": count, "partition": index, "offset": published?.base_offset.0 })))
+}
+
+/// Refuses a message now if the topic would drop the message later, when no publisher listens.
+fn check_storable(topic: &Topic, message: &Message, route: &Route) -> Result<(), PublishError> {
+    let bytes_max = topic.settings.batch_bytes_max;
+    if route.batch.bytes().len() > bytes_max as usize {
+        return Err(PublishError::TooLarge { bytes_max });
+    }
+    if topic.settings.compaction.is_some() && message.key.is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
+}
+
+async fn submit(call: &Call, routes: Vec<Route>) -> Result<Result<Vec<Routed>, QueueError>, Refusal> {
+    let command = match <[Route; 1]>::try_from(routes) {
+        Ok([route]) => Command::Route(Box::new(route)),
+        Err(routes) if routes.is_empty() => return Ok(Ok(Vec::new())),
+        Err(routes) => Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })),
+    };
+    match call.ask(call.cell(), command).await {
+        Reply::Routed(routed) => Ok(routed.map(|routed| vec![routed])),
+        Reply::Committed(routed) => Ok(routed),
+        _ => Err(Refusal::unexpected()),
+    }
+}

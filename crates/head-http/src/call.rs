@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The means of the task that serves one request.
+//!
+//! A task needs no code for an abandoned answer. The session releases every lease that the task has taken, uncounted,
+//! if the client leaves before the response does, or if the response has a status from 400 on.
+
+use crate::Settings;
+use crate::output::Output;
+use bytes::Bytes;
+use contract::NodeInfo;
+use contract::memory::ClientMemory;
+use contract::tasks::{OWN_WATCH_MIN, Shared, Task};
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// The session fires this watch after users, grants or namespaces have changed.
+pub(crate) const ACCESS_WATCH: u64 = OWN_WATCH_MIN;
+/// The session fires this watch once the driver has taken all output.
+pub(crate) const DRAINED_WATCH: u64 = OWN_WATCH_MIN + 1;
+
+/// Dereferences to the task, which has the request's identity, the time, the catalog, random bytes and the kernel.
+#[derive(Clone)]
+pub struct Call {
+    pub task: Task,
+    pub settings: Arc<Settings>,
+    pub node: Arc<NodeInfo>,
+    /// Pays for state that outgrows the request, and counts work that the request's size does not reveal.
+    pub memory: ClientMemory,
+    pub(crate) output: Shared<Output>,
+}
+
+impl Call {
+    /// Sends a piece of a streamed body. Returns once the driver has taken the piece, so a slow client slows the task.
+    pub(crate) async fn send(&self, piece: impl Into<Bytes>) {
+        let drained = self.watch(DRAINED_WATCH);
+        self.output.lock().push(piece.into());
+        drained.await;
+    }
+}
+
+impl Deref for Call {
+    type Target = Task;
+
+    fn deref(&self) -> &Task {
+        &self.task
+    }
+}

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Plugs HTTP into a node.
+
+use crate::{Session, Settings};
+use contract::settings::Values;
+use contract::{Head, NodeInfo, Peer, Protocol};
+use std::sync::Arc;
+
+/// The configured HTTP head.
+#[derive(Clone, Debug, Default)]
+pub struct Web {
+    pub settings: Arc<Settings>,
+    pub node: Arc<NodeInfo>,
+}
+
+impl Head for Web {
+    const PROTOCOL: &'static Protocol = &Protocol {
+        name: crate::NAME,
+        title: "Web",
+        origin: crate::ORIGIN,
+        settings: Settings::LIST,
+        is_example: false,
+        start_note: "messages over HTTP, CloudEvents and SQS",
+        try_it: &[],
+    };
+    type Stream = Session;
+
+    fn new(values: &Values, node: &NodeInfo) -> Web {
+        Web { settings: Arc::new(Settings::from_values(values)), node: Arc::new(node.clone()) }
+    }
+
+    fn open(&self, peer: &Peer) -> Session {
+        Session::new(self.settings.clone(), self.node.clone(), peer)
+    }
+}

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The reader against ambiguous, endless and split requests.
+
+use super::*;
+use crate::message::{Request, Response};
+use bytes::BytesMut;
+use proptest::prelude::*;
+
+const BODY_BYTES_MAX: usize = 100_000;
+const POST: &str = "POST / HTTP/1.1\r\nHost: h\r\n";
+
+/// Feeds the bytes in pieces. Returns the requests, or the status of the first fault.
+fn read(bytes: &[u8], piece_bytes: usize) -> Result<Vec<(Request, Manner)>, u16> {
+    let (mut reader, mut input, mut requests) = (Reader::new(BODY_BYTES_MAX), BytesMut::new(), Vec::new());
+    for piece in bytes.chunks(piece_bytes) {
+        input.extend_from_slice(piece);
+        loop {
+            match reader.read(&mut input).map_err(|fault| fault.refusal.kind.status_and_code().0)? {
+                Step::Incomplete => break,
+                Step::Continue => {}
+                Step::Whole(request, manner) => requests.push((request, manner)),
+            }
+        }
+    }
+    Ok(requests)
+}
+
+#[test]
+fn a_request_that_two_parsers_could_frame_differently_is_refused() {
+    let chunked = |body: &str| format!("{POST}Transfer-Encoding: chunked\r\n\r\n{body}");
+    for (request, status) in [
+        (format!("{POST}Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"), 400),
+        (format!("{POST}Content-Length: 1\r\nContent-Length: 2\r\n\r\n"), 400),
+        (format!("{POST}Content-Length: 1, 1\r\n\r\n"), 400),
+        (format!("{POST}Content-Length: +1\r\n\r\n"), 400),
+        (format!("{POST}Content-Length:\r\n\r\n"), 400),
+        (format!("{POST}Content-Length : 1\r\n\r\n"), 400),
+        (format!("{POST}Content-Length: 1\n\r\n"), 400),
+        (format!("{POST}X: a\r\n Content-Length: 1\r\n\r\n"), 400),
+        (format!("{POST}X: a\rContent-Length: 1\r\n\r\n"), 400),
+        (format!("{POST}Host: other\r\n\r\n"), 400),
+        (format!("{POST}Transfer-Encoding: gzip, chunked\r\n\r\n"), 501),
+        (format!("{POST}Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n"), 400),
+        ("POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned(), 400),
+        ("GET / HTTP/1.1\r\n\r\n".to_owned(), 400),
+        ("GET http://other/ HTTP/1.1\r\nHost: h\r\n\r\n".to_owned(), 400),
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_owned(), 400),
+        (chunked("1\nx\r\n"), 400),
+        (chunked("1;a\rb\r\nx\r\n"), 400),
+        (chunked("0x1\r\nx\r\n"), 400),
+        (chunked(" 1\r\nx\r\n"), 400),
+        (chunked("\r\n"), 400),
+        (chunked("1\r\nxy\r\n"), 400),
+        (chunked("0\r\nGET /a:b HTTP/1.1\r\n\r\n"), 400),
+        (format!("{POST}Content-Length: 100001\r\n\r\n"), 413),
+        (format!("{POST}Content-Length: 99999999999999999999999\r\n\r\n"), 413),
+        (chunked("10000000000000001\r\n"), 413),
+        (chunked(&format!("400\r\n{}\r\n", "x".repeat(1024)).repeat(100)), 413),
+        (chunked(&format!("1;{}\r\nx\r\n", "e".repeat(1000)).repeat(100)), 413),
+        (chunked(&format!("0\r\n{}", "a: b\r\n".repeat(20_000))), 413),
+        (chunked(&"0".repeat(2000)), 400),
+        (format!("{POST}X: {}", "x".repeat(HEAD_BYTES_MAX)), 431),
+        (format!("{POST}{}", "X: x\r\n".repeat(200)), 431),
+        ("\r\n".repeat(HEAD_BYTES_MAX), 431),
+    ] {
+        for piece_bytes in [997, usize::MAX] {
+            assert_eq!(read(request.as_bytes(), piece_bytes), Err(status), "{request:.200?}");
+        }
+    }
+}
+
+#[test]
+fn the_version_and_the_header_connection_decide_whether_the_connection_stays() {
+    for (head, keeps_alive) in [
+        ("GET http://h/a?b HTTP/1.1\r\nHost: h", true),
+        ("GET /a?b HTTP/1.1\r\nHost: h\r\nConnection: TE, Close", false),
+        ("GET /a?b HTTP/1.0", false),
+        ("\r\nGET /a?b HTTP/1.0\r\nConnection: Keep-Alive", true),
+    ] {
+        let (request, manner) = read(format!("{head}\r\n\r\n").as_bytes(), 1).unwrap().remove(0);
+        assert_eq!((&*request.path, &*request.query, manner.keeps_alive), ("/a", "b", keeps_alive), "{head}");
+    }
+}
+
+#[test]
+fn a_client_that_expects_continue_gets_it_once() {
+    let mut input = BytesMut::from(format!("{POST}Expect: 100-continue\r\nContent-Length: 1\r\n\r\n").as_str());
+    let mut reader = Reader::new(1);
+    assert_eq!([(); 2].map(|()| reader.read(&mut input)), [Ok(Step::Continue), Ok(Step::Incomplete)]);
+}
+
+#[test]
+fn a_response_to_head_has_a_length_but_no_body_and_no_value_ends_its_line() {
+    let response = Response::new(200, "a\r\nb: c", "body");
+    let (manner, mut written) = (Manner { omits_body: true, keeps_alive: true, is_http_1_0: false }, Vec::new());
+    write_response(response, manner, 784_111_777_000, |piece| written.extend(piece));
+    let expected = "HTTP/1.1 200 OK\r\ndate: Sun, 06 Nov 1994 08:49:37 GMT\r\ncontent-type: a  b: c\r\n\
+                    x-content-type-options: nosniff\r\ncontent-length: 4\r\n\r\n";
+    assert_eq!(String::from_utf8(written).unwrap(), expected);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn pipelined_bodies_arrive_unchanged_however_the_bytes_are_split(
+        bodies in prop::collection::vec((prop::collection::vec(any::<u8>(), 0..200), 0..40usize), 1..5),
+        piece_bytes in 1..300usize,
+    ) {
+        let mut bytes = Vec::new();
+        for (body, chunk_bytes) in &bodies {
+            if *chunk_bytes == 0 {
+                bytes.extend([format!("{POST}Content-Length: {}\r\n\r\n", body.len()).as_bytes(), body].concat());
+                continue;
+            }
+            bytes.extend(format!("{POST}Transfer-Encoding: Chunked\r\n\r\n").bytes());
+            for chunk in body.chunks(*chunk_bytes) {
+                bytes.extend([format!("{:X};a=b\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
+            }
+            bytes.extend(b"0\r\nAuthorization: dropped\r\n\r\n");
+        }
+        let requests = read(&bytes, piece_bytes).unwrap();
+        prop_assert!(requests.iter().map(|(request, _)| &request.body[..]).eq(bodies.iter().map(|(body, _)| body)));
+        prop_assert!(requests.iter().all(|(request, _)| request.header("authorization").is_none()));
+    }
+}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The bytes on their way to the client, and the leases that those bytes carry.
+
+use bytes::Bytes;
+use contract::tasks::Unsent;
+use std::collections::VecDeque;
+
+#[derive(Default)]
+pub(crate) struct Output {
+    pieces: VecDeque<Bytes>,
+    bytes: usize,
+    /// The size of the pieces that the driver has taken since all output last had left the node.
+    leaving_bytes: usize,
+    taken_count: usize,
+    /// The leases of responses that have not left the node, each with the number of pieces up to the response's end.
+    leases: VecDeque<(usize, Unsent)>,
+}
+
+impl Output {
+    pub fn push(&mut self, piece: Bytes) {
+        self.bytes += piece.len();
+        self.pieces.push_back(piece);
+    }
+
+    pub fn pop(&mut self) -> Option<Bytes> {
+        let piece = self.pieces.pop_front()?;
+        self.bytes -= piece.len();
+        self.leaving_bytes += piece.len();
+        self.taken_count += 1;
+        Some(piece)
+    }
+
+    /// Keeps the leases of the last response until that response has left the node.
+    pub fn keep_leases(&mut self, unsent: Unsent) {
+        if !unsent.is_empty() {
+            self.leases.push_back((self.taken_count + self.pieces.len(), unsent));
+        }
+    }
+
+    pub fn handle_sent(&mut self, unsent_count: usize) {
+        if unsent_count == 0 {
+            self.leaving_bytes = 0;
+        }
+        while self.leases.pop_front_if(|(end, _)| *end + unsent_count <= self.taken_count).is_some() {}
+    }
+
+    pub fn take_leases(&mut self) -> Vec<Unsent> {
+        self.leases.drain(..).map(|(_, unsent)| unsent).collect()
+    }
+
+    /// The size of the pieces that the driver has not taken.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// At least the size of all output that has not left the node.
+    pub fn unsent_bytes(&self) -> usize {
+        self.bytes + self.leaving_bytes
+    }
+}

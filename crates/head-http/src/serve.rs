@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The task of one request: the login, and then the plain API or SQS.
+
+use crate::api::{self, Answer};
+use crate::errors::{Kind, Refusal};
+use crate::login::{Credentials, Flaw};
+use crate::{Call, Request, Response, sqs};
+
+/// `call` has the identity of the connection.
+pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
+    let credentials = match Credentials::of(&call, &request) {
+        Ok(credentials) => credentials,
+        Err(flaw) => return Answer::Whole(flawed(&call, &request, flaw).named("login")),
+    };
+    match credentials.check(&call).await {
+        Ok(ctx) => call.task.ctx = ctx,
+        Err(why) => return Answer::Whole(refusal(&request, &why).named("login")),
+    }
+    if sqs::is_sqs(&request) {
+        // The box keeps the tasks of the plain API small.
+        Answer::Whole(Box::pin(sqs::serve(call, request)).await)
+    } else {
+        api::serve(&call, request, credentials).await
+    }
+}
+
+/// Answers in the words of the API that the request is for.
+pub(crate) fn refusal(request: &Request, why: &Refusal) -> Response {
+    if sqs::is_sqs(request) { sqs::refusal(request, why) } else { why.to_response() }
+}
+
+fn flawed(call: &Call, request: &Request, flaw: Flaw) -> Response {
+    match flaw {
+        Flaw::Signature(error) if sqs::is_sqs(request) => {
+            sqs::wire::encode_error(request, &(&error).into(), u128::from_le_bytes(call.random()))
+        }
+        Flaw::Signature(error) => Kind::Credentials.because(error.to_string()).to_response(),
+        Flaw::Malformed => refusal(request, &Kind::Credentials.because("the credentials are malformed")),
+    }
+}
