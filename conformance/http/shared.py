@@ -22,7 +22,7 @@ class Polylog(Broker):
     protocol = "web"
 
     def __init__(self, settings=None, arguments=()):
-        super().__init__({"web.bind": "127.0.0.1:0", **(settings or {})}, arguments=arguments)
+        super().__init__(settings, arguments=arguments)
         self.add_user(USER)
 
     def add_user(self, name, configure=".*", write=".*", read=".*"):

@@ -82,5 +82,12 @@ def strangers(fixture):
         equal(create(fixture, {"Host": "evil.example"}, key=key).send()[0], 403, f"{key} under a foreign name")
 
 
+def required_login(fixture):
+    """With `auth.require_login`, only a user's key passes"""
+    equal([create(fixture, key=key).send() for key in ("test", "guest", USER)], [MISMATCH, MISMATCH, DONE], "three keys")
+
+
 def cases(shared):
-    return shared.cases("botocore's signer", "1.45.8", [altered, replayed, plain_api, strangers])
+    signer = "botocore's signer", "1.45.8"
+    yield from shared.cases(*signer, [altered, replayed, plain_api, strangers])
+    yield from shared.cases(*signer, [required_login], settings={"auth.require_login": "true"}, is_long=True)

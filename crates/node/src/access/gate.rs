@@ -286,7 +286,8 @@ impl Gate {
             return true;
         }
         let login = &self.endpoint.login;
-        if !login.admits_unknown_users {
+        // An AWS SDK must sign, so its local users make up keys. A password is optional, and a typo should fail.
+        if !login.admits_unknown_users && !matches!(proof, Proof::SigV4(_)) {
             return false;
         }
         let Some(name) = named_user(proof).filter(|name| access.user(name).is_none()) else { return false };
