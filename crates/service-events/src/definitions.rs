@@ -40,6 +40,9 @@ pub const TEXT_BYTES_MAX: usize = 16 * 1024;
 pub const IN_FLIGHT_MAX: u32 = 256;
 pub const TIMEOUT_MS_MAX: u64 = 5 * 60 * 1_000;
 
+/// The sender gives old records up, because only its dead letters keep their `webhook-id`. The queue's TTL stamps each
+/// arrival, and ends the records of a webhook that stays paused this much longer.
+const UNSENT_GRACE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 const DEAD_SUFFIX: &str = ".dead";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
@@ -292,7 +295,7 @@ impl Webhook {
     /// The settings of `webhook.NAME`.
     pub fn queue_settings(&self) -> QueueSettings {
         let ledger = Settings {
-            ttl_ms: Some(self.age_ms_max),
+            ttl_ms: Some(self.age_ms_max.saturating_add(UNSENT_GRACE_MS)),
             bytes_max: Some(self.queue_bytes_max),
             overflow: Overflow::Reject,
             has_dead_letters: true,

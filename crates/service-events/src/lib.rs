@@ -6,5 +6,7 @@ pub mod event;
 mod fields;
 pub mod pattern;
 pub mod requests;
+pub mod sender;
+pub mod signature;
 pub mod transform;
 pub mod watch;

@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns a leased record into a signed request, and into a dead letter.
+//!
+//! Owns: a webhook's opened secrets, the id of a message, and the headers of a dead letter.
+//! Must not know: when a request starts, or what its answer means.
+//! Invariants:
+//! - Only an event's attributes become headers, percent-encoded. No other header of a record leaves the broker.
+//! - A record keeps its id through retries, restarts and redrives. Records with the same id have the same content.
+
+use crate::definitions::{Kind, Mode, Owner, Sealed, Secrets, Webhook};
+use crate::event::{Event, Position};
+use crate::requests::ActiveWebhook;
+use crate::signature::{self, Key};
+use bytes::Bytes;
+use chrono::{DateTime, SecondsFormat};
+use contract::service::{ANSWER_BYTES_MAX, HttpRequest, Unseal};
+use kernel::Ctx;
+use kernel::auth::Access;
+use kernel::lease::{DeadLetters, HeaderValue, Leased};
+use model::base64;
+use model::batch::Record;
+use model::cloud_event::{CONTENT_TYPE, EventError, STRUCTURED_JSON};
+use model::planted::{Bug, planted};
+use model::{HolderId, NamespaceId};
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
+
+/// A redrive gives a record another offset, so a dead letter states its first offset in this header.
+const FIRST_OFFSET: &str = "webhook-offset";
+
+/// One revision of a webhook. It holds secrets, so this type has no `Debug`.
+pub struct Endpoint {
+    pub namespace: NamespaceId,
+    pub webhook: Webhook,
+    pub owner: Owner,
+    pub revision: u64,
+    pub queue: Arc<str>,
+    url: Arc<str>,
+    key: Key,
+    /// With the wall-clock time at which the key stops signing.
+    previous_key: Option<(Key, u64)>,
+    headers: Vec<(String, String)>,
+}
+
+/// The facts about a record that outlast its body.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    pub id: String,
+    pub first_offset: u64,
+    pub hops: u32,
+}
+
+/// Why the sender has given a record up.
+pub struct Death<'a> {
+    pub status: Option<u16>,
+    pub error: &'a str,
+    pub attempt_count: u32,
+    pub at_ms: u64,
+}
+
+impl Endpoint {
+    /// `None` if the master key does not open the secrets.
+    pub fn open(namespace: NamespaceId, active: &ActiveWebhook, unseal: &Unseal) -> Option<Endpoint> {
+        let ActiveWebhook { webhook, secrets, owner, revision } = active;
+        let key = |sealed: &Sealed| Key::parse(&unseal(Secrets::SIGNING, &sealed.0)?);
+        let header = |(name, value): &(String, Sealed)| Some((name.clone(), unseal(Secrets::HEADER, &value.0)?));
+        Some(Endpoint {
+            namespace,
+            webhook: webhook.clone(),
+            owner: owner.clone(),
+            revision: *revision,
+            queue: Kind::Webhook.queue(&webhook.name).into(),
+            url: webhook.url.as_str().into(),
+            key: key(&secrets.current)?,
+            previous_key: secrets.previous.as_ref().and_then(|(sealed, until_ms)| Some((key(sealed)?, *until_ms))),
+            headers: secrets.headers.iter().map(header).collect::<Option<_>>()?,
+        })
+    }
+
+    /// The owner with its present rights. `None` if the owner lacks a right that the webhook needs.
+    pub fn ctx(&self, access: &Access, holder: HolderId) -> Option<Arc<Ctx>> {
+        let ctx = self.owner.ctx(access, self.namespace, holder)?;
+        self.webhook.missing_right(&ctx).is_none().then(|| Arc::new(ctx))
+    }
+
+    /// The wall-clock time from which a record is too old for an attempt.
+    pub fn deadline_ms(&self, leased: &Leased) -> u64 {
+        leased.arrival_ms.saturating_add(self.webhook.age_ms_max)
+    }
+
+    /// The body of an answer matters only as a reply.
+    pub fn answer_bytes_max(&self) -> usize {
+        if self.webhook.reply_topic.is_some() { ANSWER_BYTES_MAX } else { 0 }
+    }
+
+    /// `None` if the stored record is malformed.
+    pub fn read<'a>(&self, leased: &'a Leased) -> Option<(Identity, Event<'a>)> {
+        let (record, timestamp_ms) = (Record::of(&leased.record, leased.timestamp_ms)?, leased.timestamp_ms);
+        let stated = record.headers().find(|(name, _)| *name == FIRST_OFFSET.as_bytes());
+        let stated = stated.and_then(|(_, value)| str::from_utf8(value?).ok()?.parse().ok());
+        let offset = stated.unwrap_or(leased.receipt.offset.0);
+        let event = Event::read(&record, Position { topic: &self.queue, partition: 0, offset, timestamp_ms });
+        // A publisher can state any offset, but cannot give other content the id of an earlier message.
+        let mut digest = Sha256::new();
+        let numbers = [self.namespace.0, offset, timestamp_ms as u64].map(u64::to_le_bytes);
+        let attributes = event.cloud_event().attributes().iter().flat_map(|one| [&*one.name, &*one.value]);
+        let texts = [&*self.queue].into_iter().chain(attributes).map(str::as_bytes);
+        for part in texts.chain([numbers.as_flattened(), event.data()]) {
+            digest.update((part.len() as u64).to_le_bytes());
+            digest.update(part);
+        }
+        if planted(Bug::WebhookIdChanges) {
+            digest.update(leased.receipt.stamp.to_le_bytes());
+        }
+        let id = format!("msg_{}", base64::write_id(&digest.finalize()[..18]));
+        Some((Identity { id, first_offset: offset, hops: event.hops() }, event))
+    }
+
+    /// # Errors
+    /// The attributes do not fit into the head of a request.
+    pub fn request(&self, id: &str, event: &Event<'_>, now_ms: u64) -> Result<HttpRequest, EventError> {
+        // A later header replaces an earlier one, so no configured header hides an attribute or the signature.
+        let (event, mut headers, mut body) = (event.cloud_event(), self.headers.clone(), Vec::new());
+        match self.webhook.mode {
+            Mode::Binary if event.check() == Err(EventError::TooManyAttributes) => {
+                return Err(EventError::TooManyAttributes);
+            }
+            Mode::Binary => {
+                headers.extend(event.http_headers());
+                body.extend_from_slice(&event.data);
+            }
+            Mode::Structured => {
+                headers.push((CONTENT_TYPE.to_owned(), STRUCTURED_JSON.to_owned()));
+                contract::cloud_event::write(event, &mut body);
+            }
+        }
+        let previous = self.previous_key.iter().filter(|(_, until_ms)| now_ms < *until_ms).map(|(key, _)| key);
+        let signed = signature::headers([&self.key].into_iter().chain(previous), id, now_ms / 1_000, &body);
+        headers.extend(signed.map(|(name, value)| (name.to_owned(), value)));
+        let (url, timeout_ms, answer_bytes_max) = (self.url.clone(), self.webhook.timeout_ms, self.answer_bytes_max());
+        Ok(HttpRequest { url, headers, body: body.into(), timeout_ms, answer_bytes_max })
+    }
+
+    /// Every letter gets all headers, which replace those of an earlier death.
+    pub fn dead_letter(&self, identity: &Identity, death: &Death<'_>) -> DeadLetters {
+        let time = DateTime::from_timestamp_millis(death.at_ms as i64).unwrap_or_default();
+        let headers = [
+            (signature::ID, identity.id.clone()),
+            (FIRST_OFFSET, identity.first_offset.to_string()),
+            ("webhook-status", death.status.map_or("none".to_owned(), |status| status.to_string())),
+            ("webhook-error", death.error.to_owned()),
+            ("webhook-attempts", death.attempt_count.to_string()),
+            ("webhook-time", time.to_rfc3339_opts(SecondsFormat::Millis, true)),
+        ];
+        let headers = headers.map(|(name, value)| (Bytes::from(name), HeaderValue::Fixed(value.into()))).into();
+        DeadLetters { headers, ..DeadLetters::to_queue(Kind::Webhook.dead_queue(&self.webhook.name).into(), None) }
+    }
+}

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Gathers the sender's commands and requests, so that many records share one command.
+//!
+//! Owns: the tickets, the resolutions of one step, and the news for the coordinator. Must not know: any decision.
+//! Bound: a command stands for leased records or for a webhook, and the shard grants no lease while it lags.
+//!
+//! The broker resolves in its own name: an answer that has arrived must count even after the owner has lost its rights.
+
+use super::endpoint::Endpoint;
+use crate::definitions::{Cause, Kind, Pause};
+use crate::requests::{ATTEMPTS_MAX, Attempt, Report, Request, SetPause, WebhookReport};
+use crate::watch::system_ctx;
+use contract::service::HttpRequest;
+use contract::{CallId, Submission, Tickets};
+use kernel::lease::{DeadLetters, QUEUE_GROUP, Receipt, Resolution, Resolve};
+use kernel::{Command, Ctx};
+use model::{HolderId, NamespaceId, PartitionId, ShardId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The console's figures are at most this old.
+const REPORT_US: u64 = 250_000;
+/// A report has at most about half a mebibyte: 16 webhooks with 100 attempts of 350 bytes.
+const REPORTED_WEBHOOKS_MAX: usize = 16;
+
+/// Gives a record back for which no request has started.
+pub const UNTRIED: Resolution = Resolution::Release { delay_ms: 0, counts: false };
+
+type Runs = Vec<(Resolution, Vec<Receipt>)>;
+
+/// The reason for a command whose reply matters.
+pub enum Asked {
+    /// The poll of the hook with this number.
+    Poll(u64, NamespaceId),
+    /// A reply event of this call.
+    Publish(CallId),
+    Reject(Arc<Endpoint>),
+}
+
+pub struct Outbox {
+    shard: ShardId,
+    holder: HolderId,
+    pub group: Arc<str>,
+    pub tickets: Tickets<Asked>,
+    pub requests: VecDeque<(CallId, HttpRequest)>,
+    commands: VecDeque<Submission>,
+    /// One command for each queue, so that a deleted queue fails no other queue's receipts.
+    resolutions: BTreeMap<(NamespaceId, PartitionId), Runs>,
+    news: BTreeMap<NamespaceId, BTreeMap<Arc<str>, WebhookReport>>,
+    report_us: u64,
+}
+
+impl Outbox {
+    pub fn new(shard: ShardId, holder: HolderId) -> Outbox {
+        Outbox {
+            shard,
+            holder,
+            group: QUEUE_GROUP.into(),
+            tickets: Tickets::default(),
+            requests: VecDeque::new(),
+            commands: VecDeque::new(),
+            resolutions: BTreeMap::new(),
+            news: BTreeMap::new(),
+            report_us: 0,
+        }
+    }
+
+    /// `None` stands for the session's own shard.
+    pub fn ask(&mut self, shard: Option<ShardId>, ctx: Arc<Ctx>, asked: Asked, command: Command) {
+        let (shard, ticket) = (shard.unwrap_or(self.shard), self.tickets.put(asked));
+        self.commands.push_back(Submission { shard, ctx, ticket, command });
+    }
+
+    /// Sends a command in the broker's name, and ignores any reply.
+    pub fn tell(&mut self, namespace: NamespaceId, command: Command) {
+        let (ctx, ticket) = (system_ctx(namespace, self.holder), Tickets::<()>::NONE);
+        self.commands.push_back(Submission { shard: self.shard, ctx, ticket, command });
+    }
+
+    /// A resolution that fails needs no care: the lease runs out, and the record gets another attempt.
+    pub fn resolve(&mut self, namespace: NamespaceId, receipt: Receipt, how: Resolution) {
+        let runs = self.resolutions.entry((namespace, receipt.partition)).or_default();
+        match runs.last_mut() {
+            Some((last, receipts)) if *last == how => receipts.push(receipt),
+            _ => runs.push((how, vec![receipt])),
+        }
+    }
+
+    pub fn reject(&mut self, endpoint: &Arc<Endpoint>, receipt: Receipt, letter: DeadLetters) {
+        let resolve = Resolve::each(self.group.clone(), vec![receipt], Resolution::Reject(Some(letter)));
+        let ctx = system_ctx(endpoint.namespace, self.holder);
+        self.ask(None, ctx, Asked::Reject(endpoint.clone()), Command::Resolve(Box::new(resolve)));
+    }
+
+    /// Pauses one revision of a webhook.
+    pub fn pause(&mut self, namespace: NamespaceId, name: &str, revision: u64, reason: &str) {
+        let pause = Pause { cause: Cause::Endpoint, reason: reason.to_owned() };
+        let request = SetPause { kind: Kind::Webhook, name: name.to_owned(), pause, revision: Some(revision) };
+        self.tell(namespace, request.command());
+    }
+
+    /// The webhook's next report. The caller sets the streak of failures.
+    pub fn news(&mut self, endpoint: &Endpoint) -> &mut WebhookReport {
+        let news = self.news.entry(endpoint.namespace).or_default().entry(endpoint.queue.clone());
+        news.or_insert_with(|| WebhookReport { name: endpoint.webhook.name.clone(), ..WebhookReport::default() })
+    }
+
+    pub fn note_attempt(&mut self, endpoint: &Endpoint, attempt: Attempt) {
+        let attempts = &mut self.news(endpoint).attempts;
+        if attempts.len() == ATTEMPTS_MAX {
+            attempts.remove(0);
+        }
+        attempts.push(attempt);
+    }
+
+    /// The monotonic time of the next report.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        (!self.news.is_empty()).then_some(self.report_us)
+    }
+
+    /// Reports the news, unless the last report is too young. `u64::MAX` reports in any case.
+    pub fn report(&mut self, now_us: u64) {
+        if self.poll_timeout().is_none_or(|due_us| now_us < due_us) {
+            return;
+        }
+        self.report_us = now_us.saturating_add(REPORT_US);
+        for (namespace, news) in std::mem::take(&mut self.news) {
+            let mut news = news.into_values().peekable();
+            while news.peek().is_some() {
+                self.tell(namespace, Report(news.by_ref().take(REPORTED_WEBHOOKS_MAX).collect()).command());
+            }
+        }
+    }
+
+    /// Resolutions leave first, so that the step's polls find the next records of their keys.
+    pub fn poll_command(&mut self) -> Option<Submission> {
+        let Some(((namespace, _), runs)) = self.resolutions.pop_first() else { return self.commands.pop_front() };
+        let command = Command::Resolve(Box::new(Resolve { group: self.group.clone(), runs, is_whole: false }));
+        let (ctx, ticket) = (system_ctx(namespace, self.holder), Tickets::<()>::NONE);
+        Some(Submission { shard: self.shard, ctx, ticket, command })
+    }
+}
