@@ -107,6 +107,8 @@ pub struct Peer {
     pub port: u16,
     /// The port of the listener that the client has reached.
     pub local_port: u16,
+    /// True if the listener serves only TLS.
+    pub is_encrypted: bool,
     /// True if the node refuses `Proof::Absent` from this client, unless the client shows a certificate.
     pub requires_credentials: bool,
     /// Seeds every random name and id of the session.
@@ -125,6 +127,7 @@ impl Peer {
             address: Ipv4Addr::LOCALHOST.into(),
             port: 0,
             local_port: 0,
+            is_encrypted: false,
             requires_credentials: false,
             seed,
             now,

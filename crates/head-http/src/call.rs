@@ -24,6 +24,8 @@ pub struct Call {
     pub task: Task,
     pub settings: Arc<Settings>,
     pub node: Arc<NodeInfo>,
+    /// The listener serves only TLS.
+    pub is_encrypted: bool,
     /// Pays for state that outgrows the request, and counts work that the request's size does not reveal.
     pub memory: ClientMemory,
     pub(crate) output: Shared<Output>,

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Plugs HTTP into a node.
 
+use crate::sqs::Deduplicator;
 use crate::{Session, Settings};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
+use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
 /// The configured HTTP head.
@@ -27,6 +29,10 @@ impl Head for Web {
 
     fn new(values: &Values, node: &NodeInfo) -> Web {
         Web { settings: Arc::new(Settings::from_values(values)), node: Arc::new(node.clone()) }
+    }
+
+    fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
+        vec![Box::<Deduplicator>::default()]
     }
 
     fn open(&self, peer: &Peer) -> Session {

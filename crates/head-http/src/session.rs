@@ -38,6 +38,7 @@ const ARRIVAL_US_MAX: u64 = 20_000_000;
 pub struct Session {
     settings: Arc<Settings>,
     node: Arc<NodeInfo>,
+    is_encrypted: bool,
     /// The connection's identity, from its first accepted request.
     ctx: Arc<Ctx>,
     standing: Standing,
@@ -95,6 +96,7 @@ impl Session {
     pub fn new(settings: Arc<Settings>, node: Arc<NodeInfo>, peer: &Peer) -> Session {
         Session {
             node,
+            is_encrypted: peer.is_encrypted,
             ctx: Arc::new(peer.anonymous()),
             standing: Standing::Stranger,
             reader: Reader::new(settings.body_bytes_max as usize),
@@ -157,7 +159,8 @@ impl Session {
     {
         let (settings, node, output) = (self.settings.clone(), self.node.clone(), self.output.clone());
         let memory = self.charge.memory().clone();
-        self.tasks.spawn(ctx, |task| start(Call { task, settings, node, memory, output }))
+        self.tasks
+            .spawn(ctx, |task| start(Call { task, settings, node, is_encrypted: self.is_encrypted, memory, output }))
     }
 
     fn run_tasks(&mut self, now: Now) {

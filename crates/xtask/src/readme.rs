@@ -61,6 +61,8 @@ const ROCKETMQ_DEMO: &str = "rocketmq_demo.py";
 const KAFKA_DEMOS: [&str; 2] = ["share_demo.py", "consumer_demo.py"];
 /// A block with one of these texts gets a `python3` that has the clients of SQL and of tables.
 const SQL_DEMOS: [&str; 3] = ["table_demo.py", "pyiceberg", "psycopg"];
+/// A block with this text gets a `python3` that has AWS's SDK.
+const SQS_DEMO: &str = "import boto3";
 /// A block with one of these texts gets a broker that has `polylog-sql` beside it.
 const WORKER_USES: [&str; 4] = ["polylog sql", "polylog-sql", "polylog topic table", "psql "];
 /// A block with this script gets `minio` in `PATH`.
@@ -305,7 +307,8 @@ fn prepare<'a>(
     let sql_python = || conformance::python_environment(workspace, "sql", "requirements");
     let tables = SQL_DEMOS.into_iter().find_map(|demo| need(demo, &sql_python));
     let flink = need(FLINK_DEMO, &|| conformance::installed_client(workspace, "sql", "flink"));
-    let programs = python.into_iter().chain(kafka).chain(tables).chain(minio).collect();
+    let sqs = need(SQS_DEMO, &|| conformance::python_environment(workspace, "http", "requirements"));
+    let programs = python.into_iter().chain(kafka).chain(sqs).chain(tables).chain(minio).collect();
     let needs_worker = first_use_of_worker(&blocks[..block_count]).is_some();
     let found = NAMESPACE_PROGRAMS.map(|program| report.needs(path, program.find(workspace)));
     if found.contains(&None) {

@@ -15,7 +15,11 @@ use ops::admin::Result;
 use ops::admin::connections::Consumer;
 use ops::admin::history::History;
 use ops::admin::queues::Queue;
+use serde_json::Value;
 
+/// The prefixes of the arguments that hold the attributes and the tags of SQS.
+const SQS: &str = "sqs.";
+const SQS_TAG: &str = "sqs.tag.";
 const READY: Words = ("Ready", "待消费");
 const UNACKNOWLEDGED: Words = ("Unacknowledged", "未确认");
 
@@ -151,15 +155,26 @@ fn consumers(view: &View, consumers: &[Consumer]) -> Markup {
 fn settings(view: &View, queue: &Queue) -> Markup {
     let policies = &queue.policies;
     let dropped = queue.dropped.iter().map(|(reason, count)| (reason, text::grouped(*count)));
-    let facts = vec![
+    let (of_sqs, arguments): (Vec<_>, Vec<_>) = queue.arguments.iter().partition(|(name, _)| name.starts_with(SQS));
+    let (tags, attributes): (Vec<_>, Vec<_>) = of_sqs.into_iter().partition(|(name, _)| name.starts_with(SQS_TAG));
+    let pairs = |pairs: &[(&String, &Value)], prefix: &str| {
+        parts::pairs(pairs.iter().map(|(name, value)| (&name[prefix.len()..], text::plain(value))))
+    };
+    let mut facts = vec![
         (("Type", "类型"), parts::badge(&queue.r#type)),
         (("Survives a restart", "持久化"), parts::yes_no(view, queue.durable)),
         (("Ends with its last consumer", "自动删除"), parts::yes_no(view, queue.auto_delete)),
         (("Exclusive", "独占"), parts::yes_no(view, queue.owner.is_some())),
-        (("Arguments", "参数"), parts::arguments(&queue.arguments)),
+        (("Arguments", "参数"), pairs(&arguments, "")),
+    ];
+    if !attributes.is_empty() || !tags.is_empty() {
+        facts.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
+        facts.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));
+    }
+    facts.extend([
         (("Policies", "策略"), text::names(policies.regular.iter().chain(&policies.operator))),
         (("Set by policies", "策略配置"), parts::arguments(&policies.definition)),
         (("Dropped since the start", "启动以来丢弃"), parts::pairs(dropped)),
-    ];
+    ]);
     parts::facts(view, ("Settings", "配置"), facts)
 }

@@ -9,13 +9,14 @@ use super::query::Query;
 use crate::errors::{Kind, Refusal};
 use crate::message::JSON_TYPE;
 use crate::record::{Delivery, json_line};
+use crate::sqs::queue::Queue;
 use crate::{Call, Request, Response, receipt};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
 use kernel::lease::{
     self, Acquire, Acquired, LeaseError, Leased, Receipt, ReceiptError, Resolution, Resolve, Source, Start,
 };
-use kernel::queue::{DeclareQueue, Queue, QueueError};
+use kernel::queue::QueueError;
 use kernel::{Command, Ctx, Reply};
 use model::ShardId;
 use model::batch::Record;
@@ -51,7 +52,7 @@ pub(super) enum Verb {
 
 /// A [`Place`] that exists.
 enum Found {
-    Queue(Arc<Queue>),
+    Queue(Box<Queue>),
     Topic(Arc<Topic>),
 }
 
@@ -94,11 +95,9 @@ impl Place {
             Place::Queue(name) => name,
             Place::Group { topic, .. } => return find_topic(call, topic, Action::Read).map(Found::Topic),
         };
-        let look_up = DeclareQueue { name: name.clone(), settings: None, by_policy: false };
-        match call.ask(call.cell(), Command::DeclareQueue(look_up)).await {
-            Reply::Queue(Err(QueueError::NoQueue)) => Err(Refusal::missing(format_args!("queue {name}"))),
-            Reply::Queue(declared) => Ok(Found::Queue(declared?.object)),
-            _ => Err(Refusal::unexpected()),
+        match Queue::find(call, name).await {
+            Err(QueueError::NoQueue) => Err(Refusal::missing(format_args!("queue {name}"))),
+            found => Ok(Found::Queue(Box::new(found?))),
         }
     }
 
@@ -122,28 +121,31 @@ pub(super) async fn receive(call: &Call, place: &Place, request: &Request) -> Re
     let wait_ms = query.time_ms("wait_s", 0..=WAIT_S_MAX)?.unwrap_or(0);
     let invisible_ms = query.time_ms("invisible_s", 1..=INVISIBLE_S_MAX)?;
     let found = place.find(call).await?;
-    let rules = Acquire::plain(place.group(), Vec::new(), USUAL_INVISIBLE_MS);
+    let (rules, topic) = match found {
+        Found::Queue(queue) => (queue.poll(&call.ctx), None),
+        Found::Topic(topic) => (Acquire::plain(place.group(), Vec::new(), USUAL_INVISIBLE_MS), Some(topic)),
+    };
     let (lease_ms, bytes_max) = (invisible_ms.unwrap_or(rules.lease_ms), call.answer_bytes_max(BYTES_MAX));
     let acquire = Acquire { start, records_max, bytes_max, lease_ms, wait_ms, poll: call.unique_number(), ..rules };
-    let acquired = poll(call, &found, acquire).await?;
+    let acquired = poll(call, topic.as_deref(), acquire).await?;
     let renewed = contract::login::renew(&call.ctx, &call.catalog().access)?;
     place.check_rights(&renewed)?;
-    let lines: Option<Vec<String>> = acquired.records.iter().map(|leased| to_json(leased, &found)).collect();
+    let lines: Option<Vec<String>> = acquired.records.iter().map(|leased| to_json(leased, topic.is_some())).collect();
     let body = format!("{{\"messages\":[{}]}}\n", lines.ok_or(LeaseError::Unreadable)?.join(",\n"));
     call.memory.spend(body.len());
     Ok(Response::new(200, JSON_TYPE, body))
 }
 
-async fn poll(call: &Call, found: &Found, acquire: Acquire) -> Result<Acquired, Refusal> {
-    let acquired = match found {
-        Found::Queue(queue) => {
-            let acquire = Acquire { sources: vec![Source::Queue(queue.name.clone())], ..acquire };
+/// Without a topic, `acquire` names a queue.
+async fn poll(call: &Call, topic: Option<&Topic>, acquire: Acquire) -> Result<Acquired, Refusal> {
+    let acquired = match topic {
+        None => {
             let Reply::Acquired(acquired) = call.ask(call.cell(), Command::Acquire(Box::new(acquire))).await else {
                 return Err(Refusal::unexpected());
             };
             acquired
         }
-        Found::Topic(topic) => {
+        Some(topic) => {
             // The poll has a list of the partitions here, and another one in the shards.
             let sources_bytes = 4 * size_of::<Source>() * topic.partitions.len();
             let _sources = call.memory.try_charge(sources_bytes).map_err(|_| Refusal::no_memory())?;
@@ -162,8 +164,7 @@ async fn poll(call: &Call, found: &Found, acquire: Acquire) -> Result<Acquired, 
     }
 }
 
-fn to_json(leased: &Leased, found: &Found) -> Option<String> {
-    let is_topic = matches!(found, Found::Topic(_));
+fn to_json(leased: &Leased, is_topic: bool) -> Option<String> {
     Some(json_line(&Delivery {
         receipt: Some(receipt::write(leased.receipt)),
         deliveries: Some(leased.deliveries),
@@ -190,7 +191,7 @@ pub(super) async fn resolve(call: &Call, place: &Place, verb: Verb, request: &Re
     };
     let receipts = receipts(request, &query)?;
     let shards: BTreeMap<_, _> = match place.find(call).await? {
-        Found::Queue(queue) => [(queue.id, call.cell())].into(),
+        Found::Queue(queue) => [(queue.figures.queue.id, call.cell())].into(),
         Found::Topic(topic) => topic.partitions.iter().map(|at| (at.partition, at.shard)).collect(),
     };
     let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Receipt>)> = BTreeMap::new();

@@ -167,6 +167,7 @@ fn admit<S: Session>(
         address: peer.ip(),
         port: peer.port(),
         local_port: local.port(),
+        is_encrypted: endpoint.tls.as_ref().is_some_and(|offer| !offer.allows_plaintext()),
         requires_credentials,
         seed: random::seed(),
         now,

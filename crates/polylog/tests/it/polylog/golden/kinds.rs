@@ -43,6 +43,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note SqlJobs 0",
     "logged note SqlJobs 1",
     "checkpointed note SqlJobs 1",
+    "logged note Sqs 0",
+    "checkpointed note Sqs 0",
     "entry 26",
     "entry 27",
     "entry 28",
@@ -70,10 +72,10 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 12] = {
+pub const COORDINATORS: [CoordinatorNumber; 13] = {
     use CoordinatorNumber::{
         Access, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Schemas, SqlJobs,
-        Writers,
+        Sqs, Writers,
     };
     [
         KafkaGroups,
@@ -88,6 +90,7 @@ pub const COORDINATORS: [CoordinatorNumber; 12] = {
         Holdings,
         Schemas,
         SqlJobs,
+        Sqs,
     ]
 };
 
@@ -101,7 +104,8 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas => Some(&[0, 1, 2, 3]),
-        CoordinatorNumber::AmqpTraces | CoordinatorNumber::Sqs | CoordinatorNumber::Events => Some(&[]),
+        CoordinatorNumber::Sqs => Some(&[0]),
+        CoordinatorNumber::AmqpTraces | CoordinatorNumber::Events => Some(&[]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
         CoordinatorNumber::KafkaConfigs
         | CoordinatorNumber::Recalls

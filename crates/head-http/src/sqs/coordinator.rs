@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Numbers the messages of FIFO queues, and keeps a repeated message out for five minutes.
+//!
+//! ```text
+//! key:    0 | the first sequence number u64, big-endian
+//! value:  expiry ms u64 | for each message { fingerprint, 16 bytes | message id, 16 bytes }
+//! ```
+//! One note holds the messages of one request, which have consecutive numbers.
+//!
+//! Invariants:
+//! - One frame holds the messages and their note, and a refused message gets no note.
+//! - Sequence numbers ascend. A number starts from the clock, so the notes of five minutes suffice to continue.
+//!
+//! Bound: the sender pays for a note. Without room the send is refused, and no note is dropped early.
+//! Notes expire by themselves, so deleting a queue, a user or a namespace needs no purge.
+
+use super::record::{Envelope, Outgoing};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
+use kernel::auth::{Action, Resource};
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Note};
+use kernel::error::Full;
+use kernel::queue::{QueueError, Routed};
+use kernel::room::Room;
+use kernel::{Command, Ctx, Reply};
+use model::{HolderId, Now, PartitionId, Ticket};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+pub const WHICH: u8 = CoordinatorNumber::Sqs as u8;
+const WINDOW_MS: u64 = 5 * 60 * 1000;
+/// Each millisecond has a million sequence numbers, and 64 bits last until the year 2527.
+const SEQUENCE_SHIFT: u32 = 20;
+const SENT: u8 = 0;
+const EXPIRY_BYTES: usize = 8;
+const ROW_BYTES: usize = 32;
+/// A note's entry in a map and its allocation, and the shard's entry for the note's payer.
+const NOTE_BYTES: usize = 256;
+/// A fingerprint and a number in a map whose nodes are half full.
+const INDEX_BYTES: usize = 48;
+/// One sweep deletes at most this many notes, which keeps the shard's turn short.
+const SWEPT_MAX: usize = 2_048;
+/// Sweeps wait this long, so that many notes share a frame.
+const SWEEP_PAUSE_MS: u64 = 1_000;
+/// The pause after a sweep that has reached [`SWEPT_MAX`].
+const BUSY_PAUSE_MS: u64 = 10;
+
+type Fingerprint = [u8; 16];
+
+/// Sends messages to one FIFO queue.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct Request {
+    /// Comes first, so that the check of the right decodes no message.
+    pub envelope: Envelope,
+    /// A queue that is created again has another id, and so knows no earlier message.
+    pub queue_id: PartitionId,
+    pub deduplicates_by_group: bool,
+    pub messages: Vec<Outgoing>,
+}
+
+/// The identity of a stored message. A duplicate gets the identity of the first message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Accepted {
+    pub id: [u8; 16],
+    pub sequence: u64,
+}
+
+/// The reason why a message was not stored.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum NotStored {
+    /// The sender has no room for the note.
+    NoMemory(Full),
+    /// The queue has reached a length limit.
+    QueueFull,
+    Refused(QueueError),
+}
+
+/// One result for each message of a request. Empty for a malformed request.
+pub type Answer = Vec<Result<Accepted, NotStored>>;
+
+#[derive(Debug, Default)]
+pub struct Deduplicator {
+    /// The values of the notes, by their first sequence number.
+    notes: BTreeMap<u64, Box<[u8]>>,
+    /// The latest sequence number of each fingerprint.
+    index: BTreeMap<Fingerprint, u64>,
+    sequence_next: u64,
+    bytes: u64,
+    room: Room,
+    log_room: LogRoom,
+    sweep_due_us: u64,
+    /// The request between its act and the act's result.
+    acting: Option<(HolderId, Ticket, Plan)>,
+}
+
+/// The outcome of a request if the queue takes every new message.
+#[derive(Debug)]
+struct Plan {
+    accepted: Vec<Accepted>,
+    /// The sequence number of the first new message. Lower numbers belong to earlier requests.
+    first: u64,
+    /// The positions of the new messages in the request, with their fingerprints.
+    new: Vec<(usize, Fingerprint)>,
+}
+
+impl Request {
+    fn fingerprint(&self, ctx: &Ctx, message: &Outgoing) -> Fingerprint {
+        let group = message.group.as_deref().filter(|_| self.deduplicates_by_group);
+        let hash =
+            Sha256::new().chain_update(ctx.namespace.0.to_le_bytes()).chain_update(self.queue_id.0.to_le_bytes());
+        // Neither id contains a space.
+        let hash = hash.chain_update(group.unwrap_or_default()).chain_update(" ");
+        let digest = hash.chain_update(message.deduplication_id.as_deref().unwrap_or_default()).finalize();
+        std::array::from_fn(|at| digest[at])
+    }
+}
+
+impl Plan {
+    fn new_messages<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = (&'a Outgoing, u64)> {
+        self.new.iter().zip(self.first..).map(|((at, _), sequence)| (&request.messages[*at], sequence))
+    }
+
+    /// The reply if the queue has taken the first `stored_count` new messages.
+    fn answer(&self, stored_count: usize, why: &NotStored) -> Bytes {
+        let result =
+            |it: &Accepted| if it.sequence < self.first + stored_count as u64 { Ok(*it) } else { Err(why.clone()) };
+        encode(&self.accepted.iter().map(result).collect())
+    }
+}
+
+impl Deduplicator {
+    fn earlier(&self, now: Now, fingerprint: &Fingerprint) -> Option<Accepted> {
+        let sequence = *self.index.get(fingerprint)?;
+        let (first, value) = self.notes.range(..=sequence).next_back()?;
+        let (_, id) = rows(value).nth((sequence - first) as usize)?;
+        (now.wall_ms < expiry_ms(value)).then_some(Accepted { id, sequence })
+    }
+
+    fn plan(&self, now: Now, ctx: &Ctx, request: &Request) -> Plan {
+        let first = self.sequence_next.max(now.wall_ms << SEQUENCE_SHIFT).max(1);
+        let mut plan = Plan { accepted: Vec::new(), first, new: Vec::new() };
+        for (at, message) in request.messages.iter().enumerate() {
+            let fingerprint = request.fingerprint(ctx, message);
+            let twin = plan.new.iter().find(|(_, other)| *other == fingerprint).map(|(at, _)| plan.accepted[*at]);
+            let accepted = twin.or_else(|| self.earlier(now, &fingerprint)).unwrap_or_else(|| {
+                plan.new.push((at, fingerprint));
+                Accepted { id: message.id, sequence: first + plan.new.len() as u64 - 1 }
+            });
+            plan.accepted.push(accepted);
+        }
+        plan
+    }
+}
+
+impl Coordinator for Deduplicator {
+    fn which(&self) -> u8 {
+        WHICH
+    }
+
+    /// A duplicate causes no act, and must not reach a caller who may not send.
+    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
+        let may_send =
+            |it: Envelope| ctx.may(Resource::QueueByKey { namespace: ctx.namespace, name: &it.queue }, Action::Write);
+        Envelope::deserialize(&mut &input[..]).is_ok_and(may_send)
+    }
+
+    fn intent(&self, now: Now, ctx: &Ctx, input: &Bytes) -> Option<Intent> {
+        let request: Request = borsh::from_slice(input).ok()?;
+        let plan = Some(self.plan(now, ctx, &request)).filter(|plan| !plan.new.is_empty())?;
+        Some(Intent { route: request.envelope.route(now.wall_ms, plan.new_messages(&request)), may_be_refused: true })
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let reply = |answer| Decision { replies: vec![(ctx.holder, ticket, answer)], ..Decision::default() };
+        let Ok(request) = borsh::from_slice::<Request>(input) else { return reply(encode(&Answer::new())) };
+        let plan = self.plan(now, ctx, &request);
+        if plan.new.is_empty() {
+            return reply(encode(&plan.accepted.into_iter().map(Ok).collect()));
+        }
+        let object = format_args!("the deduplication ids of queue {}", request.envelope.queue);
+        if let Err(full) = self.room.check(object, price(plan.new.len())) {
+            return reply(plan.answer(0, &NotStored::NoMemory(full)));
+        }
+        let command = Command::Route(Box::new(request.envelope.route(now.wall_ms, plan.new_messages(&request))));
+        self.acting = Some((ctx.holder, ticket, plan));
+        Decision { acts: vec![Act { ctx: ctx.clone(), ticket, command }], ..Decision::default() }
+    }
+
+    fn acted(&mut self, now: Now, mut results: Vec<Acted>) -> Decision {
+        let Some((holder, ticket, plan)) = self.acting.take() else { return Decision::default() };
+        let (stored_count, why) = match results.pop().map(|acted| acted.reply) {
+            Some(Reply::Routed(Ok(Routed { queues: 0, refused: 0 }))) => (0, NotStored::Refused(QueueError::NoQueue)),
+            Some(Reply::Routed(Ok(routed))) => {
+                (plan.new.len().saturating_sub(routed.refused as usize), NotStored::QueueFull)
+            }
+            Some(Reply::Routed(Err(error))) => (0, NotStored::Refused(error)),
+            _ => (0, NotStored::Refused(QueueError::Unsupported)),
+        };
+        let mut decision =
+            Decision { replies: vec![(holder, ticket, plan.answer(stored_count, &why))], ..Decision::default() };
+        if stored_count > 0 {
+            let mut value = (now.wall_ms + WINDOW_MS).to_le_bytes().to_vec();
+            for (at, fingerprint) in &plan.new[..stored_count] {
+                value.extend(fingerprint.iter().chain(&plan.accepted[*at].id));
+            }
+            decision.notes.push(Note { key: key_of(plan.first), value: Some(value.into()) });
+        }
+        decision
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        (!self.notes.is_empty() && self.log_room != LogRoom::ForConsumers).then_some(self.sweep_due_us)
+    }
+
+    fn handle_timeout(&mut self, now: Now) -> Decision {
+        // A note from a clock that ran far ahead would otherwise keep all later notes.
+        let is_over = |value: &[u8]| !(now.wall_ms + 1..=now.wall_ms + 2 * WINDOW_MS).contains(&expiry_ms(value));
+        let over = self.notes.iter().take_while(|(_, value)| is_over(value)).take(SWEPT_MAX);
+        let notes: Vec<Note> = over.map(|(first, _)| Note { key: key_of(*first), value: None }).collect();
+        let pause_ms = match self.notes.values().nth(notes.len()) {
+            Some(next) if is_over(next) => BUSY_PAUSE_MS,
+            Some(next) => SWEEP_PAUSE_MS.max(expiry_ms(next) - now.wall_ms),
+            None => SWEEP_PAUSE_MS,
+        };
+        self.sweep_due_us = now.mono_us_after_ms(pause_ms);
+        Decision { notes, ..Decision::default() }
+    }
+
+    fn set_log_room(&mut self, room: LogRoom) {
+        self.log_room = room;
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.for_messages();
+        true
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn note_bytes(&self, _key: &[u8], value: &[u8]) -> u64 {
+        price(value.len() / ROW_BYTES)
+    }
+
+    fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
+        first_of(key).is_some()
+    }
+
+    fn apply(&mut self, note: &Note) {
+        let Some(first) = first_of(&note.key) else { return };
+        if let Some(before) = self.notes.remove(&first) {
+            self.bytes -= self.note_bytes(&note.key, &before);
+            for ((fingerprint, _), sequence) in rows(&before).zip(first..) {
+                if self.index.get(&fingerprint) == Some(&sequence) {
+                    self.index.remove(&fingerprint);
+                }
+            }
+        }
+        let Some(value) = &note.value else { return };
+        self.bytes += self.note_bytes(&note.key, value);
+        for ((fingerprint, _), sequence) in rows(value).zip(first..) {
+            let latest = self.index.entry(fingerprint).or_default();
+            *latest = sequence.max(*latest);
+            self.sequence_next = self.sequence_next.max(sequence + 1);
+        }
+        self.notes.insert(first, value[..].into());
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (first, value) in &self.notes {
+            emit(Note { key: key_of(*first), value: Some(Bytes::copy_from_slice(value)) });
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.notes.get(&first_of(key)?).map(|value| Bytes::copy_from_slice(value))
+    }
+}
+
+/// The memory of a note with this many messages.
+fn price(count: usize) -> u64 {
+    (NOTE_BYTES + count * (ROW_BYTES + INDEX_BYTES)) as u64
+}
+
+fn key_of(first: u64) -> Bytes {
+    [&[SENT][..], &first.to_be_bytes()].concat().into()
+}
+
+fn first_of(key: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(key.strip_prefix(&[SENT])?.try_into().ok()?))
+}
+
+fn expiry_ms(value: &[u8]) -> u64 {
+    value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+}
+
+/// The fingerprint and the id of each message in a note.
+fn rows(value: &[u8]) -> impl Iterator<Item = (Fingerprint, [u8; 16])> {
+    let (halves, _) = value.get(EXPIRY_BYTES..).unwrap_or_default().as_chunks::<16>();
+    halves.as_chunks::<2>().0.iter().map(|[fingerprint, id]| (*fingerprint, *id))
+}
+
+fn encode(answer: &Answer) -> Bytes {
+    borsh::to_vec(answer).expect("a vector takes every write").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use contract::login::nobody;
+    use kernel::room::Bound;
+
+    const START_MS: u64 = 1_800_000_000_000;
+
+    fn at(ms: u64) -> Now {
+        Now { mono_us: ms * 1000, wall_ms: START_MS + ms }
+    }
+
+    /// Sends one message for each letter of `ids` to a queue that refuses the last `refused` messages.
+    /// Returns the results, and the number of messages that reached the queue's door.
+    fn send(machine: &mut Deduplicator, now: Now, ids: &str, refused: u32) -> (Answer, i32) {
+        let message = |id: char| {
+            let mut message = Outgoing::default();
+            (message.id, message.deduplication_id) = ([now.mono_us as u8 ^ id as u8; 16], Some(id.into()));
+            message
+        };
+        let envelope = Envelope { queue: "q.fifo".into(), sender: "ann".into(), delay_ms: 0, client: None };
+        let messages = ids.chars().map(message).collect();
+        let request = Request { envelope, queue_id: PartitionId(1), deduplicates_by_group: false, messages };
+        let (ctx, ticket, mut count) = (nobody(HolderId(1)), Ticket(1), 0);
+        let mut decision = machine.handle(now, &ctx, ticket, &borsh::to_vec(&request).unwrap().into());
+        if let Some(Act { command: Command::Route(route), .. }) = decision.acts.pop() {
+            count = route.batch.header().record_count;
+            let reply = Reply::Routed(Ok(Routed { queues: 1, refused }));
+            decision = machine.acted(now, vec![Acted { holder: ctx.holder, ticket, reply, is_logged: true }]);
+        }
+        decision.notes.iter().for_each(|note| machine.apply(note));
+        (borsh::from_slice(&decision.replies[0].2).unwrap(), count)
+    }
+
+    fn sweep(machine: &mut Deduplicator, now: Now) {
+        machine.handle_timeout(now).notes.iter().for_each(|note| machine.apply(note));
+    }
+
+    #[test]
+    fn an_id_counts_for_five_minutes_through_a_restart_and_then_frees_its_memory() {
+        let (mut machine, mut restarted) = (Deduplicator::default(), Deduplicator::default());
+        let (first, count) = send(&mut machine, at(1), "aba", 0);
+        assert_eq!((count, &first[2]), (2, &first[0]));
+        machine.snapshot(&mut |note| restarted.apply(&note));
+        sweep(&mut restarted, at(WINDOW_MS));
+        assert_eq!(send(&mut restarted, at(WINDOW_MS), "aba", 0), (first.clone(), 0));
+
+        let (again, count) = send(&mut restarted, at(WINDOW_MS + 1), "a", 0);
+        assert!(count == 1 && again[0].as_ref().unwrap().sequence > first[1].as_ref().unwrap().sequence);
+        sweep(&mut restarted, at(WINDOW_MS + 1));
+        assert_eq!(send(&mut restarted, at(WINDOW_MS + 2), "a", 0), (again, 0), "the older note's end keeps the id");
+        sweep(&mut restarted, at(2 * WINDOW_MS + 1));
+        assert_eq!((restarted.held_bytes(), restarted.index.len(), restarted.poll_timeout()), (0, 0, None));
+    }
+
+    #[test]
+    fn a_refused_message_is_no_duplicate_of_itself() {
+        let mut machine = Deduplicator::default();
+        let (answer, _) = send(&mut machine, at(1), "abb", 1);
+        assert!(answer[0].is_ok() && answer[1..] == [Err(NotStored::QueueFull), Err(NotStored::QueueFull)]);
+        assert_eq!(send(&mut machine, at(2), "ab", 0).1, 1);
+    }
+
+    #[test]
+    fn without_memory_a_new_message_is_refused_and_a_duplicate_passes() {
+        let mut machine = Deduplicator::default();
+        let (first, _) = send(&mut machine, at(1), "a", 0);
+        machine.set_room(&Room::default().within(Bound { setting: "", bytes_max: 1, used_bytes: 0 }));
+        let expected = vec![first[0].clone(), Err(NotStored::NoMemory(Full::Limit))];
+        assert_eq!(send(&mut machine, at(2), "ab", 0), (expected, 0));
+    }
+}

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `ListQueues` and `ListDeadLetterSourceQueues`. Both list only the queues that the caller may describe.
+//!
+//! A token is the last name of the previous page, so a queue that exists throughout appears exactly once.
+//! Bound: a walk holds one piece of the cell's queues, and the names of one page.
+
+use super::{Outcome, Service, invalid, within};
+use crate::sqs::addresses::Site;
+use crate::sqs::errors;
+use crate::sqs::queue::{Queue, Use};
+use crate::sqs::wire::{ListDeadLetterSourceQueues, ListQueues, Output};
+use kernel::survey::{Survey, Surveyed};
+use kernel::{Command, Reply};
+use model::{PartitionId, base64};
+use std::collections::BTreeSet;
+
+const RESULTS_MAX: u64 = 1_000;
+
+/// Collects the first names behind a token.
+struct Page {
+    after: String,
+    /// As in AWS, only a request with `MaxResults` gets a token.
+    count_max: Option<u64>,
+    names: BTreeSet<String>,
+    has_more: bool,
+}
+
+impl Page {
+    fn new(token: Option<&str>, count_max: Option<i64>) -> Outcome<Page> {
+        let read = |token| {
+            let name = base64::read_id(token).and_then(|name| String::from_utf8(name).ok());
+            name.ok_or_else(|| invalid("NextToken", token, "The token is not from an earlier answer."))
+        };
+        let after = token.map(read).transpose()?.unwrap_or_default();
+        let count_max = within("MaxResults", count_max, &(1..=RESULTS_MAX))?;
+        Ok(Page { after, count_max, names: BTreeSet::new(), has_more: false })
+    }
+
+    fn offer(&mut self, name: &str) {
+        if name > self.after.as_str() {
+            self.names.insert(name.to_owned());
+        }
+        if self.names.len() as u64 > self.count_max.unwrap_or(RESULTS_MAX) {
+            self.names.pop_last();
+            self.has_more = true;
+        }
+    }
+
+    /// Returns the URLs and the next token.
+    fn finish(self, site: &Site) -> (Vec<String>, Option<String>) {
+        let last = self.names.last().filter(|_| self.has_more && self.count_max.is_some());
+        (self.names.iter().map(|name| site.url(name)).collect(), last.map(|name| base64::write_id(name.as_bytes())))
+    }
+}
+
+impl Service {
+    pub(super) async fn list_queues(&self, request: ListQueues) -> Outcome<Output> {
+        let mut page = Page::new(request.next_token.as_deref(), request.max_results)?;
+        let (prefix, mut next) = (request.queue_name_prefix.unwrap_or_default(), Some(PartitionId(0)));
+        while let Some(from) = next {
+            let piece = self.survey(Survey::QueueIndex { from, measure: None }).await?;
+            piece.index.iter().filter(|(name, _)| name.starts_with(&prefix)).for_each(|(name, _)| page.offer(name));
+            next = piece.next;
+        }
+        let (queue_urls, next_token) = page.finish(&self.site);
+        Ok(Output::Queues { queue_urls, next_token })
+    }
+
+    pub(super) async fn list_sources(&self, request: ListDeadLetterSourceQueues) -> Outcome<Output> {
+        let mut page = Page::new(request.next_token.as_deref(), request.max_results)?;
+        let target = self.queue_at(&request.queue_url, Use::See).await?.name().clone();
+        let mut next = Some(PartitionId(0));
+        while let Some(from) = next {
+            let piece = self.survey(Survey::Queues { from }).await?;
+            for queue in piece.queues.into_iter().map(|figures| Queue::of(&self.call, figures)) {
+                if queue.attributes.redrive_policy().is_some_and(|policy| policy.target == *target) {
+                    page.offer(queue.name());
+                }
+            }
+            next = piece.next;
+        }
+        let (queue_urls, next_token) = page.finish(&self.site);
+        Ok(Output::SourceQueues { queue_urls, next_token })
+    }
+
+    async fn survey(&self, survey: Survey) -> Outcome<Surveyed> {
+        match self.call.ask(self.call.cell(), Command::Survey(survey)).await {
+            Reply::Surveyed(surveyed) => surveyed.map_err(errors::of),
+            _ => Err(errors::wrong_reply()),
+        }
+    }
+}

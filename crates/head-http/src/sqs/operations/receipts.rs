@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
+//!
+//! Owns: the answer to a receipt whose lease has ended.
+//!
+//! | the receipt | delete, standard | delete, FIFO | change |
+//! |---|---|---|---|
+//! | ended, and still the newest | deletes | fails | fails |
+//! | older than another delivery | succeeds without effect | fails | fails |
+//! | of a deleted message | succeeds | succeeds | fails |
+
+use super::{Outcome, Service, completed, invalid, within};
+use crate::receipt;
+use crate::sqs::attributes::VISIBILITY_S;
+use crate::sqs::errors;
+use crate::sqs::queue::{Queue, Use};
+use crate::sqs::wire::{Code, Deletion, SqsError, VisibilityChange};
+use kernel::lease::{QUEUE_GROUP, Receipt, ReceiptError, Resolution, Resolve, Resolved, STAMPS_PER_MS};
+use kernel::{Command, Reply};
+
+impl Service {
+    pub(super) async fn delete(&self, url: &str, deletions: &[Deletion]) -> Outcome<Vec<Outcome<()>>> {
+        let queue = self.queue_at(url, Use::Receive).await?;
+        let is_fifo = queue.attributes.is_fifo();
+        let checked = deletions.iter().map(|it| Ok((&it.receipt_handle, receipt_in(&queue, &it.receipt_handle)?)));
+        let checked: Vec<Outcome<_>> = checked.collect();
+        let how = if is_fifo { Resolution::Ack } else { Resolution::AckLate };
+        let results =
+            self.resolve(vec![(how, checked.iter().flatten().map(|(_, receipt)| *receipt).collect())]).await?;
+        Ok(completed(checked, results, |(handle, _), result| match result {
+            Err(ReceiptError::Stale) if is_fifo => {
+                Err(invalid("ReceiptHandle", handle, "The receipt handle has expired."))
+            }
+            Ok(()) | Err(ReceiptError::Stale | ReceiptError::Settled) => Ok(()),
+            Err(ReceiptError::Unavailable) => Err(errors::unavailable()),
+        }))
+    }
+
+    pub(super) async fn change_visibility(&self, url: &str, changes: &[VisibilityChange]) -> Outcome<Vec<Outcome<()>>> {
+        let queue = self.queue_at(url, Use::Receive).await?;
+        let checked: Vec<Outcome<_>> = changes.iter().map(|it| Ok((it, self.extension(&queue, it)?))).collect();
+        let results = self.resolve(checked.iter().flatten().map(|(_, run)| run.clone()).collect()).await?;
+        Ok(completed(checked, results, |(change, _), result| match result {
+            Ok(()) => Ok(()),
+            Err(ReceiptError::Stale) => Err(Code::MessageNotInflight.because("The message is not in flight.")),
+            Err(ReceiptError::Settled) => {
+                let why = "Message does not exist or is not available for visibility timeout change.";
+                Err(invalid("ReceiptHandle", &change.receipt_handle, why))
+            }
+            Err(ReceiptError::Unavailable) => Err(errors::unavailable()),
+        }))
+    }
+
+    /// A timeout of 0 is an extension too, because a release would also end the receipt's right to delete.
+    fn extension(&self, queue: &Queue, change: &VisibilityChange) -> Outcome<(Resolution, Vec<Receipt>)> {
+        let receipt = receipt_in(queue, &change.receipt_handle)?;
+        let timeout_s = within("VisibilityTimeout", change.visibility_timeout, &VISIBILITY_S.range)?;
+        let timeout_s = timeout_s.ok_or_else(|| SqsError::missing("VisibilityTimeout"))?;
+        let held_s = self.call.now().wall_ms.saturating_sub(receipt.stamp / STAMPS_PER_MS) / 1000;
+        if timeout_s > 0 && !VISIBILITY_S.range.contains(&(held_s + timeout_s)) {
+            let why = "Total VisibilityTimeout for the message is beyond the limit of 43200 seconds.";
+            return Err(invalid("VisibilityTimeout", timeout_s, why));
+        }
+        Ok((Resolution::Extend { lease_ms: timeout_s * 1000 }, vec![receipt]))
+    }
+
+    pub(super) async fn resolve(&self, runs: Vec<(Resolution, Vec<Receipt>)>) -> Outcome<Resolved> {
+        let resolve = Resolve { group: QUEUE_GROUP.into(), runs, is_whole: false };
+        if resolve.receipts().next().is_none() {
+            return Ok(Resolved::new());
+        }
+        match self.call.ask(self.call.cell(), Command::Resolve(Box::new(resolve))).await {
+            Reply::Resolved(resolved) => resolved.map_err(errors::of),
+            _ => Err(errors::wrong_reply()),
+        }
+    }
+}
+
+fn receipt_in(queue: &Queue, handle: &str) -> Outcome<Receipt> {
+    receipt::read(handle).filter(|receipt| receipt.partition == queue.figures.queue.id).ok_or_else(|| {
+        Code::ReceiptHandleIsInvalid.because(format!("The receipt handle {handle:?} is not valid for this queue."))
+    })
+}

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A queue as one request finds it, and the rules by which every receiver over HTTP leases the queue's messages.
+//!
+//! Owns: the right that each use of a queue needs. Must not know: a request's form.
+//! Invariant: a request checks its right before the lookup, so a stranger never learns whether a queue exists.
+//!
+//! No node caches attributes. A lookup waits for no write, and a changed attribute applies to the next request.
+
+use super::attributes::{Attributes, PREFIX, RedrivePolicy, VISIBILITY_S};
+use crate::Call;
+use contract::tasks::Task;
+use kernel::auth::{Action, Resource};
+use kernel::lease::{Acquire, DeadLetters, Order, QUEUE_GROUP, Source};
+use kernel::queue::QueueError;
+use kernel::survey::{QueueFigures, Survey};
+use kernel::{Command, Ctx, Reply};
+use std::sync::Arc;
+
+pub struct Queue {
+    pub figures: QueueFigures,
+    pub attributes: Attributes,
+}
+
+/// The use that a request makes of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Use {
+    See,
+    Send,
+    Receive,
+    Configure,
+}
+
+impl Use {
+    /// True if the caller has the right. A denial goes to the log.
+    pub fn is_granted(self, ctx: &Ctx, name: &str) -> bool {
+        let namespace = ctx.namespace;
+        let action = match self {
+            Use::See | Use::Send if may_address(ctx, name) => return true,
+            Use::See => Action::Describe,
+            // A topic of the same name gets the messages too.
+            Use::Send => {
+                return ctx.may_as(Resource::Topic { namespace, name }, Action::Write, format_args!("queue {name}"));
+            }
+            Use::Receive => Action::Read,
+            Use::Configure => Action::AlterSettings,
+        };
+        ctx.may(Resource::Queue { namespace, name }, action)
+    }
+}
+
+/// True if the caller may publish to the queue through the default exchange.
+fn may_address(ctx: &Ctx, name: &str) -> bool {
+    ctx.allows(Resource::QueueByKey { namespace: ctx.namespace, name }, Action::Write)
+}
+
+/// The task under which the caller publishes to this queue, and to nothing else.
+pub fn sender(task: &Task, name: &str) -> Task {
+    if may_address(&task.ctx, name) || !task.ctx.allows_topic(name, Action::Write) {
+        return task.clone();
+    }
+    // Unchecked: the right on the queue's own name suffices. The right on the default exchange would open every queue.
+    task.acting_as(Arc::new(task.ctx.unchecked()))
+}
+
+impl Queue {
+    /// Finds a queue without any check. The caller has asked [`Use::is_granted`].
+    ///
+    /// # Errors
+    /// The queue does not exist, or its cell cannot answer.
+    pub async fn find(call: &Call, name: &str) -> Result<Queue, QueueError> {
+        // Unchecked: a sender may have no right on the queue's own name.
+        let reply = call.as_system().ask(call.cell(), Command::Survey(Survey::Queue { name: name.into() })).await;
+        let Reply::Surveyed(surveyed) = reply else { return Err(QueueError::Unsupported) };
+        Ok(Queue::of(call, surveyed?.queues.pop().ok_or(QueueError::NoQueue)?))
+    }
+
+    pub fn of(call: &Call, figures: QueueFigures) -> Queue {
+        let own = call.node.queue_arguments.as_ref().map(|arguments| arguments.read(PREFIX, &figures.queue.settings));
+        Queue { figures, attributes: Attributes(own.unwrap_or_default()) }
+    }
+
+    pub fn name(&self) -> &Arc<str> {
+        &self.figures.queue.name
+    }
+
+    /// A poll in the queue's order, with the queue's visibility timeout, and under the queue's redrive policy.
+    ///
+    /// A dead letter needs the right to send to the dead-letter queue, which the receiver or else the queue's owner
+    /// must have at each poll. Without that right the queue keeps delivering the message.
+    pub fn poll(&self, receiver: &Ctx) -> Acquire {
+        let (source, policy) = (Source::Queue(self.name().clone()), self.attributes.redrive_policy());
+        let dead_letters = policy.as_ref().map(|RedrivePolicy { target, .. }| {
+            let may_send = may_address(receiver, target) || receiver.allows_topic(target, Action::Write);
+            DeadLetters::to_queue(target.as_str().into(), self.figures.queue.owner.clone().filter(|_| !may_send))
+        });
+        Acquire {
+            order: if self.attributes.is_fifo() { Order::Key } else { Order::None },
+            deliveries_max: policy.map(|policy| policy.receives_max),
+            dead_letters,
+            ..Acquire::plain(QUEUE_GROUP.into(), vec![source], self.attributes.number(&VISIBILITY_S) * 1000)
+        }
+    }
+}
