@@ -3,6 +3,7 @@
 //!
 //! Owns: the three workloads and their goals. Must not know: how the broker lists, searches or traces.
 
+use crate::goal_table::{self, Goal, GoalTable, Outcome};
 use crate::outcome::histogram;
 use model::batch::{self, NewRecord, Numbering};
 use rig::amqp::connection::Connection as AmqpConnection;
@@ -12,7 +13,6 @@ use rig::kafka::groups::Membership;
 use rig::kafka::{Code, Connection as KafkaConnection};
 use rig::{http, now_ms, process};
 use serde_json::{Value, json};
-use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -35,33 +35,20 @@ const LISTS: [&str; 7] = [
     "groups?sort=lag&descending=true",
 ];
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
-
-#[derive(Clone, Copy)]
-enum Goal {
-    AtMost(f64),
-    AtLeast(f64),
-}
-
 /// Prints a table, and returns whether every goal is met.
 ///
 /// # Errors
 /// A broker did not start, or a request failed.
 pub fn run(program: &Path, folder: &Path) -> Outcome<bool> {
-    println!("| measure | Polylog | goal | |\n|---|---|---|---|");
     let on_broker = |name: &str, traces: bool, work: &mut dyn FnMut(&Broker) -> Outcome<()>| -> Outcome<()> {
         let data = folder.join(format!("console-{name}-{}", std::process::id()));
         let mut plan = BrokerPlan::new(program, &data).with_amqp();
         plan.environment.push(("POLYLOG_TRACE_ENABLED".to_owned(), traces.to_string()));
         // One user gets only a share of the default limit.
         plan.environment.push(("POLYLOG_KAFKA_GROUPS_MAX".to_owned(), (2 * OBJECT_COUNT).to_string()));
-        let broker = Broker::start(&plan, TIMEOUT)?;
-        let done = work(&broker);
-        broker.kill()?;
-        std::fs::remove_dir_all(&data)?;
-        done
+        goal_table::on_broker(&plan, work)
     };
-    let mut table = Table { is_met: true };
+    let mut table = GoalTable::begin();
     on_broker("lists", true, &mut |broker| lists(broker, &mut table))?;
     on_broker("search", true, &mut |broker| searches(broker, &mut table))?;
     // The two settings take turns, so that a drift of the machine hits both.
@@ -77,25 +64,10 @@ pub fn run(program: &Path, folder: &Path) -> Outcome<bool> {
     table.row("throughput that the trace costs, %", 100.0 * (1.0 - traced / untraced), Goal::AtMost(3.0));
     let more_mb = (idle_bytes[1] as f64 - idle_bytes[0] as f64) / 1e6;
     table.row("memory that the trace adds to an idle broker, MB", more_mb, Goal::AtMost(5.0));
-    Ok(table.is_met)
+    Ok(table.is_met())
 }
 
-struct Table {
-    is_met: bool,
-}
-
-impl Table {
-    fn row(&mut self, measure: &str, figure: f64, goal: Goal) {
-        let (is_met, goal) = match goal {
-            Goal::AtMost(bound) => (figure <= bound, format!("at most {bound}")),
-            Goal::AtLeast(bound) => (figure >= bound, format!("at least {bound}")),
-        };
-        println!("| {measure} | {figure:.1} | {goal} | {} |", if is_met { "met" } else { "**missed**" });
-        self.is_met &= is_met;
-    }
-}
-
-fn lists(broker: &Broker, table: &mut Table) -> Outcome<()> {
+fn lists(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     let mut kafka = KafkaConnection::open(broker.address, TIMEOUT)?;
     let names: Vec<String> = (0..OBJECT_COUNT).map(|number| queue::name("topic", number)).collect();
     for some in names.chunks(1_000) {
@@ -125,7 +97,7 @@ fn lists(broker: &Broker, table: &mut Table) -> Outcome<()> {
     Ok(())
 }
 
-fn searches(broker: &Broker, table: &mut Table) -> Outcome<()> {
+fn searches(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
     http::call(broker.http, "PUT /v1/topics/orders", r#"{"partition_count":1,"indexed":true}"#)?;
     let mut kafka = KafkaConnection::open(broker.address, TIMEOUT)?;
     kafka.create_topic("paced", 1, &[])?;

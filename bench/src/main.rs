@@ -8,7 +8,8 @@
 //! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ), `mqtt` (with
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
-//!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace).
+//!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace), `events` (HTTP, SQS,
+//!   triggers and webhooks).
 //! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
 //! The crate `rig` has the clients and starts the broker.
@@ -22,8 +23,10 @@ mod chart;
 mod comparison;
 mod console;
 mod cost;
+mod events;
 mod fairness;
 mod floors;
+mod goal_table;
 mod goals;
 mod journal;
 mod kafka;
@@ -122,6 +125,8 @@ enum Command {
     },
     /// Measure lists among 100,000 objects, searches among 10 million records, and the price of the trace
     Console,
+    /// Measure messages over HTTP, SQS, triggers, webhooks, and the memory of waiting receivers
+    Events,
     /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
     Cost(cost::Options),
     /// Measure the machine's limits: loopback, disk and memory
@@ -188,6 +193,7 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
         Command::Console => {
             console::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string())
         }
+        Command::Events => events::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string()),
         Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),
         Command::Floors => {
             let folder = root.join("target").join("bench");
