@@ -67,7 +67,8 @@ impl Url {
         headers.insert(USER_AGENT, HeaderValue::from_static("polylog"));
         if let Some(user) = user {
             let colon = if user.contains(':') { "" } else { ":" };
-            let credentials = model::base64::write(&[&percent_decoded(user), colon.as_bytes()].concat());
+            let user = ops::text::query::path_name(user).unwrap_or_else(|_| user.to_owned());
+            let credentials = model::base64::write((user + colon).as_bytes());
             headers.insert(AUTHORIZATION, value(&format!("Basic {credentials}"))?);
         }
         for (name, text) in &wanted.headers {
@@ -84,16 +85,4 @@ impl Url {
 fn split_authority(uri: &Uri) -> (Option<&str>, &str) {
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host))
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let digits = piece.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.unwrap_or(b'%'));
-        bytes.extend(piece.bytes().skip(if byte.is_some() { 2 } else { 0 }));
-    }
-    bytes
 }

@@ -8,12 +8,13 @@ use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::alerts::store::{self, Channel, Deliveries, Stored};
 use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, ChannelKind, Duty, ObjectKind};
-use crate::alerts::{Destination, WEBHOOK_SECRET_PREFIX, deliver, test_notice};
+use crate::alerts::{Destination, deliver, test_notice};
 use kernel::auth::documents::Documents;
 use kernel::auth::registry::Change;
 use kernel::auth::{Action, Resource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use service_events::signature;
 use std::collections::BTreeMap;
 
 const RULES_MAX: usize = 200;
@@ -269,14 +270,11 @@ impl Admin {
         let (outlet, documents) = (self.host.outlet(), self.documents_of_alerts());
         let host = outlet.host_of(&url).map_err(AdminError::invalid)?;
         let given = checked("secret", secret)?.filter(|secret| !secret.is_empty());
-        let made = (kind == ChannelKind::Webhook && given.is_none()).then(|| {
-            let key = [self.host.random_bytes(), self.host.random_bytes()].concat();
-            format!("{WEBHOOK_SECRET_PREFIX}{}", model::base64::write(&key))
-        });
+        let made = (kind == ChannelKind::Webhook && given.is_none()).then(|| self.new_signing_secret());
         let destination = Destination { kind, url, secret: given.or(made.clone()).unwrap_or_default() };
         let is_signed = !destination.secret.is_empty();
         match kind {
-            ChannelKind::Webhook if destination.webhook_key().is_none() => {
+            ChannelKind::Webhook if signature::Key::parse(&destination.secret).is_none() => {
                 return Err(AdminError::invalid("a webhook's secret is whsec_ and the base64 of 24 to 64 bytes"));
             }
             ChannelKind::Slack | ChannelKind::Heartbeat if is_signed => {

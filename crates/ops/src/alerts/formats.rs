@@ -13,9 +13,9 @@ use model::base64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use service_events::signature::{self, Key};
 use sha2::Sha256;
 
-pub const WEBHOOK_SECRET_PREFIX: &str = "whsec_";
 /// A chat message lists this many alerts, and counts the rest. DingTalk takes 20,000 bytes.
 const LINES_MAX: usize = 10;
 const DETAIL_CHARS_MAX: usize = 200;
@@ -68,11 +68,6 @@ impl ChannelKind {
 }
 
 impl Destination {
-    /// The key of a webhook's signature. `None` if the secret has another form.
-    pub(crate) fn webhook_key(&self) -> Option<Vec<u8>> {
-        base64::read(self.secret.strip_prefix(WEBHOOK_SECRET_PREFIX)?).filter(|key| (24..=64).contains(&key.len()))
-    }
-
     /// A notice without alerts is a test or a heartbeat.
     pub(super) fn post(&self, notice: &Notice, sender: &Sender<'_>) -> Post {
         let Destination { kind, url, secret } = self;
@@ -80,10 +75,7 @@ impl Destination {
         let body = match kind {
             ChannelKind::Webhook => {
                 let body = event(notice, sender);
-                let signed = format!("{}.{now_s}.{body}", notice.id);
-                let signature = format!("v1,{}", sign(&self.webhook_key().unwrap_or_default(), &signed));
-                headers.push(("webhook-id", notice.id.clone()));
-                headers.extend([("webhook-timestamp", now_s.to_string()), ("webhook-signature", signature)]);
+                headers.extend(signature::headers(&Key::parse(secret), &notice.id, now_s, body.to_string().as_bytes()));
                 body
             }
             ChannelKind::Slack => json!({ "text": text(notice, sender) }),

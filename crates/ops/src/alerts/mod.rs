@@ -30,8 +30,8 @@ mod trends;
 mod watch;
 
 pub use alert::{Alert, AlertState};
+pub(crate) use formats::Destination;
 pub use formats::{ChannelKind, Post};
-pub(crate) use formats::{Destination, WEBHOOK_SECRET_PREFIX};
 pub use machine::{Duty, Object, ObjectKind, State};
 pub use metrics::AlertLevels;
 pub use outlet::{Board, Outlet};

@@ -11,7 +11,6 @@ use super::shapes::{NewWebhook, SavedWebhook, Webhook, WebhookAttempts, WebhookM
 use crate::admin::error::optional;
 use crate::admin::listing::{Key, Selector};
 use crate::admin::{Admin, AdminError, Page, Query, Result};
-use crate::alerts::WEBHOOK_SECRET_PREFIX;
 use crate::text::moment::write_rfc3339;
 use kernel::auth::Action;
 use kernel::origin::Origin;
@@ -21,6 +20,7 @@ use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE};
 use model::{base64, batch};
 use service_events::definitions::{self, Kind, Mode, Sealed, Secrets};
 use service_events::requests::{DescribeWebhook, PutWebhook, Rotate};
+use service_events::signature;
 use std::collections::BTreeMap;
 
 const HEADERS_MAX: usize = 16;
@@ -113,15 +113,16 @@ impl Admin {
         Ok(WebhookTest { id, at_ms })
     }
 
+    pub(in crate::admin) fn new_signing_secret(&self) -> String {
+        let key = [self.host.random_bytes(), self.host.random_bytes()].concat();
+        format!("{}{}", signature::SECRET_PREFIX, base64::write(&key))
+    }
+
     /// Returns the sealed secret, and the secret itself if the broker has made it.
     fn seal_secret(&self, given: Option<String>) -> Result<(Sealed, Option<String>)> {
         let is_made = given.is_none();
-        let secret = given.unwrap_or_else(|| {
-            let key = [self.host.random_bytes(), self.host.random_bytes()].concat();
-            format!("{WEBHOOK_SECRET_PREFIX}{}", base64::write(&key))
-        });
-        let key = secret.strip_prefix(WEBHOOK_SECRET_PREFIX).and_then(base64::read);
-        if key.is_none_or(|key| !(24..=64).contains(&key.len())) {
+        let secret = given.unwrap_or_else(|| self.new_signing_secret());
+        if signature::Key::parse(&secret).is_none() {
             return Err(AdminError::invalid("a webhook's secret is whsec_ and the base64 of 24 to 64 bytes"));
         }
         Ok((Sealed(self.host.outlet().seal(Secrets::SIGNING, &secret)?), is_made.then_some(secret)))
