@@ -21,9 +21,9 @@ use model::{NamespaceId, ShardId, TopicId};
 use std::fmt;
 
 /// Requests from this number on wait for their answer, or change volatile state.
-pub const FIRST_VOLATILE: u8 = 32;
+pub(crate) const FIRST_VOLATILE: u8 = 32;
 /// Requests from this number on may write to the log.
-pub const FIRST_CHANGE: u8 = 64;
+pub(crate) const FIRST_CHANGE: u8 = 64;
 /// The coordinator keeps this many of a webhook's attempts.
 pub const ATTEMPTS_MAX: usize = 100;
 /// The coordinator cuts a reason, an error or an event's id at this length.

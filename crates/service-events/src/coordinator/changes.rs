@@ -1,0 +1,320 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Decides the requests that change a definition.
+//!
+//! Owns: their rights, their bounds, and the search for circles. Must not know: how queues come to be (`saving.rs`).
+//!
+//! Invariant: every change gives the definition a new revision, so no round of an earlier revision passes.
+
+use super::queries::not_found;
+use super::store::{Body, Definition, Entry, Id, Run, cursors_key, note_bytes};
+use super::{Call, Decided, Events, cut};
+use crate::definitions::{Cause, Destination, Kind, Owner, PARTITIONS_MAX, PER_NAMESPACE_MAX, Pause, Secrets};
+use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_name};
+use crate::pattern::Pattern;
+use crate::requests::SetPause;
+use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
+use kernel::auth::{Action, Resource};
+use kernel::catalog::Topic;
+use kernel::coordinator::{Act, Decision, Note, PaidBy};
+use kernel::{Command, Ctx};
+use model::{NamespaceId, Now, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The stored size of a definition. A pattern and five transforms of the greatest lengths fit.
+const DEFINITION_BYTES_MAX: usize = 128 * 1024;
+/// The longest routing key that every protocol can carry.
+const KEY_BYTES_MAX: usize = 255;
+
+/// Adds the deletion of a definition and of its queues. The caller has checked the right.
+pub(super) fn add_deletion(decision: &mut Decision, ctx: &Ctx, id: &Id) {
+    decision.notes.push(Note { key: id.key(), value: None });
+    decision.acts.extend(id.queues().map(|name| queue_deletion(ctx, name.into())));
+}
+
+pub(super) fn queue_deletion(ctx: &Ctx, name: Arc<str>) -> Act {
+    let command = Command::DeleteQueue { name, if_unused: false, if_empty: false };
+    Act { ctx: ctx.clone(), ticket: Ticket(0), command }
+}
+
+/// Checks that the caller may configure both queues of a definition.
+fn check_right(call: &Call, id: &Id, action: Action) -> Result<(), EventsError> {
+    let is_closed = |name: &String| !call.ctx.may(Resource::Queue { namespace: id.namespace, name }, action);
+    match id.queues().into_iter().find(is_closed) {
+        Some(name) => Err(EventsError::Denied(format!("changing the {id} needs the right to configure queue {name}"))),
+        None => Ok(()),
+    }
+}
+
+fn require_rights(call: &Call, id: &Id, missing: Option<String>) -> Result<(), EventsError> {
+    let Some(right) = missing else { return Ok(()) };
+    call.ctx.refused(id, "permission", format_args!("access denied: the user lacks the right to {right}"));
+    Err(EventsError::Denied(format!("the {id} needs the right to {right}")))
+}
+
+fn check_trigger(trigger: &Trigger) -> Result<(), String> {
+    Pattern::parse(&trigger.pattern).map_err(|error| error.to_string())?;
+    if !(1..=TARGETS_MAX).contains(&trigger.targets.len()) {
+        return Err(format!("a trigger has 1 to {TARGETS_MAX} targets"));
+    }
+    for target in &trigger.targets {
+        if target.to.name().is_empty() {
+            return Err("a target needs a name".to_owned());
+        }
+        if matches!(&target.to, Destination::Exchange { key: Some(key), .. } if key.len() > KEY_BYTES_MAX) {
+            return Err(format!("a routing key has at most {KEY_BYTES_MAX} bytes"));
+        }
+        if let Some(Err(error)) = target.transform.as_ref().map(|text| text.compile()) {
+            return Err(format!("the transform for {} is invalid: {error}", target.to));
+        }
+    }
+    Ok(())
+}
+
+/// The topics that get a trigger's copies. A topic also gets the records of the exchange and the queue of its name.
+fn fed_topics(trigger: &Trigger) -> impl Iterator<Item = &str> {
+    let direct = trigger.targets.iter().filter(|target| !matches!(target.to, Destination::Webhook(_)));
+    direct.map(|target| target.to.name())
+}
+
+impl Events {
+    pub(super) fn put_trigger(&mut self, call: &Call, request: PutTrigger) -> Decided {
+        let PutTrigger { trigger, ends, may_change } = request;
+        let id = Id { namespace: call.ctx.namespace, kind: Kind::Trigger, name: trigger.name.clone() };
+        let before = self.admit(call, &id, may_change)?;
+        check_trigger(&trigger).map_err(EventsError::Invalid)?;
+        require_rights(call, &id, trigger.missing_right(&call.ctx))?;
+        let topic = self.topic(call, &trigger.topic)?;
+        for target in &trigger.targets {
+            match &target.to {
+                Destination::Topic(name) => drop(self.topic(call, name)?),
+                Destination::Webhook(name) => {
+                    let webhook = Id { kind: Kind::Webhook, name: name.clone(), ..id };
+                    if !self.store.entries.contains_key(&webhook) {
+                        return Err(EventsError::Invalid(not_found(&webhook).to_string()));
+                    }
+                }
+                Destination::Queue(_) | Destination::Exchange { .. } => {}
+            }
+        }
+        self.check_circles(id.namespace, &trigger)?;
+        let run = match before.as_ref().and_then(Definition::trigger) {
+            Some((_, run)) if run.topic == topic.id.0 => run.clone(),
+            Some(_) => {
+                return Err(EventsError::Invalid("a trigger keeps its topic; create another trigger".to_owned()));
+            }
+            None if ends.topic != topic.id => {
+                return Err(EventsError::Conflict(format!("the topic {} has just been replaced", topic.name)));
+            }
+            None => self.first_run(call, &topic, &ends.offsets)?,
+        };
+        self.begin_saving(call, id, before, Body::Trigger(trigger, run))
+    }
+
+    pub(super) fn put_webhook(&mut self, call: &Call, request: PutWebhook) -> Decided {
+        let PutWebhook { webhook, secret, replaces_secret, headers, may_change } = request;
+        let id = Id { namespace: call.ctx.namespace, kind: Kind::Webhook, name: webhook.name.clone() };
+        let before = self.admit(call, &id, may_change)?;
+        webhook.check().map_err(EventsError::Invalid)?;
+        require_rights(call, &id, webhook.missing_right(&call.ctx))?;
+        if let Some(name) = &webhook.reply_topic {
+            self.topic(call, name)?;
+        }
+        let mut secrets = Secrets { current: secret, previous: None, headers: Vec::new() };
+        if let Some((owner, (old, kept))) = before.as_ref().and_then(|it| Some((&it.owner, it.webhook()?))) {
+            // Otherwise a user could send another user's credentials to an endpoint of the user's own.
+            let is_other_user = call.ctx.user().is_some_and(|user| owner.user.as_deref() != Some(user));
+            if headers.is_none() && !kept.headers.is_empty() && old.url != webhook.url && is_other_user {
+                let text = "only the owner may keep the headers for another URL; give the headers again";
+                return Err(EventsError::Denied(text.to_owned()));
+            }
+            secrets = if replaces_secret { Secrets { headers: kept.headers.clone(), ..secrets } } else { kept.clone() };
+        }
+        secrets.headers = headers.unwrap_or(secrets.headers);
+        self.begin_saving(call, id, before, Body::Webhook(webhook, secrets))
+    }
+
+    pub(super) fn delete(&mut self, call: &Call, Delete(kind, name): Delete) -> Decided {
+        let (id, _) = self.changeable(call, kind, name, Action::Delete)?;
+        let mut decision = Decision::default();
+        add_deletion(&mut decision, &call.ctx, &id);
+        Ok(call.answer::<Delete>((), decision))
+    }
+
+    pub(super) fn purge(&mut self, call: &Call) -> Decided {
+        if !call.ctx.may(Resource::Node, Action::Write) {
+            return Err(EventsError::Denied("only an administrator deletes all triggers and webhooks".to_owned()));
+        }
+        let mut decision = Decision::default();
+        for kind in [Kind::Trigger, Kind::Webhook] {
+            for (id, _) in self.store.from(call.ctx.namespace, kind, "") {
+                add_deletion(&mut decision, &call.ctx, id);
+            }
+        }
+        Ok(call.answer::<Purge>((), decision))
+    }
+
+    pub(super) fn set_pause(&mut self, call: &Call, request: SetPause) -> Decided {
+        let SetPause { kind, name, pause, revision } = request;
+        let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
+        let mut definition = entry.definition.clone();
+        let is_ownerless = definition.pause.as_ref().is_some_and(|pause| pause.cause == Cause::OwnerDeleted);
+        if is_ownerless || revision.is_some_and(|revision| revision != definition.revision) {
+            return Ok(call.answer::<SetPause>((), Decision::default()));
+        }
+        let cause = if call.is_broker() { pause.cause } else { Cause::User };
+        definition.pause = Some(Pause { cause, reason: cut(pause.reason) });
+        // A pause adds only its reason, and must pass while memory is full.
+        Ok(self.keep::<SetPause>(call, &id, definition))
+    }
+
+    pub(super) fn resume(&mut self, call: &Call, Resume(kind, name): Resume) -> Decided {
+        let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
+        let mut definition = entry.definition.clone();
+        let causes = [definition.pause.take(), entry.fitness.clone().err()].map(|pause| pause.map(|it| it.cause));
+        match causes {
+            [None, None] => Ok(call.answer::<Resume>((), Decision::default())),
+            [_, Some(Cause::Partitions)] => {
+                Err(EventsError::Invalid(format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")))
+            }
+            [Some(Cause::OwnerDeleted), _] | [_, Some(_)] => {
+                require_rights(call, &id, definition.missing_right(&call.ctx))?;
+                definition.owner = Owner::of(&call.ctx);
+                self.check_room(&id, &definition, 0)?;
+                Ok(call.answer::<Resume>((), self.owned_by_caller(call, &id, definition)))
+            }
+            [Some(_), None] => Ok(self.keep::<Resume>(call, &id, definition)),
+        }
+    }
+
+    pub(super) fn replay(&mut self, call: &Call, Replay { name, from }: Replay) -> Decided {
+        let (id, entry) = self.changeable(call, Kind::Trigger, name, Action::AlterSettings)?;
+        let mut definition = entry.definition.clone();
+        let Body::Trigger(trigger, run) = &mut definition.body else { return Err(not_found(&id)) };
+        if TopicId(run.topic) != from.topic {
+            return Err(EventsError::Conflict(format!("the topic {} has just been replaced", trigger.topic)));
+        }
+        let cursors = self.store.cursors(run);
+        run.replay_ends.resize(cursors.len(), 0);
+        for (partition, cursor) in cursors.into_iter().enumerate() {
+            let start = from.offsets.get(partition).map_or(cursor, |offset| cursor.min(Position::at(*offset)));
+            run.starts[partition] = (start.offset, start.target);
+            run.replay_ends[partition] = run.replay_ends[partition].max(cursor.offset);
+        }
+        run.number = self.next_revision(call.now);
+        self.check_room(&id, &definition, 0)?;
+        Ok(self.keep::<Replay>(call, &id, definition))
+    }
+
+    pub(super) fn rotate(&mut self, call: &Call, Rotate { name, secret, overlap_ms }: Rotate) -> Decided {
+        let (id, entry) = self.changeable(call, Kind::Webhook, name, Action::AlterSettings)?;
+        let mut definition = entry.definition.clone();
+        let Body::Webhook(_, secrets) = &mut definition.body else { return Err(not_found(&id)) };
+        let old = std::mem::replace(&mut secrets.current, secret);
+        secrets.previous = (overlap_ms > 0).then(|| (old, call.now.wall_ms.saturating_add(overlap_ms)));
+        self.check_room(&id, &definition, 0)?;
+        Ok(self.keep::<Rotate>(call, &id, definition))
+    }
+
+    /// The clock keeps revisions apart when a restart has forgotten a deleted definition.
+    fn next_revision(&self, now: Now) -> u64 {
+        now.wall_ms.max(self.store.revision_max + 1)
+    }
+
+    /// The note of a changed definition.
+    pub(super) fn revised(&mut self, now: Now, id: &Id, definition: Definition) -> Note {
+        self.store.revision_max = self.next_revision(now);
+        Definition { revision: self.store.revision_max, changed_ms: now.wall_ms, ..definition }.note(id)
+    }
+
+    /// Stores a change for which the owner goes on paying.
+    fn keep<R: Request<Answer = ()>>(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
+        let notes = vec![self.revised(call.now, id, definition)];
+        let payers = BTreeMap::from([(id.key(), PaidBy::PayerOf(id.key()))]);
+        call.answer::<R>((), Decision { notes, payers, ..Decision::default() })
+    }
+
+    pub(super) fn owned_by_caller(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
+        let payers = BTreeMap::from([(id.key(), PaidBy::Payer(kernel::payer::Payer::of(&call.ctx)))]);
+        Decision { notes: vec![self.revised(call.now, id, definition)], payers, ..Decision::default() }
+    }
+
+    /// Checks the definition's size, and the caller's room for the growth and for this many notes of cursors.
+    pub(super) fn check_room(&self, id: &Id, definition: &Definition, cursors: usize) -> Result<(), EventsError> {
+        let Note { key, value } = definition.note(id);
+        let value = value.unwrap_or_default();
+        if value.len() > DEFINITION_BYTES_MAX {
+            return Err(EventsError::Invalid(format!("a definition has at most {DEFINITION_BYTES_MAX} bytes")));
+        }
+        let is_paid = self.store.entries.get(id).is_some_and(|it| it.definition.owner.user == definition.owner.user);
+        let paid_bytes = self.store.notes.get(&key).filter(|_| is_paid).map_or(0, |old| note_bytes(&key, old));
+        let bytes = note_bytes(&key, &value) + cursors as u64 * note_bytes(&cursors_key(TopicId::NONE, 0), &[]);
+        self.room.check(id, bytes.saturating_sub(paid_bytes)).map_err(EventsError::Full)
+    }
+
+    fn changeable(&self, call: &Call, kind: Kind, name: String, action: Action) -> Result<(Id, &Entry), EventsError> {
+        let id = Id { namespace: call.ctx.namespace, kind, name };
+        check_right(call, &id, action)?;
+        let entry = self.store.entries.get(&id).ok_or_else(|| not_found(&id))?;
+        Ok((id, entry))
+    }
+
+    /// Checks the name of a definition that the caller wants to save. Returns the present definition.
+    fn admit(&self, call: &Call, id: &Id, may_change: bool) -> Result<Option<Definition>, EventsError> {
+        check_name(&id.name).map_err(EventsError::Invalid)?;
+        check_right(call, id, Action::Create)?;
+        match self.store.entries.get(id) {
+            Some(_) if !may_change => Err(EventsError::Conflict(format!("the {id} exists already"))),
+            Some(entry) => check_right(call, id, Action::AlterSettings).map(|()| Some(entry.definition.clone())),
+            None if self.store.from(id.namespace, id.kind, "").count() >= PER_NAMESPACE_MAX => {
+                Err(too_many(call, id, format!("a namespace has at most {PER_NAMESPACE_MAX} {}s", id.kind)))
+            }
+            None => Ok(None),
+        }
+    }
+
+    fn topic(&self, call: &Call, name: &str) -> Result<Arc<Topic>, EventsError> {
+        let topic = self.catalog.by_name(&call.ctx, name).cloned();
+        topic.ok_or_else(|| EventsError::Invalid(format!("the topic {name} does not exist")))
+    }
+
+    fn first_run(&self, call: &Call, topic: &Topic, ends: &[u64]) -> Result<Run, EventsError> {
+        let object = format_args!("topic {}", topic.name);
+        if topic.partitions.len() > PARTITIONS_MAX {
+            return Err(too_many(call, object, format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")));
+        }
+        if self.store.buses.get(&topic.id).is_some_and(|bus| bus.triggers.len() >= TRIGGERS_PER_TOPIC_MAX) {
+            return Err(too_many(call, object, format!("a topic has at most {TRIGGERS_PER_TOPIC_MAX} triggers")));
+        }
+        let starts = (0..topic.partitions.len()).map(|index| (ends.get(index).copied().unwrap_or(0), 0)).collect();
+        Ok(Run { topic: topic.id.0, number: self.next_revision(call.now), starts, replay_ends: Vec::new() })
+    }
+
+    /// Bindings and replies can close a circle later, so only `hops` ends those circles.
+    fn check_circles(&self, namespace: NamespaceId, trigger: &Trigger) -> Result<(), EventsError> {
+        let mut edges: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let all = self.store.from(namespace, Kind::Trigger, "").filter_map(|(_, entry)| entry.definition.trigger());
+        for (other, _) in all.filter(|(other, _)| other.name != trigger.name) {
+            edges.entry(&other.topic).or_default().extend(fed_topics(other));
+        }
+        let mut seen = BTreeSet::new();
+        for first in fed_topics(trigger) {
+            let mut open = vec![first];
+            while let Some(topic) = open.pop() {
+                if topic == trigger.topic {
+                    let text = format!("the target {first} leads back to the topic {topic}, which forms a circle");
+                    return Err(EventsError::Invalid(text));
+                }
+                if seen.insert(topic) {
+                    open.extend(edges.get(topic).into_iter().flatten());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn too_many(call: &Call, object: impl std::fmt::Display, bound: String) -> EventsError {
+    call.ctx.refused(object, "triggers and webhooks", format_args!("refused: {bound}"));
+    EventsError::Invalid(bound)
+}

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The sessions that wait for changed definitions.
+//!
+//! Owns: the definitions that each session has not seen yet. Must not know: why a definition changed.
+//! Bound: only the broker's own sessions follow, and each session lists a name once.
+
+use super::queries::PAGE_BYTES;
+use super::store::{Body, Entry, Id, Store};
+use super::{Call, encode};
+use crate::definitions::Kind;
+use crate::requests::{Active, ActiveTrigger, ActiveWebhook, Follow, Update};
+use kernel::coordinator::Decision;
+use model::{HolderId, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Followers(BTreeMap<(HolderId, Kind), Follower>);
+
+struct Follower {
+    changed: BTreeSet<Id>,
+    waiting: Option<Ticket>,
+}
+
+impl Followers {
+    /// The answer leaves with the next timeout at which something has changed.
+    pub fn follow(&mut self, store: &Store, call: &Call, request: &Follow) -> Decision {
+        let key = (call.ctx.holder, request.kind);
+        let changed = match self.0.remove(&key) {
+            Some(follower) if !request.is_first => follower.changed,
+            _ => store.entries.keys().filter(|id| id.kind == request.kind).cloned().collect(),
+        };
+        self.0.insert(key, Follower { changed, waiting: Some(call.ticket) });
+        Decision::default()
+    }
+
+    pub fn tell(&mut self, id: &Id) {
+        for (_, follower) in self.0.iter_mut().filter(|((_, kind), _)| *kind == id.kind) {
+            follower.changed.insert(id.clone());
+        }
+    }
+
+    pub fn has(&self, holder: HolderId, kind: Kind) -> bool {
+        self.0.contains_key(&(holder, kind))
+    }
+
+    pub fn forget(&mut self, holder: HolderId) {
+        self.0.retain(|(other, _), _| *other != holder);
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.0.values().any(|follower| follower.waiting.is_some() && !follower.changed.is_empty())
+    }
+
+    pub fn answer(&mut self, store: &Store) -> Decision {
+        let mut decision = Decision::default();
+        for ((holder, _), follower) in self.0.iter_mut().filter(|(_, follower)| !follower.changed.is_empty()) {
+            let Some(ticket) = follower.waiting.take() else { continue };
+            let (mut updates, mut bytes) = (Vec::new(), 0);
+            while bytes < PAGE_BYTES
+                && let Some(id) = follower.changed.pop_first()
+            {
+                let working = store.entries.get(&id).filter(|entry| entry.working_ctx().is_some());
+                let active = working.map(|entry| active(store, entry));
+                let update = Update { namespace: id.namespace, name: id.name, active };
+                bytes += borsh::object_length(&update).unwrap_or(PAGE_BYTES);
+                updates.push(update);
+            }
+            decision.replies.push((*holder, ticket, encode::<Follow>(updates)));
+        }
+        decision
+    }
+}
+
+fn active(store: &Store, entry: &Entry) -> Active {
+    let (owner, revision) = (entry.definition.owner.clone(), entry.definition.revision);
+    match &entry.definition.body {
+        Body::Trigger(trigger, run) => {
+            let (topic, cursors) = (TopicId(run.topic), store.cursors(run));
+            Active::Trigger(ActiveTrigger { trigger: trigger.clone(), owner, revision, topic, cursors })
+        }
+        Body::Webhook(webhook, secrets) => {
+            Active::Webhook(ActiveWebhook { webhook: webhook.clone(), secrets: secrets.clone(), owner, revision })
+        }
+    }
+}

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Triggers and webhooks as a shard sees them: requests in; notes, acts and replies out.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `store.rs` | the notes, and the state that they build |
+//! | `changes.rs`, `saving.rs` | the requests that change a definition, and the queues of a definition |
+//! | `queries.rs` | lists, descriptions and the sender's reports |
+//! | `rounds.rs` | the router's copies, in one frame with their cursors |
+//! | `followers.rs` | the sessions that wait for changes |
+//! | `upkeep.rs` | the consequences of changed rights, users and topics |
+//!
+//! This file owns the dispatch. Must not know: how an event is matched, or how an endpoint is called.
+
+mod changes;
+mod followers;
+mod queries;
+mod rounds;
+mod saving;
+mod store;
+mod upkeep;
+
+use crate::definitions::EVENTS;
+use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
+use crate::requests::{ListTriggers, ListWebhooks, Purge, PutTrigger, PutWebhook, Replay, Report, Request, Resume};
+use crate::requests::{Rotate, SetPause, WORDS_BYTES_MAX};
+use crate::round::Round;
+use bytes::Bytes;
+use followers::Followers;
+use kernel::auth::{Access, Principal};
+use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::room::Room;
+use kernel::{Catalog, Command, Ctx};
+use model::{HolderId, Now, Ticket, TopicId};
+use std::sync::Arc;
+use store::{Key, Store};
+use upkeep::Upkeep;
+
+/// The definitions of all namespaces whose cell is one shard.
+#[derive(Default)]
+struct Events {
+    store: Store,
+    followers: Followers,
+    upkeep: Upkeep,
+    catalog: Catalog,
+    access: Arc<Access>,
+    /// The room of the latest request.
+    room: Room,
+    /// The request that waits for the results of its acts.
+    acting: Option<Acting>,
+}
+
+enum Acting {
+    Saving(Box<saving::Saving>),
+    Round(rounds::OpenRound),
+}
+
+/// One request's caller and time.
+#[derive(Clone)]
+struct Call {
+    now: Now,
+    ctx: Ctx,
+    ticket: Ticket,
+}
+
+type Decided = Result<Decision, EventsError>;
+
+pub fn coordinator() -> Box<dyn Coordinator> {
+    Box::<Events>::default()
+}
+
+/// The command that deletes all triggers and webhooks in the namespace of the command's context.
+pub fn purge() -> Command {
+    Purge.command()
+}
+
+impl Call {
+    /// Adds the reply to a decision.
+    fn answer<R: Request>(&self, answer: R::Answer, mut decision: Decision) -> Decision {
+        decision.replies.push((self.ctx.holder, self.ticket, encode::<R>(answer)));
+        decision
+    }
+
+    fn refuse(&self, error: &EventsError) -> Decision {
+        let reply = borsh::to_vec(&Err::<(), _>(error)).expect("a vector takes all bytes");
+        Decision { replies: vec![(self.ctx.holder, self.ticket, reply.into())], ..Decision::default() }
+    }
+
+    fn is_broker(&self) -> bool {
+        self.ctx.principal == Principal::System
+    }
+}
+
+fn encode<R: Request>(answer: R::Answer) -> Bytes {
+    borsh::to_vec(&Ok::<_, EventsError>(answer)).expect("a vector takes all bytes").into()
+}
+
+/// Cuts a text that the coordinator keeps.
+fn cut(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(WORDS_BYTES_MAX));
+    text.shrink_to_fit();
+    text
+}
+
+impl Events {
+    fn dispatch(&mut self, call: &Call, input: &[u8]) -> Decided {
+        fn read<R: Request>(body: &[u8]) -> Result<R, EventsError> {
+            borsh::from_slice(body).map_err(|_| EventsError::Malformed)
+        }
+        let (number, body) = input.split_first().ok_or(EventsError::Malformed)?;
+        match *number {
+            Follow::NUMBER | Report::NUMBER | Round::NUMBER if !call.is_broker() => {
+                Err(EventsError::Denied("only the broker sends this request".to_owned()))
+            }
+            Round::NUMBER => Ok(self.begin_round(call, read(body)?)),
+            Follow::NUMBER => Ok(self.followers.follow(&self.store, call, &read(body)?)),
+            Report::NUMBER => Ok(self.take_report(call, read(body)?)),
+            ListTriggers::NUMBER => Ok(self.list_triggers(call, &read(body)?)),
+            ListWebhooks::NUMBER => Ok(self.list_webhooks(call, &read(body)?)),
+            DescribeTrigger::NUMBER => self.describe_trigger(call, read(body)?),
+            DescribeWebhook::NUMBER => self.describe_webhook(call, read(body)?),
+            PutTrigger::NUMBER => self.put_trigger(call, read(body)?),
+            PutWebhook::NUMBER => self.put_webhook(call, read(body)?),
+            Delete::NUMBER => self.delete(call, read(body)?),
+            SetPause::NUMBER => self.set_pause(call, read(body)?),
+            Resume::NUMBER => self.resume(call, read(body)?),
+            Replay::NUMBER => self.replay(call, read(body)?),
+            Rotate::NUMBER => self.rotate(call, read(body)?),
+            Purge::NUMBER => self.purge(call),
+            _ => Err(EventsError::Malformed),
+        }
+    }
+}
+
+impl Coordinator for Events {
+    fn which(&self) -> u8 {
+        EVENTS
+    }
+
+    /// Each request checks its own rights, which depend on the state.
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        true
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        self.acting = None;
+        self.renew_rights();
+        let call = Call { now, ctx: ctx.clone(), ticket };
+        self.dispatch(&call, input).unwrap_or_else(|error| call.refuse(&error))
+    }
+
+    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
+        match self.acting.take() {
+            Some(Acting::Saving(saving)) => self.continue_saving(saving, results),
+            Some(Acting::Round(round)) => self.end_round(round, results),
+            None => Decision::default(),
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        (self.upkeep.is_due() || self.followers.is_due()).then_some(0)
+    }
+
+    fn handle_timeout(&mut self, now: Now) -> Decision {
+        self.acting = None;
+        self.renew_rights();
+        // The followers learn the outcome of the upkeep, and never the state before.
+        self.tend(now).unwrap_or_else(|| self.followers.answer(&self.store))
+    }
+
+    fn handle_gone(&mut self, _now: Now, holder: HolderId) -> Decision {
+        self.followers.forget(holder);
+        Decision::default()
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        input.first().is_some_and(|number| *number < FIRST_CHANGE)
+    }
+
+    fn is_query(&self, input: &Bytes) -> bool {
+        input.first().is_some_and(|number| *number < FIRST_VOLATILE)
+    }
+
+    /// These requests help an operator to free a full disk.
+    fn serves_consumers(&self, input: &Bytes) -> bool {
+        matches!(input.first(), Some(&(Delete::NUMBER | SetPause::NUMBER | Purge::NUMBER)))
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.store.held_bytes
+    }
+
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        store::note_bytes(key, value)
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
+    }
+
+    fn set_access(&mut self, access: &Arc<Access>) {
+        self.take_access(access);
+    }
+
+    fn topics_changed(&mut self, catalog: &Catalog) -> bool {
+        self.take_catalog(catalog);
+        true
+    }
+
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        store::knows(key, value)
+    }
+
+    fn apply(&mut self, note: &Note) {
+        let Events { store, access, catalog, .. } = self;
+        let known = match Key::decode(&note.key) {
+            Some(Key::Definition(id)) => store.entries.get(&id).and_then(|entry| entry.definition.topic()),
+            Some(Key::Cursors(topic, _)) => Some(topic).filter(|topic| !store.buses.contains_key(topic)),
+            None => None,
+        };
+        self.upkeep.topics.extend(known);
+        let key = store.apply(note, |id, definition| upkeep::fitness(access, catalog, id, definition));
+        if let Some(Key::Definition(id)) = key {
+            self.upkeep.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
+            self.followers.tell(&id);
+        }
+    }
+
+    /// The triggers follow in the upkeep, which can delete their queues in the same frame.
+    fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
+        let Some(bus) = self.store.buses.get(&topic) else { return Vec::new() };
+        let keys: Vec<Bytes> = bus.cursors.keys().map(|partition| store::cursors_key(topic, *partition)).collect();
+        keys.iter().for_each(|key| self.apply(&Note { key: key.clone(), value: None }));
+        self.upkeep.topics.insert(topic);
+        keys
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (key, value) in &self.store.notes {
+            emit(Note { key: key.clone(), value: Some(value.clone()) });
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.notes.get(key).cloned()
+    }
+}

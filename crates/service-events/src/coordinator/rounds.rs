@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Stores the router's copies in one frame with their cursors.
+//!
+//! ```text
+//! compare each cursor -> one atomic act for each trigger -> note the cursors of the acts that passed
+//! ```
+//! Owns: that comparison, and the route to each target. Must not know: what a copy holds.
+//!
+//! Invariants:
+//! - A cursor moves if and only if its copies are in the same frame. A repeated or foreign round finds another cursor.
+//! - A route comes from the stored definition, whose owner has the right to write there now.
+
+use super::saving::{declare, queues_of};
+use super::store::{Entry, Id, cursors_note};
+use super::{Acting, Call, Events, cut};
+use crate::definitions::{Destination, Kind, ORIGIN, Trigger};
+use crate::requests::Position;
+use crate::round::{Advance, Outcome, Parcel, Round, Step};
+use kernel::coordinator::{Act, Acted, Decision, PaidBy};
+use kernel::queue::{Atomic, Attributes, QueueError, Route, Settle, SettleAction};
+use kernel::{Command, Ctx, Reply};
+use model::{Ticket, TopicId};
+use std::collections::BTreeMap;
+
+/// The ticket of the acts whose results do not matter. An atomic act has the index of its step.
+const UNHEARD: Ticket = Ticket(u64::MAX);
+
+/// A round whose acts are under way.
+pub(super) struct OpenRound {
+    call: Call,
+    topic: TopicId,
+    partition: u32,
+    /// The steps without their parcels.
+    steps: Vec<OpenStep>,
+}
+
+struct OpenStep {
+    step: Step,
+    outcome: Outcome,
+    delivered_count: u64,
+    dead_count: u64,
+}
+
+fn route_of(trigger: &Trigger, parcel: Parcel) -> Option<Route> {
+    let Parcel { target, key, partition, batch } = parcel;
+    let to_queue = |name: String, batch| Route::plain("".into(), vec![name.into()], batch, ORIGIN);
+    let Some(target) = target else { return Some(to_queue(Kind::Trigger.dead_queue(&trigger.name), batch)) };
+    let to = &trigger.targets.get(usize::from(target))?.to;
+    Some(match to {
+        Destination::Queue(_) | Destination::Webhook(_) => to_queue(to.queue()?, batch),
+        Destination::Topic(name) => Route { partition, ..Route::plain(name.as_str().into(), vec![key], batch, ORIGIN) },
+        Destination::Exchange { name, .. } => {
+            let attributes = Attributes::of_first(&batch).map(Box::new);
+            Route { attributes, ..Route::plain(name.as_str().into(), vec![key], batch, ORIGIN) }
+        }
+    })
+}
+
+/// The outcome of a step, and the reason of a delay that will not end by itself soon.
+fn outcome_of(reply: Reply) -> (Outcome, Option<String>) {
+    match reply {
+        Reply::Committed(Ok(_)) => (Outcome::Done, None),
+        Reply::Uncommitted(failed) => (Outcome::Refused(failed), None),
+        Reply::Committed(Err(QueueError::TooLarge { .. })) => (Outcome::TooLarge, None),
+        Reply::Committed(Err(QueueError::Full(full))) => (Outcome::Busy, Some(format!("the trigger waits: {full}"))),
+        Reply::Committed(Err(QueueError::StorageFull)) => {
+            (Outcome::Busy, Some("the trigger waits: the disk is full".to_owned()))
+        }
+        _ => (Outcome::Busy, None),
+    }
+}
+
+impl Events {
+    pub(super) fn begin_round(&mut self, call: &Call, Round { topic, partition, steps }: Round) -> Decision {
+        let (mut round, mut acts) = (OpenRound { call: call.clone(), topic, partition, steps: Vec::new() }, Vec::new());
+        for mut step in steps {
+            let parcels = std::mem::take(&mut step.parcels);
+            let count = |is_dead: bool| {
+                let chosen = parcels.iter().filter(|parcel| parcel.target.is_none() == is_dead);
+                chosen.map(|parcel| parcel.batch.header().record_count as u64).sum()
+            };
+            let (delivered_count, dead_count) = (count(false), count(true));
+            let outcome = self.add_acts(&round, &step, parcels, &mut acts).unwrap_or(Outcome::Outdated);
+            round.steps.push(OpenStep { step, outcome, delivered_count, dead_count });
+        }
+        if acts.is_empty() {
+            return self.end_round(round, Vec::new());
+        }
+        self.acting = Some(Acting::Round(round));
+        Decision { acts, ..Decision::default() }
+    }
+
+    /// Returns the step's outcome so far, or `None` if the step's trigger does not work under this revision.
+    fn add_acts(&self, round: &OpenRound, step: &Step, parcels: Vec<Parcel>, acts: &mut Vec<Act>) -> Option<Outcome> {
+        let (id, entry) = self.trigger_of(round, step.revision)?;
+        let (owner, (trigger, run)) = (entry.working_ctx()?, entry.definition.trigger()?);
+        match step.advance {
+            Advance::Cursor { from, .. } if from != self.store.cursor(run, round.partition) => {
+                return Some(Outcome::Moved(self.store.cursor(run, round.partition)));
+            }
+            // A parked round can outlast its router, whose letters are then back in the queue.
+            Advance::Letters(_) if !self.followers.has(round.call.ctx.holder, Kind::Trigger) => return None,
+            Advance::Cursor { .. } | Advance::Letters(_) => {}
+        }
+        if parcels.is_empty() {
+            return Some(Outcome::Done);
+        }
+        // Unchecked: the entry's fitness covers the owner's right on every target.
+        let ctx = Ctx { holder: round.call.ctx.holder, ..owner.unchecked() };
+        if parcels.iter().any(|parcel| parcel.target.is_none()) {
+            // A user may have deleted the trigger's queues.
+            for (name, settings) in queues_of(id, &entry.definition.body) {
+                acts.push(Act { ctx: ctx.clone(), ticket: UNHEARD, command: declare(name, Some(settings)) });
+            }
+        }
+        let routes = parcels.into_iter().map(|parcel| route_of(trigger, parcel)).collect::<Option<_>>()?;
+        let command = Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() }));
+        acts.push(Act { ctx, ticket: Ticket(round.steps.len() as u64), command });
+        Some(Outcome::Busy)
+    }
+
+    fn trigger_of(&self, round: &OpenRound, revision: u64) -> Option<(&Id, &Entry)> {
+        let (id, entry) = self.store.entries.get_key_value(self.store.by_revision.get(&revision)?)?;
+        let has_topic = self.store.buses.get(&round.topic).is_some_and(|bus| bus.cursors.contains_key(&0));
+        let is_meant = id.namespace == round.call.ctx.namespace && entry.definition.topic() == Some(round.topic);
+        (has_topic && is_meant).then_some((id, entry))
+    }
+
+    pub(super) fn end_round(&mut self, mut round: OpenRound, results: Vec<Acted>) -> Decision {
+        for acted in results.into_iter().filter(|acted| acted.ticket != UNHEARD) {
+            let open = &mut round.steps[acted.ticket.0 as usize];
+            let (outcome, error) = outcome_of(acted.reply);
+            (open.outcome, open.step.error) = (outcome, error.or(open.step.error.take()));
+        }
+        let (mut decision, mut moved, mut outcomes) = (Decision::default(), BTreeMap::new(), Vec::new());
+        for mut open in std::mem::take(&mut round.steps) {
+            self.count(&round.call, &mut open);
+            match open.step.advance {
+                _ if open.outcome != Outcome::Done => {}
+                Advance::Cursor { from, to } if from == to => {}
+                Advance::Cursor { to, .. } => moved.extend([(open.step.revision, to)]),
+                Advance::Letters(leases) => {
+                    let command = Command::Settle(Settle { leases, how: SettleAction::Ack });
+                    decision.acts.push(Act { ctx: round.call.ctx.clone(), ticket: UNHEARD, command });
+                }
+            }
+            outcomes.push(open.outcome);
+        }
+        if !moved.is_empty() {
+            self.add_cursors(&round, &moved, &mut decision);
+        }
+        round.call.answer::<Round>(outcomes, decision)
+    }
+
+    fn count(&mut self, call: &Call, open: &mut OpenStep) {
+        let id = self.store.by_revision.get(&open.step.revision);
+        let Some(entry) = id.and_then(|id| self.store.entries.get_mut(id)) else { return };
+        let (figures, now_ms) = (&mut entry.trigger_figures, call.now.wall_ms);
+        if let Some(error) = open.step.error.take() {
+            figures.last_error = Some((now_ms, cut(error)));
+        }
+        if open.outcome == Outcome::Done {
+            figures.matched += open.step.matched_count;
+            figures.delivered += open.delivered_count;
+            figures.dead += open.dead_count;
+            figures.lost += open.step.lost_count;
+            if open.step.matched_count > 0 {
+                figures.matched_ms = Some(now_ms);
+            }
+        }
+    }
+
+    /// Notes the cursors of all triggers in the round's partition. `moved` has the new cursors by revision.
+    fn add_cursors(&self, round: &OpenRound, moved: &BTreeMap<u64, Position>, decision: &mut Decision) {
+        let Some(triggers) = self.store.buses.get(&round.topic).map(|bus| &bus.triggers) else { return };
+        let cursor = |id| {
+            let definition = &self.store.entries.get(id)?.definition;
+            let (_, run) = definition.trigger()?;
+            let position = moved.get(&definition.revision).copied();
+            Some((run.number, position.unwrap_or_else(|| self.store.cursor(run, round.partition))))
+        };
+        let note = cursors_note(round.topic, round.partition, &triggers.iter().filter_map(cursor).collect());
+        decision.payers.extend(triggers.first().map(|first| (note.key.clone(), PaidBy::PayerOf(first.key()))));
+        decision.notes.push(note);
+    }
+}

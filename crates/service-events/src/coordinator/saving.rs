@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Stores a new or changed definition in one frame with its queues.
+//!
+//! ```text
+//! look the queues and targets up -> declare or alter the queues -> note the definition, or delete the new queues
+//! ```
+//! Owns: that chain of decisions. Must not know: whether the definition is valid (`changes.rs`).
+
+use super::changes::queue_deletion;
+use super::store::{Body, Definition, Id, cursors_note};
+use super::{Acting, Call, Decided, Events};
+use crate::definitions::{Cause, Destination, Owner, Trigger, dead_queue_settings};
+use crate::requests::{EventsError, PutTrigger, Saved};
+use kernel::coordinator::{Act, Acted, Decision};
+use kernel::error::CoordinatorError;
+use kernel::queue::{Alter, DeclareQueue, DeclareRoutedTopic, Lifetime, QueueError, QueueSettings};
+use kernel::{Command, Reply};
+use model::{Ticket, TopicId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) struct Saving {
+    call: Call,
+    id: Id,
+    definition: Definition,
+    is_created: bool,
+    /// False while the lookups run.
+    is_declaring: bool,
+}
+
+/// The queues of a definition. The queue of dead letters comes first, because the other queue refers to that name.
+pub(super) fn queues_of(id: &Id, body: &Body) -> [(Arc<str>, Arc<QueueSettings>); 2] {
+    let settings = match body {
+        Body::Trigger(..) => Trigger::queue_settings(),
+        Body::Webhook(webhook, _) => webhook.queue_settings(),
+    };
+    let [queue, dead_queue] = id.queues();
+    [(dead_queue.into(), dead_queue_settings().into()), (queue.into(), settings.into())]
+}
+
+pub(super) fn declare(name: Arc<str>, settings: Option<Arc<QueueSettings>>) -> Command {
+    Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false })
+}
+
+fn error_of(reply: &Reply) -> Option<&QueueError> {
+    match reply {
+        Reply::Queue(Err(error)) | Reply::RoutedTopic(Err(error)) | Reply::Done(Err(error)) => Some(error),
+        _ => None,
+    }
+}
+
+fn refusal(object: impl std::fmt::Display, error: &QueueError) -> EventsError {
+    match error {
+        QueueError::NoQueue | QueueError::NoTopic => EventsError::Invalid(format!("the {object} does not exist")),
+        QueueError::Locked => EventsError::Conflict(format!("the {object} is exclusive to a connection")),
+        QueueError::Full(full) => EventsError::Full(*full),
+        QueueError::StorageFull => EventsError::Shard(CoordinatorError::StorageFull),
+        QueueError::LogFailed => EventsError::Shard(CoordinatorError::LogFailed),
+        QueueError::NotOwner => EventsError::Shard(CoordinatorError::NotOwner),
+        QueueError::Overloaded { retry_after_ms: Some(ms) } => {
+            EventsError::Shard(CoordinatorError::Overloaded { retry_after_ms: *ms })
+        }
+        error => EventsError::Invalid(format!("the shard refuses the {object} ({error:?})")),
+    }
+}
+
+impl Saving {
+    /// The targets that the catalog does not show.
+    fn hidden_targets(&self) -> impl Iterator<Item = &Destination> {
+        let targets = self.definition.trigger().into_iter().flat_map(|(trigger, _)| &trigger.targets);
+        targets.map(|target| &target.to).filter(|to| matches!(to, Destination::Queue(_) | Destination::Exchange { .. }))
+    }
+
+    fn lookups(&self) -> Vec<Command> {
+        let own = queues_of(&self.id, &self.definition.body).map(|(name, _)| declare(name, None));
+        let targets = self.hidden_targets().map(|to| match to {
+            Destination::Exchange { name, .. } => {
+                let (id, name) = (TopicId::NONE, name.as_str().into());
+                let lookup = DeclareRoutedTopic { id, name, settings: None, by_policy: false, is_given: false };
+                Command::DeclareRoutedTopic(lookup)
+            }
+            _ => declare(to.name().into(), None),
+        });
+        own.into_iter().chain(targets).collect()
+    }
+
+    /// The commands that bring the queues into shape. A change comes last, because no act could undo the change.
+    fn declarations(&self, found: &[Acted]) -> Result<Vec<Command>, EventsError> {
+        let own = queues_of(&self.id, &self.definition.body);
+        for (to, found) in self.hidden_targets().zip(found.iter().skip(own.len())) {
+            error_of(&found.reply).map_or(Ok(()), |error| Err(refusal(to, error)))?;
+        }
+        let (mut declares, mut changes) = (Vec::new(), Vec::new());
+        for ((name, settings), found) in own.into_iter().zip(found) {
+            match &found.reply {
+                Reply::Queue(Ok(found)) if found.object.settings == settings => {}
+                Reply::Queue(Ok(found)) if found.object.settings.life == Lifetime::Durable => {
+                    changes.push(Command::AlterQueue(Alter { name, seen: found.object.settings.clone(), settings }));
+                }
+                Reply::Queue(Err(QueueError::NoQueue)) => declares.push(declare(name, Some(settings))),
+                Reply::Queue(Err(error)) => return Err(refusal(format_args!("queue {name}"), error)),
+                _ => return Err(EventsError::Conflict(format!("a queue {name} exists, and is not durable"))),
+            }
+        }
+        declares.append(&mut changes);
+        Ok(declares)
+    }
+}
+
+impl Events {
+    pub(super) fn begin_saving(&mut self, call: &Call, id: Id, before: Option<Definition>, body: Body) -> Decided {
+        let (is_created, now_ms) = (before.is_none(), call.now.wall_ms);
+        let (created_ms, pause) = before.map_or((now_ms, None), |before| (before.created_ms, before.pause));
+        let pause = pause.filter(|pause| pause.cause != Cause::OwnerDeleted);
+        let definition =
+            Definition { owner: Owner::of(&call.ctx), pause, revision: now_ms, created_ms, changed_ms: now_ms, body };
+        let new_run = definition.trigger().filter(|(_, run)| !self.store.buses.contains_key(&TopicId(run.topic)));
+        self.check_room(&id, &definition, new_run.map_or(0, |(_, run)| run.starts.len()))?;
+        let saving = Box::new(Saving { call: call.clone(), id, definition, is_created, is_declaring: false });
+        Ok(self.act(saving.lookups(), saving))
+    }
+
+    pub(super) fn continue_saving(&mut self, mut saving: Box<Saving>, results: Vec<Acted>) -> Decision {
+        if !std::mem::replace(&mut saving.is_declaring, true) {
+            return match saving.declarations(&results) {
+                Ok(commands) if commands.is_empty() => self.end_saving(*saving),
+                Ok(commands) => self.act(commands, saving),
+                Err(error) => saving.call.refuse(&error),
+            };
+        }
+        let Some(error) = results.iter().find_map(|acted| error_of(&acted.reply)) else {
+            return self.end_saving(*saving);
+        };
+        let mut decision = saving.call.refuse(&refusal(format_args!("queues of the {}", saving.id), error));
+        for acted in results {
+            if let Reply::Queue(Ok(declared)) = acted.reply {
+                // Unchecked: this request has just made the queue.
+                decision.acts.push(queue_deletion(&saving.call.ctx.unchecked(), declared.object.name.clone()));
+            }
+        }
+        decision
+    }
+
+    fn act(&mut self, commands: Vec<Command>, saving: Box<Saving>) -> Decision {
+        // Unchecked: `changes.rs` has checked the rights on the queues and the targets.
+        let ctx = saving.call.ctx.unchecked();
+        self.acting = Some(Acting::Saving(saving));
+        let acts = commands.into_iter().map(|command| Act { ctx: ctx.clone(), ticket: Ticket(0), command });
+        Decision { acts: acts.collect(), ..Decision::default() }
+    }
+
+    fn end_saving(&mut self, Saving { call, id, definition, is_created, .. }: Saving) -> Decision {
+        let has_cursors = |topic: &TopicId| self.store.buses.get(topic).is_some_and(|bus| bus.cursors.contains_key(&0));
+        let first_cursors = definition.topic().filter(|topic| !has_cursors(topic));
+        let mut decision = self.owned_by_caller(&call, &id, definition);
+        decision.notes.extend(first_cursors.map(|topic| cursors_note(topic, 0, &BTreeMap::new())));
+        // Both kinds of request have the same answer.
+        call.answer::<PutTrigger>(Saved { is_created }, decision)
+    }
+}

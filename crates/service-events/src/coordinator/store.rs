@@ -1,0 +1,309 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The definitions and cursors of one shard, as the notes build them.
+//!
+//! Owns: the stored format, the indexes, and the price of a note. Must not know: who may change what.
+//!
+//! ```text
+//! key: kind u8 | rest (big-endian)            value
+//!   0 trigger  namespace u64 | name           JSON of `Definition`
+//!   1 webhook  namespace u64 | name           JSON of `Definition`
+//!   2 cursors  topic id | partition u32       count | each, by run { run - last | offset - last | target } (varints)
+//! ```
+//! One note holds the cursors of all triggers in a partition, so a round of 100 triggers writes about 300 bytes.
+//! A trigger without an entry there stands at its own start, so a creation or a replay writes only the trigger's note.
+//!
+//! Invariants:
+//! - Notes may arrive in any order.
+//! - The cursors of partition 0 exist as long as the topic and one of its triggers exist.
+
+use crate::definitions::{Kind, Owner, Pause, Secrets, Trigger, Webhook};
+use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerFigures, WORDS_BYTES_MAX, WebhookCounts};
+use bytes::Bytes;
+use kernel::Ctx;
+use kernel::coordinator::Note;
+use model::varint::{read_u64, write_u64};
+use model::{NamespaceId, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+
+/// The memory of a note beside its bytes: entries in up to four trees, and their allocations.
+const NOTE_BYTES: usize = 640;
+/// A compiled pattern, or a trigger's lane in one partition, takes at most this many times the length of its JSON.
+const TRIGGER_SPREAD: usize = 32;
+/// Parsed text, and its copy in a session.
+const SPREAD: usize = 8;
+const ATTEMPTS_BYTES: usize = ATTEMPTS_MAX * (size_of::<Attempt>() + 2 * WORDS_BYTES_MAX);
+
+/// Names a definition within its shard.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Id {
+    pub namespace: NamespaceId,
+    pub kind: Kind,
+    pub name: String,
+}
+
+pub(super) enum Key {
+    Definition(Id),
+    Cursors(TopicId, u32),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Definition {
+    pub owner: Owner,
+    pub pause: Option<Pause>,
+    /// Unique within the shard.
+    pub revision: u64,
+    pub created_ms: u64,
+    pub changed_ms: u64,
+    pub body: Body,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Body {
+    Trigger(Trigger, Run),
+    Webhook(Webhook, Secrets),
+}
+
+/// A trigger's way through its topic, since the creation or the latest replay.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub topic: [u8; 16],
+    /// The revision that began the run.
+    pub number: u64,
+    /// The first offset and target of each partition.
+    pub starts: Vec<(u64, u8)>,
+    /// The offsets that the cursors had reached before the replay.
+    pub replay_ends: Vec<u64>,
+}
+
+/// A definition with its volatile state.
+pub(super) struct Entry {
+    pub definition: Definition,
+    /// The owner, or the reason why the definition cannot work.
+    pub fitness: Result<Ctx, Pause>,
+    pub trigger_figures: TriggerFigures,
+    pub webhook_counts: WebhookCounts,
+    pub failure_streak: u32,
+    /// The latest attempt comes first.
+    pub attempts: VecDeque<Attempt>,
+}
+
+/// A topic with triggers.
+#[derive(Default)]
+pub(super) struct Bus {
+    pub triggers: BTreeSet<Id>,
+    /// For each partition, ascending by run.
+    pub cursors: BTreeMap<u32, Vec<(u64, Position)>>,
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    pub notes: BTreeMap<Bytes, Bytes>,
+    pub entries: BTreeMap<Id, Entry>,
+    pub by_revision: BTreeMap<u64, Id>,
+    pub buses: BTreeMap<TopicId, Bus>,
+    pub held_bytes: u64,
+    /// Also counts the deleted definitions, as far as this process has seen them.
+    pub revision_max: u64,
+}
+
+impl Id {
+    pub fn key(&self) -> Bytes {
+        [&[self.kind as u8][..], &self.namespace.0.to_be_bytes(), self.name.as_bytes()].concat().into()
+    }
+
+    pub fn queues(&self) -> [String; 2] {
+        [self.kind.queue(&self.name), self.kind.dead_queue(&self.name)]
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.kind, self.name)
+    }
+}
+
+impl Key {
+    pub fn decode(key: &[u8]) -> Option<Key> {
+        let (kind, rest) = match key.split_first()? {
+            (0, rest) => (Kind::Trigger, rest),
+            (1, rest) => (Kind::Webhook, rest),
+            (2, rest) => {
+                let (topic, partition) = rest.split_first_chunk()?;
+                return Some(Key::Cursors(TopicId(*topic), u32::from_be_bytes(partition.try_into().ok()?)));
+            }
+            _ => return None,
+        };
+        let (namespace, name) = rest.split_first_chunk()?;
+        let (namespace, name) = (NamespaceId(u64::from_be_bytes(*namespace)), str::from_utf8(name).ok()?.to_owned());
+        Some(Key::Definition(Id { namespace, kind, name }))
+    }
+}
+
+pub(super) fn cursors_key(topic: TopicId, partition: u32) -> Bytes {
+    [&[2][..], &topic.0, &partition.to_be_bytes()].concat().into()
+}
+
+pub(super) fn cursors_note(topic: TopicId, partition: u32, cursors: &BTreeMap<u64, Position>) -> Note {
+    let (mut value, mut last) = (Vec::new(), (0, 0));
+    write_u64(&mut value, cursors.len() as u64);
+    for (run, Position { offset, target }) in cursors {
+        for number in [run - last.0, offset.wrapping_sub(last.1), u64::from(*target)] {
+            write_u64(&mut value, number);
+        }
+        last = (*run, *offset);
+    }
+    Note { key: cursors_key(topic, partition), value: Some(value.into()) }
+}
+
+fn read_cursors(mut value: &[u8]) -> Option<Vec<(u64, Position)>> {
+    let (mut cursors, mut run, mut offset) = (Vec::new(), 0u64, 0u64);
+    for _ in 0..read_u64(&mut value)? {
+        run = run.checked_add(read_u64(&mut value)?)?;
+        offset = offset.wrapping_add(read_u64(&mut value)?);
+        cursors.push((run, Position { offset, target: read_u64(&mut value)?.try_into().ok()? }));
+    }
+    value.is_empty().then_some(cursors)
+}
+
+/// False for a note that only a newer version writes.
+pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
+    match Key::decode(key) {
+        Some(Key::Definition(_)) => value.is_none_or(|value| serde_json::from_slice::<Definition>(value).is_ok()),
+        Some(Key::Cursors(..)) => value.is_none_or(|value| read_cursors(value).is_some()),
+        None => false,
+    }
+}
+
+/// Includes the memory that the definition takes in its session, and a webhook's attempts.
+pub(super) fn note_bytes(key: &[u8], value: &[u8]) -> u64 {
+    let value_bytes = match key.first() {
+        Some(0) => TRIGGER_SPREAD * value.len(),
+        Some(1) => SPREAD * value.len() + ATTEMPTS_BYTES,
+        _ => SPREAD * value.len(),
+    };
+    (NOTE_BYTES + SPREAD * key.len() + value_bytes) as u64
+}
+
+impl Definition {
+    pub fn note(&self, id: &Id) -> Note {
+        Note { key: id.key(), value: Some(serde_json::to_vec(self).expect("all keys are text").into()) }
+    }
+
+    pub fn trigger(&self) -> Option<(&Trigger, &Run)> {
+        match &self.body {
+            Body::Trigger(trigger, run) => Some((trigger, run)),
+            Body::Webhook(..) => None,
+        }
+    }
+
+    pub fn webhook(&self) -> Option<(&Webhook, &Secrets)> {
+        match &self.body {
+            Body::Webhook(webhook, secrets) => Some((webhook, secrets)),
+            Body::Trigger(..) => None,
+        }
+    }
+
+    pub fn missing_right(&self, ctx: &Ctx) -> Option<String> {
+        match &self.body {
+            Body::Trigger(trigger, _) => trigger.missing_right(ctx),
+            Body::Webhook(webhook, _) => webhook.missing_right(ctx),
+        }
+    }
+
+    pub fn topic(&self) -> Option<TopicId> {
+        self.trigger().map(|(_, run)| TopicId(run.topic))
+    }
+}
+
+impl Entry {
+    pub fn pause(&self) -> Option<&Pause> {
+        self.definition.pause.as_ref().or(self.fitness.as_ref().err())
+    }
+
+    /// The owner, unless the definition is paused.
+    pub fn working_ctx(&self) -> Option<&Ctx> {
+        self.fitness.as_ref().ok().filter(|_| self.definition.pause.is_none())
+    }
+}
+
+impl Store {
+    /// Folds a note. `judge` gives [`Entry::fitness`]. Returns the note's key.
+    pub fn apply(&mut self, note: &Note, judge: impl FnOnce(&Id, &Definition) -> Result<Ctx, Pause>) -> Option<Key> {
+        let key = Key::decode(&note.key)?;
+        let before = match &note.value {
+            Some(value) => self.notes.insert(note.key.clone(), value.clone()),
+            None => self.notes.remove(&note.key),
+        };
+        let price = |value: Option<&Bytes>| value.map_or(0, |value| note_bytes(&note.key, value));
+        self.held_bytes = self.held_bytes + price(note.value.as_ref()) - price(before.as_ref());
+        match &key {
+            Key::Cursors(topic, partition) => {
+                self.change_bus(*topic, |bus| match note.value.as_deref().and_then(read_cursors) {
+                    Some(cursors) => drop(bus.cursors.insert(*partition, cursors)),
+                    None => drop(bus.cursors.remove(partition)),
+                });
+            }
+            Key::Definition(id) => {
+                let before = self.remove(id);
+                if let Some(definition) = note.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
+                    let fitness = judge(id, &definition);
+                    self.insert(id, definition, fitness, before);
+                }
+            }
+        }
+        Some(key)
+    }
+
+    fn remove(&mut self, id: &Id) -> Option<Entry> {
+        let entry = self.entries.remove(id)?;
+        self.by_revision.remove(&entry.definition.revision);
+        if let Some(topic) = entry.definition.topic() {
+            self.change_bus(topic, |bus| bus.triggers.retain(|other| other != id));
+        }
+        Some(entry)
+    }
+
+    fn insert(&mut self, id: &Id, definition: Definition, fitness: Result<Ctx, Pause>, before: Option<Entry>) {
+        self.revision_max = self.revision_max.max(definition.revision);
+        self.by_revision.insert(definition.revision, id.clone());
+        if let Some(topic) = definition.topic() {
+            self.buses.entry(topic).or_default().triggers.insert(id.clone());
+        }
+        let entry = match before {
+            Some(before) => Entry { definition, fitness, ..before },
+            None => {
+                let (trigger_figures, webhook_counts, failure_streak, attempts) = Default::default();
+                Entry { definition, fitness, trigger_figures, webhook_counts, failure_streak, attempts }
+            }
+        };
+        self.entries.insert(id.clone(), entry);
+    }
+
+    fn change_bus(&mut self, topic: TopicId, change: impl FnOnce(&mut Bus)) {
+        let bus = self.buses.entry(topic).or_default();
+        change(bus);
+        if bus.triggers.is_empty() && bus.cursors.is_empty() {
+            self.buses.remove(&topic);
+        }
+    }
+
+    /// One kind's definitions in a namespace, from this name on.
+    pub fn from(&self, namespace: NamespaceId, kind: Kind, name: &str) -> impl Iterator<Item = (&Id, &Entry)> {
+        let later = self.entries.range(Id { namespace, kind, name: name.to_owned() }..);
+        later.take_while(move |(id, _)| (id.namespace, id.kind) == (namespace, kind))
+    }
+
+    pub fn cursor(&self, run: &Run, partition: u32) -> Position {
+        let moved = self.buses.get(&TopicId(run.topic)).and_then(|bus| bus.cursors.get(&partition));
+        let moved = moved.and_then(|all| Some(all[all.binary_search_by_key(&run.number, |(run, _)| *run).ok()?].1));
+        let (offset, target) = run.starts.get(partition as usize).copied().unwrap_or_default();
+        moved.unwrap_or(Position { offset, target })
+    }
+
+    pub fn cursors(&self, run: &Run) -> Vec<Position> {
+        (0..run.starts.len() as u32).map(|partition| self.cursor(run, partition)).collect()
+    }
+}

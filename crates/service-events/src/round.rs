@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The request with which the router hands copies to the coordinator.
+//!
+//! ```text
+//! Round { for each trigger: from, to, parcels } -> one frame { the parcels, cursor = to }, if the cursor was `from`
+//! ```
+//! Owns: the shape of that request. Must not know: how either side decides.
+//!
+//! Each step passes whole or not at all, and whatever happens to the other steps. The router may repeat any round.
+
+use crate::definitions::EVENTS;
+use crate::requests::{Position, Request};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use kernel::Command;
+use kernel::queue::{FailedRoute, Lease};
+use model::TopicId;
+use model::batch::Batch;
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Round {
+    pub topic: TopicId,
+    /// The partition of all cursors in `steps`.
+    pub partition: u32,
+    /// At most one step for each trigger.
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Step {
+    /// Names the trigger, and the definition from which the parcels come.
+    pub revision: u64,
+    pub advance: Advance,
+    pub parcels: Vec<Parcel>,
+    pub matched_count: u64,
+    pub lost_count: u64,
+    pub error: Option<String>,
+}
+
+/// The progress that shares the frame of the parcels.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) enum Advance {
+    Cursor {
+        from: Position,
+        to: Position,
+    },
+    /// Settles redriven letters in the trigger's queue.
+    Letters(Vec<Lease>),
+}
+
+/// Copies that take the same route.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Parcel {
+    /// The index of the target. `None` stands for the dead letters.
+    pub target: Option<u8>,
+    /// The routing key, for a topic or an exchange.
+    pub key: Bytes,
+    /// Set for a topic.
+    pub partition: Option<u32>,
+    pub batch: Batch,
+}
+
+/// The fate of one step. Only `Done` has changed anything.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(crate) enum Outcome {
+    Done,
+    /// The cursor stands elsewhere: another router has moved the cursor, or an answer was lost.
+    Moved(Position),
+    /// The trigger has changed or pauses. An update follows.
+    Outdated,
+    /// These parcels cannot reach their destinations.
+    Refused(Vec<FailedRoute>),
+    /// The step does not fit into a frame.
+    TooLarge,
+    /// The same step may pass later.
+    Busy,
+}
+
+impl Request for Round {
+    const NUMBER: u8 = 96;
+    /// One outcome for each step.
+    type Answer = Vec<Outcome>;
+
+    /// A round waits for room in line with publishes.
+    fn command(&self) -> Command {
+        Command::PublishVia { which: EVENTS, input: self.input() }
+    }
+}

@@ -1,0 +1,268 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns an event into the records that targets and dead letters get.
+//!
+//! ```text
+//! key, value    those of the event, or the value of a transform
+//! headers       trigger | [subject] | [trigger-error, trigger-target, trigger-target-index] | attributes | the others
+//! ```
+//! Owns: that layout, and the compiled form of a trigger. Must not know: cursors or rounds.
+//!
+//! Every copy is a CloudEvent in binary mode, so `hops` survives any transform. A dead letter holds the event before
+//! its transform, so a redrive applies the transform of that day.
+
+use crate::definitions::{Destination, HOPS_MAX, ORIGIN};
+use crate::event::Event;
+use crate::pattern::Pattern;
+use crate::requests::{ActiveTrigger, Position, WORDS_BYTES_MAX};
+use crate::transform::{Output, Transform};
+use bytes::Bytes;
+use contract::memory::ClientMemory;
+use kernel::origin::Origin;
+use kernel::queue::Lease;
+use kernel::queue_ledger::SettleReason;
+use model::batch::{self, Builder, Record};
+use model::cloud_event::{CONTENT_TYPE, Spelling};
+use model::limits::BATCH_BYTES_MAX;
+use std::cell::OnceCell;
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// The reserved first header, with the trigger's name.
+const TRIGGER: &[u8] = b"trigger";
+const ERROR: &[u8] = b"trigger-error";
+const TARGET: &[u8] = b"trigger-target";
+const TARGET_INDEX: &[u8] = b"trigger-target-index";
+/// Overrides a record's key as its routing key.
+const SUBJECT: &[u8] = b"subject";
+/// These headers describe data that a transform replaces.
+const OF_DATA: [&[u8]; 4] = [CONTENT_TYPE.as_bytes(), b"content-encoding", b"ce_datacontenttype", b"ce_dataschema"];
+/// The memory of a copy beside its content, and a bound on its own headers and framing.
+const COPY_BYTES: usize = 256;
+
+/// A trigger, ready for events.
+pub(super) struct Rule {
+    pub name: String,
+    pub revision: u64,
+    pub pattern: Arc<Pattern>,
+    pub targets: Vec<(Destination, Option<Transform>)>,
+    /// Shared by the owner's triggers in this router.
+    pub memory: Arc<ClientMemory>,
+}
+
+/// A record without the headers that depend on its way.
+#[derive(Default)]
+pub(super) struct Content {
+    pub key: Option<Bytes>,
+    pub routing_key: Bytes,
+    value: Option<Bytes>,
+    headers: Vec<u8>,
+    header_count: i32,
+}
+
+/// One event on its way to one target.
+pub(super) struct Copy {
+    pub source: Source,
+    /// `None` for a dead letter that no redrive can deliver.
+    pub target: Option<u8>,
+    /// Fixed, so that a repeated round finds the verdicts on its batches.
+    pub made_ms: u64,
+    original: Arc<Content>,
+    transformed: Option<Content>,
+    /// Set if the copy goes to the dead letters.
+    pub failure: Option<Failure>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Source {
+    Log(Position),
+    Letter(Lease),
+}
+
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub why: SettleReason,
+    pub reason: Arc<str>,
+}
+
+/// An event whose copies share their content.
+pub(super) struct Original<'a> {
+    pub event: Event<'a>,
+    record: Record<'a>,
+    origin: Origin,
+    /// The count in the copies.
+    hops: u32,
+    now_ms: u64,
+    content: OnceCell<Arc<Content>>,
+}
+
+impl Rule {
+    /// `None` if a text does not compile, which only a newer version could have stored.
+    pub fn compile(active: &ActiveTrigger, memory: Arc<ClientMemory>) -> Option<Rule> {
+        let mut targets = Vec::new();
+        for target in &active.trigger.targets {
+            targets.push((target.to.clone(), target.transform.as_ref().map(|text| text.compile()).transpose().ok()?));
+        }
+        let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
+        Some(Rule { name: active.trigger.name.clone(), revision: active.revision, pattern, targets, memory })
+    }
+
+    /// The target of a redriven letter: the same destination, or else the target that has taken its place.
+    ///
+    /// `None` for any record but the trigger's own dead letter. Otherwise every writer of the trigger's queue could
+    /// publish with the owner's rights.
+    pub fn target_of(&self, letter: &Record<'_>, origin: Origin) -> Option<u8> {
+        if origin != ORIGIN || letter.headers().next()? != (TRIGGER, Some(self.name.as_bytes())) {
+            return None;
+        }
+        let index: usize = str::from_utf8(header(letter, TARGET_INDEX)?).ok()?.parse().ok()?;
+        let label = header(letter, TARGET)?;
+        let is_same =
+            |index: &usize| self.targets.get(*index).is_some_and(|(to, _)| to.to_string().as_bytes() == label);
+        let found = [index].into_iter().chain(0..self.targets.len()).find(is_same);
+        found.or((index < self.targets.len()).then_some(index)).map(|index| index as u8)
+    }
+}
+
+fn header<'a>(record: &Record<'a>, wanted: &[u8]) -> Option<&'a [u8]> {
+    record.headers().find(|(name, _)| *name == wanted)?.1
+}
+
+impl Failure {
+    pub fn new(why: SettleReason, reason: impl Display) -> Failure {
+        let reason = reason.to_string();
+        Failure { why, reason: reason[..reason.floor_char_boundary(2 * WORDS_BYTES_MAX)].into() }
+    }
+
+    pub fn rejected(reason: impl Display) -> Failure {
+        Failure::new(SettleReason::Rejected, reason)
+    }
+}
+
+impl<'a> Original<'a> {
+    /// A record of the trigger's topic.
+    pub fn new(event: Event<'a>, record: Record<'a>, origin: Origin, now_ms: u64) -> Original<'a> {
+        Original { hops: event.hops().saturating_add(1), event, record, origin, now_ms, content: OnceCell::new() }
+    }
+
+    /// A redrive is a user's decision, so the count of hops starts again.
+    pub fn redriven(self) -> Original<'a> {
+        Original { hops: 1, ..self }
+    }
+
+    /// True for a dead letter that has used its hops up. A topic with the name of a queue of dead letters gets such
+    /// letters, and another letter about this one would go round for ever.
+    pub fn is_spent_letter(&self) -> bool {
+        self.hops > HOPS_MAX && self.origin == ORIGIN && header(&self.record, ERROR).is_some()
+    }
+
+    /// The copy for one of the rule's targets. With `failure`, the copy is a dead letter from the start.
+    pub fn copy(&self, rule: &Rule, source: Source, target: Option<u8>, failure: Option<Failure>) -> Copy {
+        let original = self.content.get_or_init(|| Arc::new(self.content_with(None))).clone();
+        let mut copy = Copy { source, target, made_ms: self.now_ms, original, transformed: None, failure };
+        let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
+        if self.hops >= HOPS_MAX {
+            let reason = format_args!("the event has reached {HOPS_MAX} hops, and seems to go round in a circle");
+            copy.failure = Some(Failure::new(SettleReason::Failed, reason));
+        } else if let (Some(transform), None) = (transform, &copy.failure) {
+            match transform.apply(&self.event) {
+                Ok(output) => copy.transformed = Some(self.content_with(Some(output))),
+                Err(error) => copy.failure = Some(Failure::rejected(format_args!("the transform failed: {error}"))),
+            }
+        }
+        if copy.original.bytes() > BATCH_BYTES_MAX {
+            copy.drop_content();
+        }
+        copy
+    }
+
+    fn content_with(&self, output: Option<Output>) -> Content {
+        let (event, record) = (&self.event, &self.record);
+        let kind = || event.attribute("type").filter(|_| event.is_cloud_event()).map(str::as_bytes);
+        let routing_key = header(record, SUBJECT).or(record.key).or_else(kind).unwrap_or_default();
+        let (key, routing_key) = (record.key.map(Bytes::copy_from_slice), Bytes::copy_from_slice(routing_key));
+        let (mut headers, mut header_count) = (Vec::with_capacity(256 + record.headers.len()), 0);
+        let mut put = |name: &[u8], value: Option<&[u8]>| {
+            batch::write_header(&mut headers, name, value);
+            header_count += 1;
+        };
+        let stays = |name: &[u8]| output.is_none() || !OF_DATA.contains(&name);
+        if let Some(output) = &output {
+            put(CONTENT_TYPE.as_bytes(), Some(output.content_type.as_bytes()));
+        }
+        for (name, value) in event.headers(self.hops).iter().filter(|(name, _)| stays(name)) {
+            put(name, Some(value));
+        }
+        // Only the writer's own head can read the first header.
+        for (name, value) in record.headers().skip(usize::from(self.origin > Origin::VERBATIM)) {
+            let is_replaced = [CONTENT_TYPE.as_bytes(), SUBJECT, ERROR, TARGET, TARGET_INDEX].contains(&name)
+                || event.cloud_event().other_header(Spelling::Stored, name).is_none();
+            if !is_replaced && stays(name) {
+                put(name, value);
+            }
+        }
+        let value = match output {
+            Some(output) => Some(output.body.into()),
+            None => record.value.map(|_| Bytes::copy_from_slice(event.data())),
+        };
+        Content { key, routing_key, value, headers, header_count }
+    }
+}
+
+impl Content {
+    fn bytes(&self) -> usize {
+        let bytes = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        bytes(&self.key) + self.routing_key.len() + bytes(&self.value) + self.headers.len()
+    }
+}
+
+impl Copy {
+    /// The memory of the copy, as if no other copy shared its content.
+    pub fn held_bytes(&self) -> usize {
+        COPY_BYTES + self.original.bytes() + self.transformed.as_ref().map_or(0, Content::bytes)
+    }
+
+    /// The content for the target, or for the dead letters.
+    pub fn content(&self) -> &Content {
+        self.transformed.as_ref().filter(|_| self.failure.is_none()).unwrap_or(&self.original)
+    }
+
+    /// About the size of the record.
+    pub fn record_bytes(&self) -> usize {
+        COPY_BYTES + self.content().bytes()
+    }
+
+    /// Makes the copy a dead letter that only tells of an event that no frame can hold.
+    pub fn drop_content(&mut self) {
+        let place = match self.source {
+            Source::Log(position) => format!(" at offset {}", position.offset),
+            Source::Letter(_) => String::new(),
+        };
+        let reason = format!("the event{place} has {} bytes, too many even for a dead letter", self.original.bytes());
+        (self.target, self.original, self.transformed) = (None, Arc::default(), None);
+        self.failure = Some(Failure::rejected(reason));
+    }
+
+    /// Appends the record. `headers` is scratch space.
+    pub fn write(&self, rule: &Rule, routing_key: &[u8], headers: &mut Vec<u8>, records: &mut Builder) {
+        let content = self.content();
+        let mut count = content.header_count;
+        headers.clear();
+        let mut put = |name: &[u8], value: &[u8]| {
+            batch::write_header(headers, name, Some(value));
+            count += 1;
+        };
+        put(TRIGGER, rule.name.as_bytes());
+        if routing_key != content.key.as_deref().unwrap_or_default() {
+            put(SUBJECT, routing_key);
+        }
+        if let Some(failure) = &self.failure {
+            put(ERROR, failure.reason.as_bytes());
+            if let Some(index) = self.target {
+                put(TARGET, rule.targets[usize::from(index)].0.to_string().as_bytes());
+                put(TARGET_INDEX, index.to_string().as_bytes());
+            }
+        }
+        headers.extend_from_slice(&content.headers);
+        records.push(self.made_ms as i64, content.key.as_deref(), content.value.as_deref(), (count, headers));
+    }
+}

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Matches the records of one read with all triggers of a topic, slice by slice.
+//!
+//! Owns: the place within the read, and the size of a slice. Must not know: rounds, or where the read came from.
+//!
+//! Invariant: a lane joins a slice only if the lane has seen every record before that slice.
+
+use super::copies::{Failure, Original};
+use super::lane::Lane;
+use crate::event::{self, Event};
+use crate::pattern::Index;
+use crate::requests::Position;
+use bytes::Bytes;
+use contract::memory::{Charge, ClientMemory};
+use kernel::origin::Origin;
+use kernel::reply::ReadReply;
+use model::Now;
+use model::batch::{self, Header, Record, Records};
+use model::compression::Compression;
+use std::collections::VecDeque;
+
+/// A slice ends after this much work, or about two milliseconds. A byte and a step of a pattern each count once.
+const SLICE_WORK: usize = 256 * 1024;
+/// The work of a record beside its bytes.
+const RECORD_WORK: usize = 256;
+/// A scan inflates no batch while the other scans hold more inflated bytes.
+const INFLATED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The memory of a router's scans. A read serves many owners, so the node pays.
+#[derive(Default)]
+pub(super) struct ScanMemory {
+    pub read: ClientMemory,
+    pub inflated: ClientMemory,
+}
+
+pub(super) struct Scan {
+    pieces: VecDeque<Bytes>,
+    open: Option<OpenBatch>,
+    /// The scan has passed all offsets from the read's start up to here.
+    front: u64,
+    end: u64,
+    _read: Charge,
+    inflated: Charge,
+}
+
+#[derive(Clone)]
+struct OpenBatch {
+    header: Header,
+    records: Bytes,
+    /// The number and the byte position of the next record.
+    next: (u32, usize),
+}
+
+/// The reason why a slice has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sliced {
+    WorkSpent,
+    RoundFull,
+    NoMemory,
+    Finished,
+}
+
+/// The surroundings of one slice.
+pub(super) struct Slice<'a> {
+    pub now: Now,
+    pub topic: &'a str,
+    pub partition: u32,
+    /// Has the patterns of `lanes`, in their order.
+    pub index: &'a Index,
+    pub lanes: &'a mut [Lane],
+    /// The room for further copies in the next round.
+    pub room_bytes: &'a mut usize,
+}
+
+impl Scan {
+    pub fn new(from: u64, read: ReadReply, memory: &ScanMemory) -> Scan {
+        let (mut _read, inflated) = (memory.read.charge(), memory.inflated.charge());
+        _read.resize(read.bytes);
+        Scan { pieces: read.pieces.into(), open: None, front: from, end: read.next.0, _read, inflated }
+    }
+
+    pub fn advance(&mut self, mut slice: Slice<'_>) -> Sliced {
+        for lane in slice.lanes.iter_mut() {
+            lane.is_scanning = lane.can_scan(slice.now) && lane.scanned.offset >= self.front;
+        }
+        if !slice.lanes.iter().any(|lane| lane.is_scanning && lane.scanned.offset < self.end) {
+            return Sliced::Finished;
+        }
+        let (mut work, mut matched) = (0, Vec::new());
+        let sliced = loop {
+            let ended = match self.open.take() {
+                Some(open) => self.match_batch(open, &mut slice, &mut work, &mut matched),
+                None => self.open_batch(&mut slice, &mut work),
+            };
+            if let Some(sliced) = ended {
+                break sliced;
+            }
+        };
+        for lane in slice.lanes.iter_mut().filter(|lane| lane.is_scanning) {
+            lane.scanned = lane.scanned.max(Position::at(self.front));
+        }
+        sliced
+    }
+
+    /// `Some` ends the slice.
+    fn open_batch(&mut self, slice: &mut Slice<'_>, work: &mut usize) -> Option<Sliced> {
+        self.inflated.resize(0);
+        let Some(piece) = self.pieces.front_mut() else {
+            self.front = self.front.max(self.end);
+            return Some(Sliced::Finished);
+        };
+        if *work >= SLICE_WORK {
+            return Some(Sliced::WorkSpent);
+        }
+        let Some(header) = Header::read(piece).filter(|header| header.bytes <= piece.len()) else {
+            self.pieces.pop_front();
+            return None;
+        };
+        let is_compressed = header.compression() != Some(Compression::None);
+        if is_compressed && self.inflated.memory().bytes() > INFLATED_BYTES_MAX {
+            return Some(Sliced::NoMemory);
+        }
+        let stored = piece.split_to(header.bytes);
+        if header.next_offset().0 <= self.front {
+            return None;
+        }
+        match batch::inflate(&stored, &header) {
+            Ok(records) => {
+                if is_compressed {
+                    self.inflated.resize(records.len());
+                    *work += records.len() / 4;
+                }
+                self.open = Some(OpenBatch { header, records, next: (0, 0) });
+            }
+            Err(_) => {
+                *work = SLICE_WORK;
+                self.lose(&header, slice);
+            }
+        }
+        None
+    }
+
+    /// `Some` ends the slice.
+    fn match_batch(
+        &mut self,
+        open: OpenBatch,
+        slice: &mut Slice<'_>,
+        work: &mut usize,
+        matched: &mut Vec<usize>,
+    ) -> Option<Sliced> {
+        let (header, (mut number, at)) = (open.header, open.next);
+        let mut records = Records::of(&open.records, &header);
+        records.resume(number, at);
+        loop {
+            let next = (number, records.at(&open.records));
+            let record = records.next()?.ok();
+            // Only the writer has seen the inside of a compressed batch, so its offsets may be anything.
+            let Some(record) = record.filter(|record| (0..=header.last_offset_delta).contains(&record.offset_delta))
+            else {
+                self.lose(&header, slice);
+                return None;
+            };
+            let offset = header.base_offset.0 + record.offset_delta as u64;
+            if offset >= self.front {
+                let ended = match *work >= SLICE_WORK {
+                    true => Some(Sliced::WorkSpent),
+                    false => slice.take_record(offset, (record, Origin::of_stored(&header)), work, matched),
+                };
+                if ended.is_some() {
+                    self.open = Some(OpenBatch { next, ..open.clone() });
+                    return ended;
+                }
+                self.front = offset + 1;
+            }
+            number += 1;
+        }
+    }
+
+    /// Passes over the rest of a batch that does not decode.
+    fn lose(&mut self, header: &Header, slice: &mut Slice<'_>) {
+        let (first, end) = (self.front.max(header.base_offset.0), header.next_offset().0);
+        for lane in slice.lanes.iter_mut().filter(|lane| lane.is_scanning) {
+            lane.lose(first, end, "a malformed batch");
+        }
+        self.front = self.front.max(end);
+    }
+}
+
+impl Slice<'_> {
+    /// `Some` means that some lanes still lack the record.
+    fn take_record(
+        &mut self,
+        offset: u64,
+        (record, origin): (Record<'_>, Origin),
+        work: &mut usize,
+        matched: &mut Vec<usize>,
+    ) -> Option<Sliced> {
+        let (topic, partition, timestamp_ms) = (self.topic, self.partition, record.timestamp_ms);
+        let event = Event::read(&record, event::Position { topic, partition, offset, timestamp_ms });
+        let matching = self.index.matching(&event, matched);
+        *work += RECORD_WORK + record.fields.len() + matching.steps as usize;
+        let original = Original::new(event, record, origin, self.now.wall_ms);
+        if original.is_spent_letter() {
+            return None;
+        }
+        let undecided = matching.undecided.iter().map(|(lane, why)| (*lane, Some(Failure::rejected(why))));
+        for (lane, failure) in matched.iter().map(|lane| (*lane, None)).chain(undecided) {
+            let room_bytes = *self.room_bytes;
+            if !self.lanes[lane].take_event(self.now, (offset, &original), failure.as_ref(), self.room_bytes) {
+                return Some(Sliced::RoundFull);
+            }
+            *work += room_bytes - *self.room_bytes;
+        }
+        None
+    }
+}
