@@ -43,6 +43,12 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note SqlJobs 0",
     "logged note SqlJobs 1",
     "checkpointed note SqlJobs 1",
+    "logged note Events 0",
+    "checkpointed note Events 0",
+    "logged note Events 1",
+    "checkpointed note Events 1",
+    "logged note Events 2",
+    "checkpointed note Events 2",
     "logged note Sqs 0",
     "checkpointed note Sqs 0",
     "entry 26",
@@ -72,10 +78,10 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 13] = {
+pub const COORDINATORS: [CoordinatorNumber; 14] = {
     use CoordinatorNumber::{
-        Access, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Schemas, SqlJobs,
-        Sqs, Writers,
+        Access, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Schemas,
+        SqlJobs, Sqs, Writers,
     };
     [
         KafkaGroups,
@@ -91,6 +97,7 @@ pub const COORDINATORS: [CoordinatorNumber; 13] = {
         Schemas,
         SqlJobs,
         Sqs,
+        Events,
     ]
 };
 
@@ -105,8 +112,8 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas => Some(&[0, 1, 2, 3]),
         CoordinatorNumber::Sqs => Some(&[0]),
-        CoordinatorNumber::AmqpTraces | CoordinatorNumber::Events => Some(&[]),
-        CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
+        CoordinatorNumber::AmqpTraces => Some(&[]),
+        CoordinatorNumber::Outbox | CoordinatorNumber::Events => Some(&[0, 1, 2]),
         CoordinatorNumber::KafkaConfigs
         | CoordinatorNumber::Recalls
         | CoordinatorNumber::DelayCounts
