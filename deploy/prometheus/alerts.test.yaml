@@ -16,6 +16,13 @@ tests:
       - { series: 'polylog_sql_job_state{kind="sink",name="a",state="failed"}', values: 1+0x30 }
       - { series: 'polylog_sql_job_state{kind="sink",name="b",state="running"}', values: 1+0x30 }
       - { series: 'polylog_sql_job_state{kind="table",name="c",state="waiting"}', values: 1+0x30 }
+      - { series: 'polylog_trigger_state{name="a",state="stopped"}', values: 1+0x30 }
+      - { series: 'polylog_trigger_state{name="b",state="paused"}', values: 1+0x30 }
+      - { series: 'polylog_trigger_lost_records_total{name="a"}', values: 0+1x30 }
+      - { series: 'polylog_trigger_lost_records_total{name="b"}', values: 5+0x30 }
+      - { series: 'polylog_webhook_state{name="a",state="stopped"}', values: 1+0x30 }
+      - { series: 'polylog_webhook_state{name="b",state="running"}', values: 1+0x30 }
+      - { series: 'polylog_webhook_state{name="c",state="failing"}', values: 1+0x30 }
       - { series: 'polylog_cluster_shards{job="a",served="nowhere"}', values: 1+0x30 }
       - { series: 'polylog_cluster_shards{job="b",served="here"}', values: 1+0x30 }
       - { series: 'polylog_cluster_nodes{job="a",state="dead"}', values: 1+0x30 }
@@ -72,6 +79,26 @@ tests:
         exp_alerts:
           - exp_labels: { rule: sql-job-waiting, severity: warning, kind: table, name: c }
             exp_annotations: { summary: "The table c does not run" }
+      - alertname: PolylogTriggerStopped
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: trigger-stopped, severity: warning, name: a, state: stopped }
+            exp_annotations: { summary: "The broker has stopped the trigger a" }
+      - alertname: PolylogTriggerOvertaken
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: trigger-overtaken, severity: warning, name: a }
+            exp_annotations: { summary: "The trigger a lost records to retention" }
+      - alertname: PolylogWebhookStopped
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: webhook-stopped, severity: warning, name: a, state: stopped }
+            exp_annotations: { summary: "The broker has stopped the webhook a" }
+      - alertname: PolylogWebhookFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: webhook-failing, severity: warning, name: c, state: failing }
+            exp_annotations: { summary: "The endpoint of the webhook c fails" }
       - alertname: PolylogShardUnserved
         eval_time: 20m
         exp_alerts:

@@ -46,6 +46,30 @@ groups:
         labels: { rule: sql-job-waiting, severity: warning }
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.name }} does not run"
+      - alert: PolylogTriggerStopped
+        expr: polylog_trigger_state{state="stopped"} > 0
+        for: 0s
+        labels: { rule: trigger-stopped, severity: warning }
+        annotations:
+          summary: "The broker has stopped the trigger {{ $labels.name }}"
+      - alert: PolylogTriggerOvertaken
+        expr: rate(polylog_trigger_lost_records_total[1h]) > 0
+        for: 0s
+        labels: { rule: trigger-overtaken, severity: warning }
+        annotations:
+          summary: "The trigger {{ $labels.name }} lost records to retention"
+      - alert: PolylogWebhookStopped
+        expr: polylog_webhook_state{state="stopped"} > 0
+        for: 0s
+        labels: { rule: webhook-stopped, severity: warning }
+        annotations:
+          summary: "The broker has stopped the webhook {{ $labels.name }}"
+      - alert: PolylogWebhookFailing
+        expr: polylog_webhook_state{state="failing"} > 0
+        for: 300s
+        labels: { rule: webhook-failing, severity: warning }
+        annotations:
+          summary: "The endpoint of the webhook {{ $labels.name }} fails"
       - alert: PolylogShardUnserved
         expr: min by (job) (polylog_cluster_shards{served="nowhere"}) > 0
         for: 30s

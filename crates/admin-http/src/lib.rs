@@ -27,6 +27,7 @@ mod about;
 mod answer;
 mod body;
 mod console;
+mod events;
 mod exporter;
 mod guard;
 pub mod heads;

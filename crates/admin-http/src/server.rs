@@ -55,6 +55,7 @@ impl Server {
         let operations = endpoints.iter().map(|endpoint| &endpoint.operation).collect();
         let mut exporters: Vec<_> = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
         exporters.push(Box::<crate::sql_jobs::JobExporter>::default());
+        exporters.push(Box::<crate::events::EventExporter>::default());
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
         let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
         let paths = ["", "/", "/{*rest}"].map(|rest| format!("{}{rest}", registry::ROOT));

@@ -233,6 +233,8 @@ pub struct TriggerFigures {
     pub dead: u64,
     /// Records that retention or damage removed before the trigger had read them.
     pub lost: u64,
+    /// The wall-clock time of the latest such loss.
+    pub lost_ms: Option<u64>,
     /// The wall-clock time of the latest match.
     pub matched_ms: Option<u64>,
     /// The wall-clock time and the reason of the latest dead letter, loss or delay.
@@ -276,6 +278,8 @@ pub struct Attempt {
     pub at_ms: u64,
     /// The header `webhook-id`.
     pub id: String,
+    /// The start of the event's attribute `id`.
+    pub event_id: String,
     /// 1 for a record's first attempt.
     pub number: u32,
     /// `None` without an answer.

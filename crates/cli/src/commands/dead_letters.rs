@@ -99,7 +99,7 @@ struct Source {
 
 /// The options of every job.
 #[derive(Args, Debug)]
-struct Orders {
+pub(super) struct Orders {
     /// Only dead letters with this reason
     #[arg(long)]
     reason: Option<String>,
@@ -250,7 +250,7 @@ impl List {
 
 impl Orders {
     /// Shows the preview, asks, starts the job, and follows the job to its end.
-    fn run(&self, verb: &str, path: &str, job: NewJob) -> Result<(), CommandError> {
+    pub(super) fn run(&self, verb: &str, path: &str, job: NewJob) -> Result<(), CommandError> {
         let Orders { place, rate, partition, .. } = self;
         let offsets = (!self.offsets.is_empty()).then(|| self.offsets.clone());
         let job = NewJob { reason: self.reason.clone(), partition: *partition, offsets, rate: *rate, ..job };

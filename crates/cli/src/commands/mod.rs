@@ -12,6 +12,7 @@ mod dead_letters;
 mod definitions;
 mod demo;
 mod doctor;
+mod events;
 mod exchange;
 mod flags;
 mod group;
@@ -74,6 +75,12 @@ pub enum Command {
     /// Create, list, describe, purge and delete queues
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Send the matching events of a topic to topics, queues and webhooks
+    #[command(subcommand)]
+    Trigger(events::TriggerCommand),
+    /// Post signed events to HTTP endpoints
+    #[command(subcommand)]
+    Webhook(events::WebhookCommand),
     /// List, redrive and discard dead letters
     #[command(subcommand)]
     DeadLetters(dead_letters::DeadLettersCommand),
@@ -143,14 +150,14 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["message", "schema"], "Find and follow messages; manage their schemas"),
     Row::new(Task::Messages, &["sql", "sql-job"], "Query topics, and steer SQL jobs"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
-    Row::new(Task::Messages, &["queue", "exchange", "binding"], "Manage queues and the routing of messages"),
-    Row::new(Task::Messages, &["dead-letters"], "See why messages failed, and send them back"),
-    Row::new(Task::Messages, &["policy", "definitions"], "Configure many queues at once; export and import"),
+    Row::new(Task::Messages, &["queue", "dead-letters"], "Manage queues, and send failed messages back"),
+    Row::new(Task::Messages, &["exchange", "binding", "policy"], "Route messages; configure many queues at once"),
+    Row::new(Task::Messages, &["trigger", "webhook"], "Filter events, and push them to HTTP endpoints"),
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
-    Row::new(Task::Access, &["user", "vhost"], "Manage users, their secrets, and vhosts"),
+    Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];
 
@@ -169,6 +176,8 @@ impl Command {
             Command::Transaction(command) => command.run(),
             Command::SqlJob(command) => command.run(),
             Command::Queue(command) => command.run(),
+            Command::Trigger(command) => command.run(),
+            Command::Webhook(command) => command.run(),
             Command::DeadLetters(command) => command.run(),
             Command::Exchange(command) => command.run(),
             Command::Binding(command) => command.run(),

@@ -13,6 +13,8 @@ mod schemas;
 mod settings;
 mod sql_jobs;
 mod trace;
+mod triggers;
+mod webhooks;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
 pub use input::{quoted, typed};
@@ -147,6 +149,8 @@ fn find(id: &str) -> Option<&'static Action> {
         .chain(schemas::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
+        .chain(triggers::ACTIONS)
+        .chain(webhooks::ACTIONS)
         .find(|action| action.id == id)
 }
 
@@ -215,7 +219,7 @@ async fn submit(input: &Input<'_>, is_preview: bool) -> std::result::Result<Valu
         return Err(input.fault(field.name, ("Fill in this field.", "请填写此项。")));
     }
     let mut body = (action.body)(input)?;
-    if is_preview {
+    if is_preview && action.has_preview {
         body["dry_run"] = true.into();
     } else if action.risk == Risk::DestroysData && typed_name(view) != name_to_type(input) {
         return Err(input.fault(CONFIRM, ("The typed name differs.", "输入的名称不一致。")));
@@ -329,6 +333,8 @@ fn section_of(page: &str) -> &str {
         "group" => "groups",
         "sql-job" => "sql-jobs",
         "subject" => "schemas",
+        "trigger" => "triggers",
+        "webhook" => "webhooks",
         "user" => "access",
         list => list,
     }

@@ -133,6 +133,8 @@ fn object(view: &View, alert: &Alert) -> Markup {
         ObjectKind::Queue => (("Queue", "队列"), "queue"),
         ObjectKind::Job => (("SQL job", "SQL 作业"), "sql-job"),
         ObjectKind::Table => (("Table", "表"), "table"),
+        ObjectKind::Trigger => (("Trigger", "触发器"), "trigger"),
+        ObjectKind::Webhook => (("Webhook", "Webhook"), "webhook"),
         ObjectKind::User => (("User", "用户"), "clients"),
         ObjectKind::Node => (("Node", "节点"), "nodes"),
         ObjectKind::Shard => (("Shard", "分片"), "nodes"),
@@ -163,6 +165,11 @@ fn fact(view: &View, alert: &Alert) -> String {
         AlertSeries::DeadLetters => say!(view, "New dead letters: {value}", "新增 {value} 条死信"),
         AlertSeries::SqlJobFailed => view.t(("The job has failed", "作业已失败")).to_owned(),
         AlertSeries::SqlJobWaiting => view.t(("The job does not run", "作业未在运行")).to_owned(),
+        AlertSeries::TriggerStopped | AlertSeries::WebhookStopped => {
+            view.t(("The broker has stopped the delivery", "服务器已停止投递")).to_owned()
+        }
+        AlertSeries::TriggerLost => say!(view, "Records lost to retention: {value}", "{value} 条消息未读即被删除"),
+        AlertSeries::WebhookFailing => view.t(("The endpoint fails", "端点调用失败")).to_owned(),
         AlertSeries::ShardUnserved => view.t(("No node serves the shard", "没有节点承载该分片")).to_owned(),
         AlertSeries::TakeOvers => say!(view, "Take-overs in ten minutes: {value}", "十分钟内被接管 {value} 次"),
         AlertSeries::NodeLost => view.t(("The node is lost", "节点失联")).to_owned(),

@@ -26,6 +26,8 @@ mod start;
 mod topics;
 mod trace;
 mod transactions;
+mod triggers;
+mod webhooks;
 pub mod workspace;
 
 use crate::parts::frame::Screen;
@@ -54,6 +56,10 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "schema" => schemas::by_id(view).await,
         "routing" => routing::list(view).await,
         "exchange" => routing::one(view).await,
+        "triggers" => triggers::list(view).await,
+        "trigger" => triggers::one(view).await,
+        "webhooks" => webhooks::list(view).await,
+        "webhook" => webhooks::one(view).await,
         "groups" => groups::list(view).await,
         "group" => groups::one(view).await,
         "dead-letters" => dead_letters::list(view).await,

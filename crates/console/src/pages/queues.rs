@@ -99,7 +99,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
     };
     let dead = dead_letters::pointer(view, name).await;
-    let body = html! { (dead) (tiles) (tabs) (content) (flow) };
+    let body = html! { (dead) (leases(view, &queue)) (tiles) (tabs) (content) (flow) };
     Ok(Screen::new("queues", name, body).state(sentence).buttons(buttons).live(tab != "messages"))
 }
 
@@ -108,11 +108,28 @@ fn state(view: &View, queue: &Queue) -> Markup {
         _ if queue.r#type == "stream" => (Tone::Idle, ("Stream", "流")),
         // A client that polls is no consumer, but takes messages all the same.
         _ if queue.out_rate > 0.0 => (Tone::Good, ("Consumed", "消费中")),
+        (Some(0), _) if queue.leased > 0 => (Tone::Good, ("Leased", "已租出")),
         (Some(0), 0) => (Tone::Idle, ("Idle", "空闲")),
         (Some(0), _) => (Tone::Warn, ("No consumer", "无消费者")),
         _ => (Tone::Good, ("Consumed", "消费中")),
     };
     parts::state(tone, view.t(word))
+}
+
+/// Timed leases belong to no consumer, so the list of consumers would not explain the unacknowledged messages.
+fn leases(view: &View, queue: &Queue) -> Markup {
+    let leased = if queue.consumers == Some(0) { queue.leased } else { 0 };
+    let counts = [
+        (leased, ("Leased by polling clients", "被拉取的客户端租用")),
+        (queue.unacknowledged.saturating_sub(queue.leased), ("Held until a retry", "等待重试")),
+        (queue.delayed, ("Delayed", "延迟中")),
+    ];
+    html! { @if counts.iter().any(|(count, _)| *count > 0) { p.notice.idle {
+        (parts::icon(lu::LuTimer))
+        span { @for (at, (count, label)) in counts.iter().filter(|(count, _)| *count > 0).enumerate() {
+            @if at > 0 { " · " } (view.t(*label)) (view.t((": ", "："))) (text::grouped(*count))
+        } }
+    } } }
 }
 
 async fn flow(view: &View<'_>, queue: &Queue) -> Result<Markup> {
@@ -124,8 +141,11 @@ async fn flow(view: &View<'_>, queue: &Queue) -> Result<Markup> {
     });
     let centre = parts::node(lu::LuInbox, html! { b { (text::name(&queue.name)) } }, view.t(("Queue", "队列")));
     let direct = ("Publishers name the queue directly", "生产者直接发送到队列");
-    let unread =
-        if queue.out_rate > 0.0 { ("Clients poll", "客户端主动拉取") } else { ("No consumer", "无消费者") };
+    let unread = if queue.out_rate > 0.0 || queue.leased > 0 {
+        ("Clients poll", "客户端主动拉取")
+    } else {
+        ("No consumer", "无消费者")
+    };
     Ok(parts::flow(view, (sources, direct), centre, (readers.collect(), unread)))
 }
 

@@ -11,11 +11,13 @@ use serde_json::Value;
 
 const ROWS_PER_KIND_MAX: usize = 6;
 /// The list's operation, the field that names a row, and the page, title and icon of a row.
-static KINDS: [(&str, &str, &str, Words, Icon); 6] = [
+static KINDS: [(&str, &str, &str, Words, Icon); 8] = [
     ("topics", "name", "topic", ("Topic", "主题"), lu::LuLayers),
     ("queues", "name", "queue", ("Queue", "队列"), lu::LuInbox),
     ("groups", "group_id", "group", ("Group", "消费组"), lu::LuUsers),
     ("exchanges", "name", "exchange", ("Exchange", "交换机"), lu::LuRoute),
+    ("triggers", "name", "trigger", ("Trigger", "触发器"), lu::LuZap),
+    ("webhooks", "name", "webhook", ("Webhook", "Webhook"), lu::LuWebhook),
     ("mqtt_sessions", "client_id", "session", ("MQTT session", "MQTT 会话"), lu::LuPlug),
     ("users", "name", "user", ("User", "用户"), lu::LuUser),
 ];

@@ -19,6 +19,8 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("topics", ("Topics", "主题"), lu::LuLayers, "topics"),
             ("queues", ("Queues", "队列"), lu::LuInbox, "queues"),
             ("routing", ("Routing", "路由"), lu::LuRoute, "exchanges"),
+            ("triggers", ("Triggers", "触发器"), lu::LuZap, "triggers"),
+            ("webhooks", ("Webhooks", "Webhook"), lu::LuWebhook, "webhooks"),
             ("schemas", ("Schemas", "Schema"), lu::LuBraces, "subjects"),
             ("messages", ("Messages", "消息"), lu::LuMailSearch, "search"),
             ("sql", ("SQL", "SQL"), lu::LuDatabase, "start_sql_query"),

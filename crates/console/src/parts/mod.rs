@@ -5,6 +5,7 @@
 
 pub mod assets;
 pub mod chart;
+pub mod deliveries;
 pub mod difference;
 pub mod frame;
 pub mod outcomes;

@@ -313,10 +313,13 @@ impl Checkup<'_> {
         while !self.is_late(&[Code::UnusedQueue])
             && let Some(piece) = pieces.next().await?
         {
-            // The queue of a session follows its session's expiry.
-            for figures in
-                piece.iter().filter(|it| it.consumer_count == 0 && self.admin.owner_of_queue(&it.queue.name).is_none())
-            {
+            // The queue of a session follows its session's expiry, and that of a trigger or a webhook its definition.
+            let is_managed = |name: &str| {
+                self.admin.owner_of_queue(name).is_some()
+                    || name.starts_with("trigger.")
+                    || name.starts_with("webhook.")
+            };
+            for figures in piece.iter().filter(|it| it.consumer_count == 0 && !is_managed(&it.queue.name)) {
                 let key = Key::new(Kind::Queue, scope.ctx.namespace, figures.queue.name.clone());
                 let quiet_ms = self.now_ms.saturating_sub(scope.host.history().lock().last_traffic_ms(&key));
                 let object = Object::within(ObjectKind::Queue, &scope.name, &key.name);

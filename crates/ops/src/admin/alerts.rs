@@ -159,6 +159,10 @@ impl Admin {
                 (ObjectKind::User | ObjectKind::Node | ObjectKind::Shard, _) => is_monitor,
                 (_, None) => false,
                 _ if state.object.is_cut => false,
+                (ObjectKind::Trigger | ObjectKind::Webhook, Some(ctx)) => {
+                    let queue = format!("{}.{name}", state.object.kind.word());
+                    ctx.allows(Resource::Queue { namespace: ctx.namespace, name: &queue }, Action::Read)
+                }
                 (kind, Some(ctx)) => {
                     let resource = match kind {
                         ObjectKind::Group => Resource::Group { namespace: ctx.namespace, name },

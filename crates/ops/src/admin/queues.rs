@@ -45,6 +45,12 @@ pub struct Queue {
     pub ready: u64,
     /// Messages that are delivered or held, and not yet settled.
     pub unacknowledged: u64,
+    /// The unacknowledged messages that a client has: under a timed lease, or by a delivery. The others are held.
+    #[serde(default)]
+    pub leased: u64,
+    /// Messages that were sent with a delay, and have not arrived yet. No other figure counts these messages.
+    #[serde(default)]
+    pub delayed: u64,
     /// The size of all messages.
     pub bytes: u64,
     /// The size of the ready messages.
@@ -273,7 +279,7 @@ pub(super) fn stream(scope: &Scope, name: &str) -> Option<Arc<Topic>> {
 }
 
 fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
-    let QueueFigures { queue, depth, consumer_count, unused_ms, flow, drops, .. } = figures;
+    let QueueFigures { queue, depth, delayed, consumer_count, unused_ms, flow, drops, .. } = figures;
     let declaration = scope.dialect().describe_queue(queue);
     let rates = scope::rates(scope, Kind::Queue, &queue.name);
     Queue {
@@ -287,6 +293,8 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         policies: declaration.policies,
         ready: depth.ready,
         unacknowledged: depth.leased + depth.held,
+        leased: depth.leased,
+        delayed: *delayed,
         bytes: depth.bytes,
         ready_bytes: depth.ready_bytes,
         consumers: Some(*consumer_count),
@@ -317,6 +325,8 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         policies: declaration.policies,
         ready: depth.ready,
         unacknowledged: 0,
+        leased: 0,
+        delayed: 0,
         bytes: depth.bytes,
         ready_bytes: depth.bytes,
         consumers: readers.map(|counts| *counts.get(&(scope.ctx.namespace, stream.name.to_string())).unwrap_or(&0)),

@@ -152,7 +152,9 @@ fn page(state: &State) -> String {
     match object.kind {
         _ if object.is_cut => "/console/alerts".to_owned(),
         ObjectKind::Group => format!("{}&protocol={}&ns={namespace}", named(), object.protocol),
-        ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Table => format!("{}&ns={namespace}", named()),
+        ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Table | ObjectKind::Trigger | ObjectKind::Webhook => {
+            format!("{}&ns={namespace}", named())
+        }
         ObjectKind::Job => format!("/console/sql-job?name={}&ns={namespace}", encoded(&object.name)),
         ObjectKind::User => "/console/quotas".to_owned(),
         ObjectKind::Node | ObjectKind::Shard => "/console/nodes".to_owned(),

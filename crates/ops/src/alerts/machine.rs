@@ -51,6 +51,10 @@ pub enum ObjectKind {
     Job,
     /// The job that keeps a topic as a table.
     Table,
+    /// A trigger.
+    Trigger,
+    /// A webhook.
+    Webhook,
     /// A user.
     User,
     /// A node.
@@ -169,6 +173,8 @@ impl ObjectKind {
             ObjectKind::Queue => "queue",
             ObjectKind::Job => "job",
             ObjectKind::Table => "table",
+            ObjectKind::Trigger => "trigger",
+            ObjectKind::Webhook => "webhook",
             ObjectKind::User => "user",
             ObjectKind::Node => "node",
             ObjectKind::Shard => "shard",

@@ -51,6 +51,7 @@ impl Readings {
             ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Job | ObjectKind::Table => {
                 vec![vhost, ("kind", object.kind.word().into()), ("name", name)]
             }
+            ObjectKind::Trigger | ObjectKind::Webhook => vec![vhost, ("name", name)],
             ObjectKind::User | ObjectKind::Shard => vec![(object.kind.word(), name)],
             ObjectKind::Node => Vec::new(),
         };

@@ -55,6 +55,14 @@ series! {
     SqlJobFailed "sql_job_failed" false,
     /// 1 while a SQL job or the job of a table waits or starts.
     SqlJobWaiting "sql_job_waiting" false,
+    /// 1 while the broker has stopped a trigger, for example for a missing right.
+    TriggerStopped "trigger_stopped" false,
+    /// The records that retention removed before a trigger had read them, for an hour after the latest loss.
+    TriggerLost "trigger_lost_records" false,
+    /// 1 while the broker has stopped a webhook, for example after the status 410.
+    WebhookStopped "webhook_stopped" false,
+    /// 1 while a webhook's latest request has failed, and events wait.
+    WebhookFailing "webhook_failing" false,
     /// 1 while no node serves a shard.
     ShardUnserved "shard_unserved" false,
     /// The changes of a shard's owner in ten minutes, except for drains and stops.
@@ -190,6 +198,10 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("user-throttled", Throttled, 0.0, 300, Warning),
         ("sql-job-failed", SqlJobFailed, 0.0, 0, Warning),
         ("sql-job-waiting", SqlJobWaiting, 0.0, 300, Warning),
+        ("trigger-stopped", TriggerStopped, 0.0, 0, Warning),
+        ("trigger-overtaken", TriggerLost, 0.0, 0, Warning),
+        ("webhook-stopped", WebhookStopped, 0.0, 0, Warning),
+        ("webhook-failing", WebhookFailing, 0.0, 300, Warning),
         ("shard-unserved", ShardUnserved, 0.0, 30, Critical),
         ("node-lost", NodeLost, 0.0, 30, Critical),
         ("shard-flapping", TakeOvers, 2.0, 0, Warning),

@@ -7,6 +7,8 @@ use super::machine::{Object, ObjectKind, Value};
 use super::rules::AlertSeries as Series;
 use super::trends::{DiskTrend, TakeOvers};
 use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
+use crate::admin::events::Census;
+use crate::admin::events::shapes::DeliveryState;
 use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
 use crate::admin::sql_jobs::Cells;
@@ -25,6 +27,8 @@ const SURGE_PER_S_MIN: f64 = 10.0;
 const DEAD_LETTER_QUEUES_MAX: usize = 256;
 /// An alert stores the names of its group's topics up to this size. Beyond, only administrators see the alert.
 const TOPICS_BYTES_MAX: usize = 1_000;
+/// A trigger's loss to retention is news for this long.
+const LOSS_MS: u64 = 3_600_000;
 /// A failure after this time was a timeout.
 const SILENCE_US: u64 = 2_000_000;
 
@@ -99,7 +103,7 @@ pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: O
     }
 }
 
-/// Reads all groups, topics, queues and SQL jobs. Returns the kinds and namespaces that a lost shard has hidden.
+/// Reads all groups, topics, queues, jobs, triggers and webhooks. Returns the kinds and namespaces that are hidden.
 pub(super) async fn read_objects(
     host: &Arc<dyn Host>,
     cluster: &Cluster,
@@ -114,11 +118,13 @@ pub(super) async fn read_objects(
         // A shard that has let one question time out gets no further question in this round.
         let (cell, began_us) = (catalog.cell(scope.ctx.namespace), host.now().mono_us);
         let has_waited = || host.now().mono_us > began_us + SILENCE_US;
-        if !is_served(cluster, cell) || silent.contains(&cell) || read_queues(&scope, observe).await.is_err() {
+        if !is_served(cluster, cell) || silent.contains(&cell) || read_cell(&scope, observe).await.is_err() {
             if has_waited() {
                 silent.insert(cell);
             }
-            hidden.insert((ObjectKind::Queue, name.to_string()));
+            hidden.extend(
+                [ObjectKind::Queue, ObjectKind::Trigger, ObjectKind::Webhook].map(|kind| (kind, name.to_string())),
+            );
         }
         if is_whole && silent.is_empty() {
             read_topics(&scope, observe);
@@ -139,6 +145,25 @@ pub(super) async fn read_objects(
         hidden.extend([ObjectKind::Job, ObjectKind::Table].map(|kind| (kind, name.to_string())));
     }
     hidden
+}
+
+/// Reads the objects that a namespace's own shard holds.
+async fn read_cell(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+    read_queues(scope, observe).await?;
+    let Census { triggers, webhooks, .. } = Census::of(&scope.host, &scope.name).await?;
+    let now_ms = scope.host.now().wall_ms;
+    for trigger in triggers {
+        let object = Object::new(ObjectKind::Trigger, &scope.name, &trigger.name);
+        let is_news = trigger.lost_at_ms.is_some_and(|at_ms| now_ms < at_ms + LOSS_MS);
+        observe(Series::TriggerStopped, &object, flag(trigger.state == DeliveryState::Stopped));
+        observe(Series::TriggerLost, &object, count(if is_news { trigger.lost } else { 0 }));
+    }
+    for webhook in webhooks {
+        let object = Object::new(ObjectKind::Webhook, &scope.name, &webhook.name);
+        observe(Series::WebhookStopped, &object, flag(webhook.state == DeliveryState::Stopped));
+        observe(Series::WebhookFailing, &object, flag(webhook.state == DeliveryState::Failing));
+    }
+    Ok(())
 }
 
 async fn read_jobs(cells: &Cells, cell: ShardId, observe: Observer<'_>) -> Result<()> {

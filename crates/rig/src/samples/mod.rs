@@ -93,6 +93,8 @@ impl Listeners {
         let keys = format!("{user}.#");
         for mut rule in [
             json!({ "action": "all", "resource": "topic", "prefix": user }),
+            json!({ "action": "all", "resource": "topic", "prefix": format!("trigger.{user}") }),
+            json!({ "action": "all", "resource": "topic", "prefix": format!("webhook.{user}") }),
             json!({ "action": "all", "resource": "group", "prefix": user }),
             json!({ "action": "read", "resource": "topic", "name": "amq.topic", "keys": keys }),
             json!({ "action": "write", "resource": "topic", "name": "amq.topic", "keys": keys }),

@@ -164,6 +164,9 @@ impl Events {
             figures.delivered += open.delivered_count;
             figures.dead += open.dead_count;
             figures.lost += open.step.lost_count;
+            if open.step.lost_count > 0 {
+                figures.lost_ms = Some(now_ms);
+            }
             if open.step.matched_count > 0 {
                 figures.matched_ms = Some(now_ms);
             }

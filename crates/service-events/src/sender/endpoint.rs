@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// A redrive gives a record another offset, so a dead letter states its first offset in this header.
 const FIRST_OFFSET: &str = "webhook-offset";
+/// An attempt keeps this much of its event's id.
+const EVENT_ID_BYTES_MAX: usize = 128;
 
 /// One revision of a webhook. It holds secrets, so this type has no `Debug`.
 pub struct Endpoint {
@@ -46,6 +48,7 @@ pub struct Endpoint {
 #[derive(Clone, Debug, Default)]
 pub struct Identity {
     pub id: String,
+    pub event_id: String,
     pub first_offset: u64,
     pub hops: u32,
 }
@@ -113,7 +116,9 @@ impl Endpoint {
             digest.update(leased.receipt.stamp.to_le_bytes());
         }
         let id = format!("msg_{}", base64::write_id(&digest.finalize()[..18]));
-        Some((Identity { id, first_offset: offset, hops: event.hops() }, event))
+        let event_id = event.attribute("id").unwrap_or_default();
+        let event_id = event_id[..event_id.floor_char_boundary(EVENT_ID_BYTES_MAX)].to_owned();
+        Some((Identity { id, event_id, first_offset: offset, hops: event.hops() }, event))
     }
 
     /// # Errors

@@ -220,7 +220,8 @@ impl Sender {
             news.counts.failed += 1;
         }
         let (Answer { status, took_us, .. }, at_ms) = (answer, call.started.wall_ms);
-        let attempt = Attempt { at_ms, id: call.identity.id, number: call.number, status, error, took_us, outcome };
+        let (id, event_id) = (call.identity.id, call.identity.event_id);
+        let attempt = Attempt { at_ms, id, event_id, number: call.number, status, error, took_us, outcome };
         self.out.note_attempt(&call.endpoint, attempt);
     }
 

@@ -57,7 +57,7 @@ pub(super) async fn triggers(scope: &Scope, statuses: Vec<TriggerStatus>) -> Res
         if is_answered && let Entry::Vacant(place) = ranges.entry(topic) {
             is_answered = stored_ranges(&scope, topic).await.map(|found| place.insert(found)).is_ok();
         }
-        rows.push(trigger(status, ranges.get(&topic), &dead));
+        rows.push(trigger(status, ranges.get(&topic), &dead, scope.host.now().wall_ms));
     }
     Ok(rows)
 }
@@ -71,14 +71,14 @@ pub(super) async fn webhooks(scope: &Scope, statuses: Vec<WebhookStatus>) -> Res
 }
 
 pub(super) fn attempt(attempt: Attempt) -> WebhookAttempt {
-    let Attempt { at_ms, id, number, status, error, took_us, outcome } = attempt;
+    let Attempt { at_ms, id, event_id, number, status, error, took_us, outcome } = attempt;
     let outcome = match outcome {
         requests::AttemptOutcome::Delivered => AttemptOutcome::Delivered,
         requests::AttemptOutcome::Retried => AttemptOutcome::Retried,
         requests::AttemptOutcome::Dead => AttemptOutcome::Dead,
         requests::AttemptOutcome::Paused => AttemptOutcome::Stopped,
     };
-    WebhookAttempt { at_ms, id, number, status, error, took_ms: took_us.div_ceil(1000), outcome }
+    WebhookAttempt { at_ms, id, event_id, number, status, error, took_ms: took_us.div_ceil(1000), outcome }
 }
 
 fn as_broker(scope: &Scope) -> Scope {
@@ -110,7 +110,7 @@ fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
     (state, Some(reason).filter(|reason| !reason.is_empty()))
 }
 
-fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth) -> Trigger {
+fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth, now_ms: u64) -> Trigger {
     let TriggerStatus { trigger, standing, cursors, replay_count, figures } = status;
     let sum = |figure: fn(&Range<u64>, u64) -> u64| {
         let cursors = cursors.offsets.iter().copied().chain(std::iter::repeat(0));
@@ -133,6 +133,7 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth
         delivered: figures.delivered,
         dead: figures.dead,
         lost: figures.lost + overtaken.unwrap_or(0),
+        lost_at_ms: if overtaken > Some(0) { Some(now_ms) } else { figures.lost_ms },
         dead_letters: count(dead),
         matched_at_ms: figures.matched_ms,
         last_error,

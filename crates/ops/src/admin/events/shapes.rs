@@ -116,6 +116,8 @@ pub struct Trigger {
     pub dead: u64,
     /// The records that retention removed before the trigger had read them.
     pub lost: u64,
+    /// The time of the latest such loss, in milliseconds since 1970. For a paused trigger, the loss goes on now.
+    pub lost_at_ms: Option<u64>,
     /// The dead letters that wait in the queue `trigger.NAME.dead`.
     pub dead_letters: u64,
     /// The time of the latest match, in milliseconds since 1970.
@@ -316,6 +318,8 @@ pub struct WebhookAttempt {
     pub at_ms: u64,
     /// The header `webhook-id`, which all attempts of one event share.
     pub id: String,
+    /// The event's attribute `id`, cut at 128 bytes.
+    pub event_id: String,
     /// 1 for an event's first attempt.
     pub number: u32,
     /// The status of the answer; null without an answer.

@@ -107,6 +107,7 @@ const UNAUDITED: &[&str] = &[
     "unbind",
     "sql_heartbeat",
     "test_routing",
+    "test_trigger",
     "check_access",
     "sql_login",
     "import_definitions",

@@ -18,6 +18,8 @@ const LISTS: &[&str] = &[
     "topics",
     "queues",
     "routing",
+    "triggers",
+    "webhooks",
     "schemas",
     "groups",
     "transactions",
@@ -359,6 +361,20 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         resume-sql-job?name=big | - | sql-job?name=big | a &lt; 1
         replay-sql-job?name=big | confirm=big | sql-job?name=big | name=big.errors
         drop-sql-job?name=big | confirm=big | sql-jobs | No SQL jobs yet
+        create-webhook | name=w&url=https://1.2.3.4/in&authorization=k | webhook?name=w&tab=settings | >authoriz
+        pause-webhook?name=w | reason=later | webhook?name=w | later
+        change-webhook?name=w | mode=structured&rate=77 | webhook?name=w&tab=settings | >77<
+        rotate-webhook?name=w | overlap=1h | webhook?name=w&tab=settings | The old secret ends
+        resume-webhook?name=w | - | webhooks | Running
+        pause-webhook?name=w | - | webhooks | Paused
+        test-webhook?name=w | - | queue?name=webhook.w&tab=messages | &quot;test&quot;
+        create-trigger | name=g&topic=t&targets=webhook:w&path=$.id | trigger?name=g | $.id
+        change-trigger?name=g | pattern=%7B%22id%22:[7]%7D&targets=webhook:w | trigger?name=g | :[7]
+        pause-trigger?name=g | - | triggers | Paused
+        replay-trigger?name=g | from=10m | do/test-trigger?name=g | no records to test
+        resume-trigger?name=g | - | triggers | Running
+        delete-trigger?name=g | confirm=g | triggers | No triggers yet
+        delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
         delete-topic?name=t | confirm=t | topics | !name=t
         create-queue | name=q&type=quorum&arguments=x-max-length%3D77 | queue?name=q&tab=settings | >77<
         create-exchange | name=e&type=topic | routing | name=e

@@ -7,6 +7,7 @@ mod alerts;
 mod central_settings;
 mod console;
 mod dead_letters;
+mod events;
 mod history;
 mod http;
 mod https;

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The triggers and webhooks of all namespaces on `/metrics`.
+//!
+//! Owns: the names of these metrics, and the bound on their series. Must not know: how an event travels.
+
+use crate::exporter::{COUNT_TIME_MAX, Cache, Exporter, Scrape};
+use ops::admin::ErrorKind;
+use ops::admin::events::Census;
+use ops::admin::events::shapes::{Trigger, Webhook};
+use ops::admin::host::{Host, Pending};
+use ops::metrics::page::Measure::{Count, Seconds};
+use ops::metrics::page::{Label, Page, Samples, render};
+use std::fmt;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+#[derive(Default)]
+pub struct EventExporter(Cache<Figures>);
+
+/// Each definition with the labels of its namespace and its name.
+#[derive(Default)]
+struct Figures {
+    triggers: Vec<(Vec<Label>, Trigger)>,
+    webhooks: Vec<(Vec<Label>, Webhook)>,
+}
+
+impl Exporter for EventExporter {
+    fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
+        Box::pin(async {
+            let Some(host) = scrape.host else { return text(Arc::default()) };
+            let counting = async { timeout(COUNT_TIME_MAX, count(host, scrape.series_max)).await.ok()? };
+            text(self.0.refresh(counting).await.map(|counted| counted.figures).unwrap_or_default())
+        })
+    }
+}
+
+async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Figures> {
+    let names: Vec<Arc<str>> = host.catalog().access.namespaces().map(|(name, _)| name.clone()).collect();
+    let mut figures = Figures::default();
+    for name in names {
+        match Census::of(host, &name).await {
+            Ok(census) => figures.add(census, series_max),
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            Err(_) => return None,
+        }
+    }
+    Some(figures)
+}
+
+impl Figures {
+    /// Definitions in trouble come first, so that the bound on series hides healthy definitions.
+    fn add(&mut self, Census { namespace, triggers, webhooks }: Census, series_max: usize) {
+        let labels = |name: &str| vec![("vhost", namespace.to_string()), ("name", name.to_owned())];
+        self.triggers.extend(triggers.into_iter().map(|it| (labels(&it.name), it)));
+        self.webhooks.extend(webhooks.into_iter().map(|it| (labels(&it.name), it)));
+        if self.triggers.len().max(self.webhooks.len()) > series_max {
+            self.triggers.sort_by_key(|(_, it)| (it.state, it.lost == 0));
+            self.webhooks.sort_by_key(|(_, it)| it.state);
+            self.triggers.truncate(series_max);
+            self.webhooks.truncate(series_max);
+        }
+    }
+
+    fn write_triggers(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let all = &self.triggers;
+        let states = split(all, "state", |it| [(it.state.word(), 1)]);
+        page.levels("trigger_state", Count, "1 for the present state of a trigger", states)?;
+        let backlogs = all.iter().filter_map(|(labels, it)| Some((labels.clone(), it.backlog?))).collect();
+        page.levels("trigger_backlog", Count, "Records that a trigger has not read yet", backlogs)?;
+        page.counts("trigger_matches", Count, "Events that matched a trigger's pattern", each(all, |it| it.matched))?;
+        let copies = split(all, "outcome", |it| [("delivered", it.delivered), ("dead", it.dead)]);
+        page.counts("trigger_copies", Count, "Copies of events for a trigger's targets, by outcome", copies)?;
+        let dead = each(all, |it| it.dead_letters);
+        page.levels("trigger_dead_letters", Count, "Waiting dead letters of a trigger", dead)?;
+        let help = "Records that retention removed before a trigger had read them";
+        page.counts("trigger_lost_records", Count, help, each(all, |it| it.lost))
+    }
+
+    fn write_webhooks(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let all = &self.webhooks;
+        let states = split(all, "state", |it| [(it.state.word(), 1)]);
+        page.levels("webhook_state", Count, "1 for the present state of a webhook", states)?;
+        page.levels("webhook_backlog", Count, "Events that wait for a webhook's endpoint", each(all, |it| it.backlog))?;
+        let attempts = split(all, "outcome", |it| [("delivered", it.delivered), ("failed", it.failed)]);
+        page.counts("webhook_attempts", Count, "Requests of a webhook, by outcome", attempts)?;
+        let busy = each(all, |it| it.took_ms / 1000);
+        page.counts("webhook_request", Seconds, "Duration of all requests of a webhook together", busy)?;
+        page.counts(
+            "webhook_replies",
+            Count,
+            "Events that reached a webhook's reply topic",
+            each(all, |it| it.replies),
+        )?;
+        page.levels("webhook_dead_letters", Count, "Waiting dead letters of a webhook", each(all, |it| it.dead_letters))
+    }
+}
+
+fn each<T>(all: &[(Vec<Label>, T)], figure: fn(&T) -> u64) -> Samples<u64> {
+    all.iter().map(|(labels, it)| (labels.clone(), figure(it))).collect()
+}
+
+/// Like [`each`], with one sample for each value of a further label.
+fn split<T, const N: usize>(
+    all: &[(Vec<Label>, T)],
+    label: &'static str,
+    figures: fn(&T) -> [(&'static str, u64); N],
+) -> Samples<u64> {
+    let samples = |(labels, it): &(Vec<Label>, T)| {
+        figures(it).map(|(word, value)| ([labels.clone(), vec![(label, word.to_owned())]].concat(), value))
+    };
+    all.iter().flat_map(samples).collect()
+}
+
+fn text(figures: Arc<Figures>) -> Result<String, fmt::Error> {
+    render(move |page| figures.write_triggers(page).and_then(|()| figures.write_webhooks(page)))
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// A page with a sample for every family.
+    pub fn example() -> Result<String, fmt::Error> {
+        let mut both = serde_json::json!({
+            "name": "a", "state": "running", "topic": "t", "pattern": {}, "targets": [],
+            "url": "", "headers": [], "mode": "binary", "ordered": false,
+        });
+        let counts = "backlog backlog_bytes replaying matched delivered failed dead lost dead_letters replies took_ms \
+            failure_streak in_flight_max timeout_ms age_ms_max queue_bytes_max created_at_ms changed_at_ms";
+        counts.split_whitespace().for_each(|field| both[field] = 0.into());
+        let triggers = vec![serde_json::from_value(both.clone()).unwrap()];
+        let (mut figures, webhooks) = (Figures::default(), vec![serde_json::from_value(both).unwrap()]);
+        figures.add(Census { namespace: "/".into(), triggers, webhooks }, 1);
+        text(Arc::new(figures))
+    }
+}
