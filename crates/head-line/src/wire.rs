@@ -10,14 +10,12 @@ use model::Now;
 /// A longer line closes the connection.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
-#[derive(serde::Deserialize)]
 pub struct Request {
     /// The user and password for this request alone.
     pub signer: Option<(String, String)>,
     pub verb: Verb,
 }
 
-#[derive(serde::Deserialize)]
 pub enum Verb {
     Auth { mechanism: String, message: String },
     More { message: String },

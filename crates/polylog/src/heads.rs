@@ -20,7 +20,7 @@ pub const TABLE: &[Row] = &[
     row::<head_mqtt::Mqtt>(mqtt::PLUG),
     row::<head_http::Web>(Plug::NONE),
     #[cfg(debug_assertions)]
-    Row { serve: node::net::calls::serve::<head_line::Line>, ..row::<head_line::Line>(Plug::NONE) },
+    row::<head_line::Line>(Plug::NONE),
 ];
 
 /// Everything that one head brings.

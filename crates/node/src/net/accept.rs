@@ -53,39 +53,30 @@ pub struct Shared {
 }
 
 /// An admitted connection whose session is open.
-pub struct Accepted<S: Session> {
-    pub stream: TcpStream,
-    pub driver: Driver<S>,
-    pub counted: AdmissionGuard,
+struct Accepted<S: Session> {
+    stream: TcpStream,
+    driver: Driver<S>,
+    counted: AdmissionGuard,
 }
 
-/// Configures a head and starts to accept clients on its listeners. An error says why a listener is unsuitable.
-pub type Serve = fn(&Values, Vec<Bound>, &Arc<Shared>) -> Result<(), String>;
+/// Configures a head and starts to accept clients on its listeners.
+pub type Serve = fn(&Values, Vec<Bound>, &Arc<Shared>);
 
-/// The [`Serve`] of a head that speaks a stream of bytes. Connections run on the concrete type.
-pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Shared>) -> Result<(), String> {
+/// The [`Serve`] of a head. Connections run on the concrete type.
+pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Shared>) {
     spawn(&H::new(values, &shared.info), listeners, shared);
-    Ok(())
 }
 
-/// Serves the stream layer of a head on each listener.
+/// Serves a head on each listener.
 pub(super) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
-    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max() };
     for listener in listeners {
-        let tls = listener.endpoint.tls.clone();
-        let serve = move |accepted| start(accepted, tls.as_ref(), bounds);
-        shared.node.runtime.spawn(run(listener, head.clone(), H::open, serve, shared.clone()));
+        shared.node.runtime.spawn(run(listener, head.clone(), shared.clone()));
     }
 }
 
-/// Accepts clients until the node stops. `open` makes the session of each admitted client, and `serve` runs it.
-pub async fn run<H: Head, S: Session>(
-    Bound { mut socket, endpoint }: Bound,
-    head: H,
-    open: fn(&H, &Peer) -> S,
-    serve: impl Fn(Accepted<S>),
-    shared: Arc<Shared>,
-) {
+/// Accepts clients until the node stops.
+async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, head: H, shared: Arc<Shared>) {
+    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max() };
     let mut advertiser = Advertiser::new(head, endpoint.clone());
     let mut stop = shared.stop.subscribe();
     loop {
@@ -95,9 +86,9 @@ pub async fn run<H: Head, S: Session>(
         };
         match accepted {
             Ok(incoming) => {
-                let open = |local, peer: &Peer| open(&advertiser.head_at(local), peer);
+                let open = |local, peer: &Peer| advertiser.head_at(local).open(peer);
                 if let Some(accepted) = admit(&shared, &endpoint, incoming, open) {
-                    serve(accepted);
+                    start(accepted, endpoint.tls.as_ref(), bounds);
                 }
             }
             Err(error) => {
@@ -245,14 +236,14 @@ async fn close(shared: Arc<Shared>, mut socket: TcpStream) {
 }
 
 /// Removes the connection from the counts on drop, even after a panic.
-pub struct AdmissionGuard {
+struct AdmissionGuard {
     shared: Arc<Shared>,
     entrant: Entrant,
     _charge: Charge,
 }
 
 impl AdmissionGuard {
-    pub fn ended(self, end: End) {
+    fn ended(self, end: End) {
         let (metrics, peer) = (&self.shared.node.metrics, self.entrant.memory.address());
         match end {
             End::Closed | End::Visits => metrics.closed(CloseReason::Done),

@@ -5,8 +5,6 @@
 
 pub mod accept;
 pub mod admission;
-#[cfg(debug_assertions)]
-pub mod calls;
 mod certificate;
 mod client_hello;
 pub mod connection;

@@ -107,13 +107,12 @@ pub fn bind_all(loaded: &Loaded) -> Result<(Vec<Listening>, Vec<Vec<Bound>>), St
 }
 
 /// Starts to serve the sockets from [`bind_all`].
-pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) -> Result<(), String> {
+pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) {
     for (row, sockets) in TABLE.iter().zip(sockets) {
         // Registering makes the protocol's series appear before its first client.
         shared.node.metrics.protocol(row.head.protocol.name);
-        (row.serve)(&loaded.values, sockets, shared)?;
+        (row.serve)(&loaded.values, sockets, shared);
     }
-    Ok(())
 }
 
 fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<Bound>), String> {

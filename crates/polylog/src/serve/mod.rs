@@ -124,7 +124,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     server.attach(&node, &loaded.values, &info)?;
 
     let shared = listeners::share(&node, loaded, info, memory, limits, open_files_max);
-    listeners::accept(loaded, sockets, &shared)?;
+    listeners::accept(loaded, sockets, &shared);
     let offers =
         protocols.iter().flat_map(|listening| &listening.endpoints).filter_map(|endpoint| Offered::of(endpoint));
     let offers: Vec<_> = offers.chain(https_offer).collect();

@@ -99,6 +99,6 @@ fn open_doors(values: &Values, server: &Server, shared: &Arc<Shared>) -> Result<
     };
     let bound = Bound::bind(row.head.protocol, &listener)?;
     let addresses = private_addresses(bound.endpoint.address, server.listen_for_worker()?);
-    (row.serve)(values, vec![bound], shared)?;
+    (row.serve)(values, vec![bound], shared);
     Ok(addresses)
 }

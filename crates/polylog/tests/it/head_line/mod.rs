@@ -7,20 +7,13 @@ use crate::support::kafka_client::Client as KafkaClient;
 use crate::support::process::{LONG, Node, TestDir};
 use hmac::{Hmac, KeyInit, Mac};
 use model::base64;
-use serde_json::{Value, json};
 use sha2::{Digest, Sha512};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-const STREAM: usize = 0;
-const MACHINE: usize = 1;
-
-/// Starts a node with both layers, and the user `ann`, who may use only the names that begin with `ann`.
+/// Starts a node with the user `ann`, who may use only the names that begin with `ann`.
 fn start(dir: &TestDir) -> Node {
-    let file = dir.path().join("polylog.toml");
-    let listener = |name| format!("[[line.listener]]\nname = '{name}'\nbind = '127.0.0.1:0'\n");
-    std::fs::write(&file, listener("lines") + &listener("calls")).unwrap();
-    let node = Node::start_with(&dir.data(), &[("POLYLOG_CONFIG", file.to_str().unwrap())]);
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_LINE_BIND", "127.0.0.1:0")]);
     manage(&node, r#"PUT users/ann {"password":"secret","tags":""}"#);
     manage(&node, r#"PUT permissions/%2F/ann {"configure":"^ann","write":"^ann","read":"^ann"}"#);
     node
@@ -34,8 +27,8 @@ fn manage(node: &Node, request: &str) {
 struct Client(BufReader<TcpStream>);
 
 impl Client {
-    fn connect(node: &Node, layer: usize) -> Client {
-        let stream = TcpStream::connect(node.ready["line"][layer]["address"].as_str().unwrap()).unwrap();
+    fn connect(node: &Node) -> Client {
+        let stream = TcpStream::connect(node.ready["line"][0]["address"].as_str().unwrap()).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
         Client(BufReader::new(stream))
     }
@@ -82,7 +75,7 @@ fn a_login_takes_several_steps_and_can_be_repeated_by_the_same_user_only() {
     let dir = TestDir::new();
     let node = start(&dir);
     manage(&node, r#"PUT user-limits/ann/max-connections {"value":1}"#);
-    let mut client = Client::connect(&node, STREAM);
+    let mut client = Client::connect(&node);
     assert_eq!(client.scram("nobody", "secret"), "2 ERR Credentials");
     assert_eq!(client.scram("ann", "wrong"), "4 ERR Credentials");
     assert_eq!(client.call("NEW ann"), "5 ERR Credentials");
@@ -91,7 +84,7 @@ fn a_login_takes_several_steps_and_can_be_repeated_by_the_same_user_only() {
     assert_eq!(client.call("AUTH PLAIN \0guest\0guest"), "10 ERR Credentials");
     assert_eq!(client.call("NEW ann"), "11 OK");
     assert_eq!(client.call("NEW other"), "12 ERR Denied");
-    assert_eq!(Client::connect(&node, STREAM).scram("ann", "secret"), "2 ERR UserFull { limit: 1 }");
+    assert_eq!(Client::connect(&node).scram("ann", "secret"), "2 ERR UserFull { limit: 1 }");
     manage(&node, "DELETE users/ann");
     assert_eq!(client.next(), "", "deleting the user closes an idle connection");
 }
@@ -100,7 +93,7 @@ fn a_login_takes_several_steps_and_can_be_repeated_by_the_same_user_only() {
 fn each_signed_request_has_its_own_principal() {
     let dir = TestDir::new();
     let node = start(&dir);
-    let mut client = Client::connect(&node, STREAM);
+    let mut client = Client::connect(&node);
     client.send("AS ann secret NEW t\nAS guest guest NEW t\nNEW u\nAS guest wrong NEW u\nAS ann secret NEW ann");
     let mut answers = [(); 5].map(|()| client.next());
     answers.sort();
@@ -114,28 +107,4 @@ fn each_signed_request_has_its_own_principal() {
     kafka.produce("ann", &[b"second"]);
     assert_eq!(client.next(), "6 ERR Denied", "a running subscription loses its right");
     assert_eq!(client.call("nonsense"), "");
-}
-
-#[test]
-fn decoded_requests_are_answered_later_and_in_parts_until_cancelled() {
-    let dir = TestDir::new();
-    let node = start(&dir);
-    let (mut lines, mut calls) = (Client::connect(&node, STREAM), Client::connect(&node, MACHINE));
-    let request = |call: u64, verb: Value| {
-        json!({ "call": call, "request": { "signer": ["ann", "secret"], "verb": verb } }).to_string()
-    };
-    let part =
-        |call: u64, answer: &str, last: bool| json!({ "call": call, "answer": answer, "last": last }).to_string();
-    assert_eq!(calls.call(&request(1, json!({ "New": { "topic": "ann" } }))), part(1, "OK", true));
-    calls.send(&request(2, json!({ "Sub": { "topic": "ann", "offset": 0 } })));
-    for (offset, text) in ["one", "two"].into_iter().enumerate() {
-        assert_eq!(lines.call(&format!("AS ann secret PUB ann {text}")), format!("{} OK {offset}", offset + 1));
-        assert_eq!(calls.next(), part(2, &format!("MSG {offset} {text}"), false));
-    }
-    calls.send(r#"{"call":2}"#);
-    for call in [3, 4] {
-        let publish = request(call, json!({ "Pub": { "topic": "ann", "text": "more" } }));
-        assert_eq!(calls.call(&publish), part(call, &format!("OK {}", call - 1), true));
-    }
-    assert_eq!(KafkaClient::connect(node.kafka).fetch_all("ann", 0), ["one", "two", "more", "more"]);
 }
