@@ -5,11 +5,13 @@ CONSOLE_SCREENSHOTS names a folder that gets a picture of every page. CONSOLE_AS
 and script replace those of the binary. `--only readme` draws the README's picture again.
 """
 
+import http.server
 import itertools
 import json
 import os
 import subprocess
 import sys
+import threading
 import urllib.parse
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -88,6 +90,30 @@ def workspace():
         drive(broker, "workspace")
 
 
+def event_source():
+    """Chromium publishes, and resumes a stream of events, from a listed page. A foreign page can do neither."""
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), BlankPage)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    listed, foreign = (f"http://{host}:{server.server_port}" for host in ("localhost", "127.0.0.1"))
+    with server, Broker({"web.origins": listed}) as broker:
+        node = broker.nodes[0]
+        node.operate("PUT", "topics/t", {})
+        token = node.operate("PUT", "users/guest/tokens/page", {})["secret"]
+        drive(broker, "eventSource", web=f"http://{node.served_at('web')}", listed=listed, foreign=foreign, token=token)
+        server.shutdown()
+        expect(node.operate("GET", "topics/t")["partitions"][0]["end_offset"] == 2, "the foreign page has published")
+
+
+class BlankPage(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Type", "text/html")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
 def readme():
     def points(broker):
         return sum(point is not None for point in broker.nodes[0].operate("GET", "history")["series"]["in"])
@@ -110,7 +136,7 @@ def main():
     given = read_arguments(__doc__)
     programs.update(pair.split("=", 1) for pair in given.paths)
     absent.update(pair.split("=", 1) for pair in given.absent)
-    cases = [case("journeys", journeys)]
+    cases = [case("journeys", journeys), case("EventSource", event_source)]
     if given.only == "sql workspace":
         cases.append(case("sql workspace", workspace))
     for look in LOOKS[:1] if given.quick else LOOKS:

@@ -39,6 +39,10 @@ const EVENT_PATTERN: [&str; 4] = [
     r#"{"text":"is <a>","all":<event>}"#,
 ];
 
+const HTTP_PIPELINE: &str = "\x07POST /queues/q?key=a%20b HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nab\
+    POST http://h/ HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n\
+    2;a=b\r\nab\r\n0\r\nA: b\r\n\r\nHEAD / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
+
 const SQS_JSON: &str = "/\n\nx-amz-target:AmazonSQS.SendMessageBatch\nhost:h\nx-amz-date:20260131T120000Z\n\
     authorization:AWS4-HMAC-SHA256 Credential=a/20260131/r/sqs/aws4_request, SignedHeaders=host;x-amz-target, \
     Signature=0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f\n\n\
@@ -90,6 +94,7 @@ fn main() -> std::io::Result<()> {
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
     put("event_pattern", "operators", EVENT_PATTERN.join("\0").as_bytes())?;
+    put("http_framing", "pipeline", HTTP_PIPELINE.as_bytes())?;
     put("sqs_request", "json", SQS_JSON.as_bytes())?;
     put("sqs_request", "query", SQS_QUERY.as_bytes())?;
     put("wal_frame", "slot", &slot(&plain))?;

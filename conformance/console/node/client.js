@@ -344,6 +344,42 @@ async function workspace(browser) {
   await plain.locator('#result td', { hasText: '42' }).waitFor();
 }
 
+// A page on `listed` may use the HTTP head at `web`. The same page under another name may not.
+async function eventSource(browser) {
+  const visit = async origin => {
+    const page = await browser.newPage();
+    await page.goto(origin);
+    await page.evaluate(({ web, token }) => {
+      window.bodies = [];
+      window.source = new EventSource(`${web}/topics/t/events?access_token=${token}`);
+      source.onmessage = event => bodies.push(JSON.parse(event.data).body);
+      window.post = (body, options) => fetch(`${web}/topics/t`, { method: 'POST', body, ...options });
+    }, given);
+    return page;
+  };
+  const foreign = await visit(given.foreign);
+  await foreign.waitForFunction(() => source.readyState === EventSource.CLOSED);
+  await foreign.evaluate(() => post('forged', { mode: 'no-cors' }));
+
+  const page = await visit(given.listed);
+  await page.waitForFunction(() => source.readyState === EventSource.OPEN);
+  const post = body => page.evaluate(
+    async ([body, token]) => (await post(body, { headers: { authorization: `Bearer ${token}` } })).status,
+    [body, given.token]);
+  assert.equal(await post('before'), 202);
+  await page.waitForFunction(() => bodies.length === 1);
+  const headers = { authorization: `Basic ${btoa('guest:guest')}` };
+  const { connections } = await (await fetch(`${given.origin}/v1/connections`, { headers })).json();
+  assert.ok(connections.length > 0);
+  for (const { name } of connections) {
+    await fetch(`${given.origin}/v1/connections/${encodeURIComponent(name)}`, { method: 'DELETE', headers });
+  }
+  await page.waitForFunction(() => source.readyState === EventSource.CONNECTING, null, { polling: 10 });
+  assert.equal(await post('meanwhile'), 202);
+  await page.waitForFunction(() => bodies.length === 2);
+  assert.deepEqual(await page.evaluate(() => bodies), ['before', 'meanwhile']);
+}
+
 async function readme(browser) {
   const page = await open(browser, { width: 1360, height: 1100 });
   await page.screenshot({ path: given.file });
@@ -352,7 +388,7 @@ async function readme(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: given.chromium, args: ['--disable-gpu'] });
   try {
-    await { pages, journeys, workspace, readme }[given.task](browser);
+    await { pages, journeys, workspace, eventSource, readme }[given.task](browser);
   } finally {
     await browser.close();
     faults.forEach(fault => console.error(fault));

@@ -435,3 +435,39 @@ impl contract::Session for Session {
         self.exchange.as_ref().is_none_or(|exchange| exchange.phase != Phase::Working)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::HolderId;
+
+    /// Sends one piece each second. Returns the second at which the session closes, and its output.
+    fn drip(pieces: &[&str]) -> (u64, String) {
+        let mut session = Session::new(Arc::default(), Arc::default(), &Peer::local(HolderId(1), 1, Now::default()));
+        let (catalog, mut input, mut output) = (Catalog::default(), BytesMut::new(), Vec::new());
+        for second in 0.. {
+            let now = Now { mono_us: second * 1_000_000, wall_ms: 0 };
+            if let Some(piece) = pieces.get(second as usize) {
+                input.extend_from_slice(piece.as_bytes());
+                session.handle_input(now, &catalog, &mut input);
+            }
+            if session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
+                session.handle_timeout(now, &catalog);
+            }
+            output.extend(std::iter::from_fn(|| session.poll_output(now)).flatten());
+            if session.poll_close().is_some() {
+                return (second, String::from_utf8_lossy(&output).chars().take(12).collect());
+            }
+        }
+        unreachable!()
+    }
+
+    #[test]
+    fn a_slow_head_and_a_silent_body_get_408_and_an_idle_connection_closes_without_a_word() {
+        let timeout = |second| (second, "HTTP/1.1 408".to_owned());
+        assert_eq!(drip(&[&["GET / HTTP/1.1\r\nX: "][..], &["x"; 100]].concat()), timeout(20));
+        let head = "POST /queues/q HTTP/1.1\r\nHost: h\r\nContent-Length: 999\r\n\r\n";
+        assert_eq!(drip(&[&[head][..], &["x"; 30]].concat()), timeout(50));
+        assert_eq!(drip(&[]), (120, String::new()));
+    }
+}

@@ -4,7 +4,7 @@
 //! Settings, listeners, coordinators, start lines, dialects, endpoints and metrics all derive from this table.
 
 use admin_http::Plug;
-use admin_http::heads::{amqp, kafka, mqtt, rocketmq};
+use admin_http::heads::{amqp, kafka, mqtt, rocketmq, web};
 use contract::Head;
 use node::heads::{Description, Heads};
 use node::net::accept::{self, Serve};
@@ -18,7 +18,7 @@ pub const TABLE: &[Row] = &[
     row::<head_amqp::Amqp>(amqp::PLUG),
     row::<WithGrpc<head_rocketmq::RocketMq>>(rocketmq::PLUG),
     row::<head_mqtt::Mqtt>(mqtt::PLUG),
-    row::<head_http::Web>(Plug::NONE),
+    row::<head_http::Web>(web::PLUG),
     #[cfg(debug_assertions)]
     row::<head_line::Line>(Plug::NONE),
 ];

@@ -73,6 +73,11 @@ fn habits(wire: Wire) -> Habits {
             steady: "32 '$u/steady 1i16 ( ) =x",
             visit: &["82 1i16 ( ) '$u/visit 1i8", "32 '$u/visit 2i16 ( ) =<100000:x>"],
         },
+        Wire::Web => Habits {
+            setup: &[],
+            steady: "POST /topics/$u-steady x",
+            visit: &["POST /topics/$u <100000:x>", "POST /topics/$u/groups/$u/receive?wait_s=30&invisible_s=3600"],
+        },
         Wire::Http => Habits {
             setup: &[
                 r#"PUT /v1/exchanges/$u {"type":"direct"}"#,
@@ -159,7 +164,7 @@ impl Bystanders {
         for wire in Wire::ALL {
             listeners.add_user(&user_of(wire))?;
         }
-        for topic in [user_of(Wire::Grpc), user_of(Wire::Grpc) + "-steady"] {
+        for topic in [Wire::Grpc, Wire::Web].into_iter().flat_map(|wire| [user_of(wire), user_of(wire) + "-steady"]) {
             rig::http::call(Some(listeners.http), &format!("PUT /v1/topics/{topic}"), "{}")?;
         }
         Wire::ALL.into_iter().try_for_each(|wire| ask(listeners, wire, habits(wire).setup, SETUP_TIME_MAX).map(drop))

@@ -160,7 +160,8 @@ fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, 
     let mut broker = BrokerPlan::new(&plan.program, &folder.join("data"))
         .with_amqp()
         .with_listener("rocketmq")
-        .with_listener("mqtt");
+        .with_listener("mqtt")
+        .with_listener("web");
     // The shell joins the cgroup before `exec`, so the broker sees its limit.
     broker.launcher = vec!["sh".into(), "-c".into(), r#"echo 0 > "$0" && exec "$@""#.into(), cap.door().into()];
     // Per-address limits keep their defaults. The attackers use several addresses.
@@ -170,8 +171,8 @@ fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, 
 
 fn listeners_of(broker: &Broker) -> Result<Listeners, String> {
     let listeners = || {
-        let (rocketmq, mqtt) = (broker.listener("rocketmq")?, broker.listener("mqtt")?);
-        Some(Listeners { kafka: broker.address, amqp: broker.amqp?, rocketmq, mqtt, http: broker.http? })
+        let (rocketmq, mqtt, web) = (broker.listener("rocketmq")?, broker.listener("mqtt")?, broker.listener("web")?);
+        Some(Listeners { kafka: broker.address, amqp: broker.amqp?, rocketmq, mqtt, web, http: broker.http? })
     };
     listeners().ok_or_else(|| "the broker lacks a listener".to_owned())
 }

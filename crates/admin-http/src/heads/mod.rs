@@ -5,7 +5,9 @@
 
 pub mod amqp;
 pub mod kafka;
+mod ledgers;
 pub mod mqtt;
 pub mod rocketmq;
 #[cfg(test)]
 mod tests;
+pub mod web;

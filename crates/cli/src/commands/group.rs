@@ -124,7 +124,7 @@ pub struct Resend {
 
 #[derive(Args, Debug)]
 struct Protocol {
-    /// kafka or rocketmq; needed if both have a group of the same name
+    /// kafka, rocketmq or web; needed if several have a group of that name
     #[arg(long, value_name = "PROTOCOL")]
     protocol: Option<String>,
 }

@@ -14,7 +14,7 @@ use ops::admin::history::History;
 const RANGES_MS: [u64; 2] = [900_000, 604_800_000];
 
 pub async fn show(view: &View<'_>) -> Screen {
-    let state = view.t(("Four protocols reach the same topics and queues.", "四种协议访问同一批主题和队列。"));
+    let state = view.t(("Five protocols reach the same topics and queues.", "五种协议访问同一批主题和队列。"));
     Screen::new("", view.t(("Connect a client", "接入客户端")), lessons(view).await).state(state)
 }
 
@@ -76,6 +76,10 @@ fn lesson(protocol: &str, address: &str, host: &str, port: &str) -> (Words, Stri
                 "用 RocketMQ 自带的工具向主题 greetings 发送消息。",
             ),
             format!("mqadmin sendMessage -n {address} -t greetings -p hello"),
+        ),
+        "web" => (
+            ("Posts to the topic “greetings”, which must exist.", "向主题 greetings 发送消息，该主题须已存在。"),
+            format!("curl -d hello {address}/topics/greetings"),
         ),
         _ => (
             ("Leaves a retained message. Needs mosquitto-clients.", "发布一条保留消息，需要 mosquitto-clients。"),

@@ -182,11 +182,16 @@ fn names(view: &View, topic: &TopicAnswer) -> Markup {
         "Subscribe with this filter. Devices write to the topic only through a recording.",
         "用此过滤器订阅。设备只能通过录制写入该主题。",
     );
+    let web = (
+        "POST to this path. Add /events for server-sent events, or /groups/NAME/receive to share the work.",
+        "向此路径发送 POST。加上 /events 可订阅事件流，加上 /groups/名称/receive 可分组消费。",
+    );
     let rows = [
         ("kafka", name.to_owned(), kafka),
         ("amqp", name.to_owned(), view.t(amqp).to_owned()),
         ("rocketmq", name.to_owned(), rocketmq),
         ("mqtt", format!("{name}/#"), view.t(mqtt).to_owned()),
+        ("web", format!("/topics/{}", ops::text::query::encoded(name)), view.t(web).to_owned()),
     ];
     let table = Table::new(view, &rows)
         .text(("Protocol", "协议"), |it| parts::protocol(it.0))

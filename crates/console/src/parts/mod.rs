@@ -23,8 +23,8 @@ use ops::alerts::AlertSeverity;
 pub type Icon = &'static icondata_core::IconData;
 
 /// The protocols in the order of their colours: the name in `/v1`, and the name for people.
-pub const PROTOCOLS: [(&str, &str); 4] =
-    [("kafka", "Kafka"), ("amqp", "AMQP"), ("rocketmq", "RocketMQ"), ("mqtt", "MQTT")];
+pub const PROTOCOLS: [(&str, &str); 5] =
+    [("kafka", "Kafka"), ("amqp", "AMQP"), ("rocketmq", "RocketMQ"), ("mqtt", "MQTT"), ("web", "HTTP")];
 /// A side of a diagram shows this many boxes, and counts the rest.
 const BOXES_MAX: usize = 8;
 

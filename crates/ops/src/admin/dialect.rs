@@ -271,7 +271,10 @@ pub trait GroupDialect: Send + Sync {
         offsets: &'a [(Arc<Topic>, u32, u64)],
     ) -> Pending<'a, Result<()>>;
 
-    fn letters(&self) -> &dyn LetterDialect;
+    /// `None` if the protocol keeps no dead letters in topics.
+    fn letters(&self) -> Option<&dyn LetterDialect> {
+        None
+    }
 
     /// Sends up to `count_max` dead letters back to the group.
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>>;

@@ -28,7 +28,8 @@ impl Scope {
         let (step_ms, _, series) = recorder.read(&key, now_ms, TREND_MS);
         let lags = series.iter().find(|(series, _)| *series == Series::Lag && sees_all);
         Some(LagCause::of(&Lagging {
-            has_members: member_count > 0,
+            // A group that receives over HTTP has no members, and is stable while it holds a lease.
+            has_members: member_count > 0 || group.state == "Stable",
             is_stable: group.state == "Stable",
             topic: &worst.topic,
             partition: worst.partition,

@@ -9,6 +9,7 @@
 mod admin_http;
 mod cli;
 mod head_amqp;
+mod head_http;
 mod head_kafka;
 mod head_line;
 mod head_mqtt;

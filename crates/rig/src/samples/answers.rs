@@ -29,7 +29,7 @@ pub(super) fn frame_bytes(wire: Wire, input: &[u8]) -> Option<usize> {
             let body_bytes = model::varint::read_u64(&mut rest)? as usize;
             input.len() - rest.len() + body_bytes
         }
-        Wire::Http => {
+        Wire::Web | Wire::Http => {
             let head_bytes = find(&input[..input.len().min(HTTP_HEAD_BYTES_MAX)], b"\r\n\r\n")? + 4;
             let head = String::from_utf8_lossy(&input[..head_bytes]);
             match head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok()) {
@@ -52,7 +52,7 @@ impl Answer {
             Wire::Amqp => self.bytes[0] != 1 || matches!(self.bytes[7..], [0, 60, 0, 60, ..] | [0, 10, 0, 60 | 61, ..]),
             Wire::Mqtt => self.bytes[0] >> 4 == 3,
             Wire::Remoting => self.remoting_header()["flag"].as_i64().unwrap_or(0) & 1 == 0,
-            Wire::Kafka | Wire::Grpc | Wire::Http => false,
+            Wire::Kafka | Wire::Grpc | Wire::Web | Wire::Http => false,
         }
     }
 
@@ -72,7 +72,7 @@ impl Answer {
                 [0x20, _, _, reason, ..] | [0x40 | 0x50, _, _, _, reason, ..] | [0x90, .., reason] => *reason < 0x80,
                 _ => bytes[0] != 0xe0,
             },
-            Wire::Http => bytes.starts_with(b"HTTP/1.1 2"),
+            Wire::Web | Wire::Http => bytes.starts_with(b"HTTP/1.1 2"),
         }
     }
 

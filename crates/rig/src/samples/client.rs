@@ -104,7 +104,7 @@ impl Client {
             Wire::Remoting => ("106", 1),
             Wire::Grpc => ("NotifyClientTermination", 1),
             Wire::Mqtt => ("10 'MQTT 5i8 194i8 60i16 ( ) '$u-login-$n '$u '$k", 1),
-            Wire::Http => ("", 0),
+            Wire::Web | Wire::Http => ("", 0),
         };
         let number = LOGIN_COUNT.fetch_add(1, Ordering::Relaxed);
         self.push(&Template::new(self.wire, text).request(Some(user), Size::Smallest, number));
@@ -263,7 +263,7 @@ fn preface(wire: Wire) -> Bytes {
             let update = http2_frame(WINDOW_UPDATE, 0, 0, &window);
             [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &settings, &update].concat().into()
         }
-        Wire::Kafka | Wire::Remoting | Wire::Mqtt | Wire::Http => Bytes::new(),
+        Wire::Kafka | Wire::Remoting | Wire::Mqtt | Wire::Web | Wire::Http => Bytes::new(),
     }
 }
 

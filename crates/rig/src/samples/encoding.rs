@@ -8,7 +8,7 @@
 //! | MQTT | `FIRST-BYTE FIELDS`, with the first byte in hexadecimal |
 //! | Remoting | `CODE NAME=VALUE.. [BODY]`; the body is JSON, `body=TEXT`, `zlib=TEXT` or `batch=TEXT` |
 //! | gRPC | `METHOD [open] FIELDS`, with `1=TEXT`, `1:NUMBER` and `1( FIELDS )`; an `open` call does not end |
-//! | HTTP | `METHOD PATH [BODY]` |
+//! | HTTP | `METHOD PATH [NAME:VALUE..] [BODY]`; the names of headers begin with `X-` or `Content-` |
 //! | any | `hex BYTES` |
 //!
 //! | field | is |
@@ -67,7 +67,7 @@ impl Request {
                     Layout::Mqtt.put_block(&mut plain, &Layout::Mqtt.fields(&mut fields.iter()).0);
                 }
                 (Wire::Remoting, _) => remoting(&mut plain, user, words),
-                (Wire::Http, _) => http(&mut plain, user, words),
+                (Wire::Web | Wire::Http, _) => http(&mut plain, user, words),
                 (Wire::Grpc, _) => {
                     pieces.push(Piece::Plain(std::mem::take(&mut plain).into()));
                     grpc(&mut pieces, user, words);
@@ -233,12 +233,16 @@ fn remoting(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
 }
 
 fn http(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
-    let (method, path, body) = (words[0], words[1], words[2..].join(" "));
+    let is_header = |word: &&&str| word.starts_with("X-") || word.starts_with("Content-");
+    let (given, body) = words[2..].split_at(words[2..].iter().take_while(is_header).count());
+    let (method, path, body) = (words[0], words[1], body.join(" "));
+    let usual =
+        (!given.iter().any(|header| header.starts_with("Content-"))).then_some("Content-Type: application/json");
+    let headers: String = given.iter().copied().chain(usual).flat_map(|header| [header, "\r\n"]).collect();
     let login = user.map(|user| base64::write(format!("{user}:{SECRET}").as_bytes()));
     let login = login.map(|login| format!("Authorization: Basic {login}\r\n")).unwrap_or_default();
     let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{login}Content-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n",
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{login}{headers}Content-Length: {}\r\n\r\n",
         body.len()
     );
     out.extend_from_slice(head.as_bytes());

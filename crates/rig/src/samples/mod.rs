@@ -41,11 +41,13 @@ pub enum Wire {
     Remoting,
     Grpc,
     Mqtt,
+    /// The HTTP head: the plain API and SQS.
+    Web,
     Http,
 }
 
 impl Wire {
-    pub const ALL: [Wire; 6] = [Wire::Kafka, Wire::Amqp, Wire::Remoting, Wire::Grpc, Wire::Mqtt, Wire::Http];
+    pub const ALL: [Wire; 7] = [Wire::Kafka, Wire::Amqp, Wire::Remoting, Wire::Grpc, Wire::Mqtt, Wire::Web, Wire::Http];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -54,6 +56,7 @@ impl Wire {
             Wire::Remoting => "remoting",
             Wire::Grpc => "grpc",
             Wire::Mqtt => "mqtt",
+            Wire::Web => "web",
             Wire::Http => "http",
         }
     }
@@ -70,6 +73,7 @@ pub struct Listeners {
     pub amqp: SocketAddr,
     pub rocketmq: SocketAddr,
     pub mqtt: SocketAddr,
+    pub web: SocketAddr,
     pub http: SocketAddr,
 }
 
@@ -80,6 +84,7 @@ impl Listeners {
             Wire::Amqp => self.amqp,
             Wire::Remoting | Wire::Grpc => self.rocketmq,
             Wire::Mqtt => self.mqtt,
+            Wire::Web => self.web,
             Wire::Http => self.http,
         }
     }

@@ -170,8 +170,8 @@ impl GroupDialect for KafkaDialect {
         })
     }
 
-    fn letters(&self) -> &dyn LetterDialect {
-        &super::letters::KafkaLetters
+    fn letters(&self) -> Option<&dyn LetterDialect> {
+        Some(&super::letters::KafkaLetters)
     }
 
     fn resend<'a>(&'a self, _: &'a Scope, _: &'a str, _: u32) -> Pending<'a, Result<Resent>> {

@@ -89,8 +89,8 @@ impl GroupDialect for RocketMqDialect {
         }))
     }
 
-    fn letters(&self) -> &dyn LetterDialect {
-        self
+    fn letters(&self) -> Option<&dyn LetterDialect> {
+        Some(self)
     }
 
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {

@@ -26,6 +26,8 @@ macro_rules! operations {
         }
 
         impl Operation {
+            pub const NAMES: &[&str] = &[$(stringify!($name)),*];
+
             /// AWS's name of the operation.
             pub fn name(&self) -> &'static str {
                 match self {

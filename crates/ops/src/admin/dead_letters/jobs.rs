@@ -195,7 +195,7 @@ async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview>
 
 async fn warnings_of(source: &Source<'_>, destination: &str, count: u64) -> Result<Vec<JobWarning>> {
     if let Store::Topic { dialect, .. } = &source.store {
-        return Ok(dialect.letters().warnings().to_vec());
+        return Ok(dialect.warnings().to_vec());
     }
     let mut warnings = Vec::new();
     if let Some(figures) = queues::figures(source.scope, destination).await? {

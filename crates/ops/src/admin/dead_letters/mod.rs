@@ -169,14 +169,14 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
         return Ok(None);
     }
     let (source, mut protocol) = (Source::open(scope, kind, name).await?, None);
-    if let Store::Topic { topic, dialect, .. } = &source.store {
-        protocol = Some(dialect.protocol().to_owned());
+    if let Store::Topic { topic, protocol: owner, dialect, .. } = &source.store {
+        protocol = Some((*owner).to_owned());
         let Some((partition, range)) = (0..).zip(&source.waiting).find(|(_, range)| !range.is_empty()) else {
             return Ok(None);
         };
         // The newest record is likely to be in memory. A transaction's marker may follow that record.
         let newest = range.end.saturating_sub(2).max(range.start);
-        if !is_telling(name) && dialect.letters().read(scope, topic, partition, newest, 2).await?.letters.is_empty() {
+        if !is_telling(name) && dialect.read(scope, topic, partition, newest, 2).await?.letters.is_empty() {
             return Ok(None);
         }
     }

@@ -170,7 +170,7 @@ impl Runner {
 /// # Errors
 /// The protocol has not taken the position. The marks are set nevertheless.
 async fn mark(source: &mut Source<'_>, rest: &Batch) -> Result<()> {
-    let (Store::Topic { topic, dialect, marks }, Some((partition, span))) = (&mut source.store, &rest.span) else {
+    let (Store::Topic { topic, dialect, marks, .. }, Some((partition, span))) = (&mut source.store, &rest.span) else {
         return Ok(());
     };
     let unfinished = rest.messages().map(|(offset, _)| offset);
@@ -178,7 +178,7 @@ async fn mark(source: &mut Source<'_>, rest: &Batch) -> Result<()> {
     marks.add(*partition, span.clone(), &kept);
     if let Some(waiting) = source.waiting.get_mut(*partition as usize) {
         let open = marks.next_open(*partition, waiting.start);
-        if open > waiting.start && dialect.letters().pass(source.scope, topic, open).await? {
+        if open > waiting.start && dialect.pass(source.scope, topic, open).await? {
             waiting.start = open;
         }
     }

@@ -24,7 +24,7 @@ pub type Sleep = fn(Duration) -> Pending<'static, ()>;
 /// The result that a message for this destination would have now.
 pub(super) async fn probe(source: &Source<'_>, kind: JobKind, destination: &str) -> Result<JobOutcome> {
     if let Store::Topic { dialect, .. } = &source.store {
-        return Ok(dialect.letters().probe(source.scope, destination));
+        return Ok(dialect.probe(source.scope, destination));
     }
     let moved = ask_move(source.scope, source.name, Vec::new(), move_to(kind, Some(destination))).await?;
     moved.map_or_else(refusal, |_| Ok(JobOutcome::Sent))
@@ -47,7 +47,7 @@ pub(super) async fn send(
         (Store::Topic { topic, dialect, .. }, Some(first)) if kind == JobKind::Redrive => {
             let mut open: Vec<u64> = going.iter().map(|(offset, _)| *offset).collect();
             while !open.is_empty() {
-                match dialect.letters().send_back(source.scope, topic, first.partition, &open).await {
+                match dialect.send_back(source.scope, topic, first.partition, &open).await {
                     Ok(round) if round.is_empty() => return Err(AdminError::wrong_reply()),
                     Ok(round) => outcomes.extend(round),
                     Err(error) if outcomes.is_empty() => return Err(error),

@@ -6,7 +6,7 @@
 use super::marks::Marks;
 use super::shapes::{DeadLetter, JobKind, SourceKind};
 use super::store;
-use crate::admin::dialect::{GroupDialect, ReadLetters};
+use crate::admin::dialect::{LetterDialect, ReadLetters};
 use crate::admin::{AdminError, Result, Scope, queues, topics};
 use kernel::browse::{Browse, Browsed};
 use kernel::catalog::Topic;
@@ -68,7 +68,7 @@ pub(super) struct Source<'a> {
 
 pub(super) enum Store<'a> {
     Queue { ready_count: u64 },
-    Topic { topic: Arc<Topic>, dialect: &'a dyn GroupDialect, marks: Marks },
+    Topic { topic: Arc<Topic>, protocol: &'static str, dialect: &'a dyn LetterDialect, marks: Marks },
 }
 
 impl Choice {
@@ -98,18 +98,17 @@ impl<'a> Source<'a> {
             return Ok(Source { scope, name, id, waiting, store: Store::Queue { ready_count } });
         }
         let topic = topics::find(scope, name)?;
-        let dialect = dialect_of(scope, name).ok_or_else(|| AdminError::invalid("the topic holds no dead letters"))?;
-        let waiting = dialect.letters().waiting(scope, &topic).await?;
+        let (protocol, dialect) =
+            dialect_of(scope, name).ok_or_else(|| AdminError::invalid("the topic holds no dead letters"))?;
+        let waiting = dialect.waiting(scope, &topic).await?;
         let (id, marks) = (model::base64::write(&topic.id.0), store::marks(scope, topic.id).await?);
-        Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, dialect, marks } })
+        Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, protocol, dialect, marks } })
     }
 
     /// Checks the right that a job needs beyond reading. A queue's reader may settle its messages anyway.
     pub fn check_job(&self, kind: JobKind) -> Result<()> {
         match (&self.store, kind) {
-            (Store::Topic { topic, dialect, .. }, JobKind::Discard) => {
-                dialect.letters().check_discard(self.scope, topic)
-            }
+            (Store::Topic { topic, dialect, .. }, JobKind::Discard) => dialect.check_discard(self.scope, topic),
             _ => Ok(()),
         }
     }
@@ -128,14 +127,14 @@ impl<'a> Source<'a> {
 
     /// Reads up to `count_max` messages. The piece may hold messages that the choice does not take.
     pub async fn read(&self, from: Cursor, choice: &Choice, count_max: u32) -> Result<Piece> {
-        let Store::Topic { topic, dialect, marks } = &self.store else {
+        let Store::Topic { topic, dialect, marks, .. } = &self.store else {
             return self.read_queue(from.offset, choice, count_max).await;
         };
         let no_marks = Marks::default();
         let marks = if choice.takes_marked { &no_marks } else { marks };
         let Some(Cursor { partition, offset }) = self.seek(marks, from, choice) else { return Ok(Piece::default()) };
         let ReadLetters { mut letters, end: read_end, next } =
-            dialect.letters().read(self.scope, topic, partition, offset, count_max).await?;
+            dialect.read(self.scope, topic, partition, offset, count_max).await?;
         // A read that does not advance has met an open transaction, or the end of a trimmed partition.
         let end = self.waiting[partition as usize].end;
         let resumed = if next > offset { next } else { end };
@@ -176,8 +175,9 @@ impl<'a> Source<'a> {
 }
 
 /// The dialect of logs reads every topic that no other dialect claims.
-pub(super) fn dialect_of<'a>(scope: &'a Scope, topic: &str) -> Option<&'a dyn GroupDialect> {
-    scope.host.group_dialects().into_iter().rev().find(|dialect| dialect.letters().claims(topic))
+pub(super) fn dialect_of<'a>(scope: &'a Scope, topic: &str) -> Option<(&'static str, &'a dyn LetterDialect)> {
+    let dialects = scope.host.group_dialects().into_iter().rev();
+    dialects.filter_map(|it| Some((it.protocol(), it.letters()?))).find(|(_, letters)| letters.claims(topic))
 }
 
 pub(super) async fn ask_move(

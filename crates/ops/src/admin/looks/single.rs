@@ -136,11 +136,12 @@ async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<Grou
         return Err(AdminError::wrong_reply());
     };
     let ledgers = ledgers.map_err(|error| not_now(&error))?;
-    // Only share groups keep their ledgers in a scope, which tells them from other protocols' groups of the same id.
+    let has_scope = |name: &str| ledgers.iter().any(|ledger| lease::unscoped(&ledger.group).1 == Some(name));
+    // A scope tells a ledger from those of another protocol's group of the same id. A scope is named after its type.
     let progress_of = |group: &GroupSummary| {
         let is_own = |(id, scope): (&str, Option<&str>)| {
-            id == group.group_id
-                && if scope.is_some() { group.group_type == "share" } else { group.group_type == group.protocol }
+            let is_unscoped = || group.group_type == group.protocol && !has_scope(&group.group_type);
+            id == group.group_id && scope.map_or_else(is_unscoped, |scope| scope == group.group_type)
         };
         ledgers.iter().find(|ledger| is_own(lease::unscoped(&ledger.group))).and_then(|ledger| ledger.record)
     };

@@ -6,6 +6,7 @@ use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{self, MqttClient, lines};
 use crate::support::process::{LONG, Node, TestDir, serve, until};
 use crate::support::rocketmq_client::{RocketMqClient, request};
+use crate::support::web_client::WebClient;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -64,6 +65,7 @@ fn an_unfinished_request_has_a_deadline_in_every_layer() {
         (MqttClient::connect(node, "id=a alive=0").stream, vec![0x30, 100, 0]),
         (dial(node, "rocketmq"), half_frame(100)),
         (dial(node, "mqtt"), b"GET / HTTP/1.1\r\n".to_vec()),
+        (dial(node, "web"), b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n9\r\nx".to_vec()),
     ];
     let count = cases.len() as u64;
     for mut socket in cases.map(|(mut socket, bytes)| socket.write_all(&bytes).map(|()| socket).unwrap()) {
@@ -107,6 +109,8 @@ fn a_full_node_refuses_in_the_words_of_each_protocol_and_no_protocol_takes_all()
     let close = format!("{:?}", AmqpClient::open(node.amqp(), "guest", "guest").1);
     assert!(close.contains("530") && close.contains("node connection limit"), "{close}");
     assert_eq!(RocketMqClient::connect(node).call(&request(GET_BROKER_CLUSTER_INFO, "")).code, SYSTEM_BUSY);
+    let refused = WebClient::connect(node).ask("POST /topics/t x");
+    assert_eq!((refused.status, refused.header("retry-after")), (429, Some("1")));
 }
 
 #[test]
@@ -130,8 +134,13 @@ fn a_client_that_still_writes_reads_its_last_answer_and_no_reset() {
     let last = answers.take(1025).last().unwrap();
     assert!(last.starts_with("disconnect 93"), "{last}");
     let mut cases = vec![("mqtt", device.stream, &b""[..])];
-    let faults: [(_, &[u8]); 4] =
-        [("kafka", &[0xff; 8]), ("amqp", b"AMQP\0\0\0\0"), ("rocketmq", &[0xff; 8]), ("http", b"NO\0HTTP\r\n\r\n")];
+    let faults: [(_, &[u8]); 5] = [
+        ("kafka", &[0xff; 8]),
+        ("amqp", b"AMQP\0\0\0\0"),
+        ("rocketmq", &[0xff; 8]),
+        ("http", b"NO\0HTTP\r\n\r\n"),
+        ("web", b"NO\0"),
+    ];
     cases.extend(faults.map(|(protocol, fault)| (protocol, dial(&node, protocol), fault)));
     for (protocol, mut socket, fault) in cases {
         socket.write_all(fault).unwrap();

@@ -49,6 +49,14 @@ fn every_verb_of_kafka_amqp_and_rocketmq_has_a_sample() {
 }
 
 #[test]
+fn every_operation_over_http_has_a_sample() {
+    let plain = head_http::api::OPERATIONS.map(|name| (name, String::new()));
+    let sqs =
+        head_http::sqs::wire::Operation::NAMES.iter().map(|name| (*name, format!("X-Amz-Target:AmazonSQS.{name} ")));
+    assert_sampled(Wire::Web, plain.into_iter().chain(sqs));
+}
+
+#[test]
 fn every_packet_that_the_mqtt_head_accepts_has_a_sample() {
     use head_mqtt::wire::{Version, decode};
     let fault = |first| decode::packet(first, &[], Version::V5).err();
@@ -90,8 +98,8 @@ fn start() -> (TestDir, Node, Listeners) {
     // RabbitMQ's API answers a missing right like a failed login.
     let node = Node::start_with(&dir.data(), &[("POLYLOG_AUTH_FAILURE_DELAY_MS", "0")]);
     let address = |protocol: &str| node.ready[protocol][0]["address"].as_str().unwrap().parse().unwrap();
-    let (rocketmq, mqtt) = (address("rocketmq"), address("mqtt"));
-    let listeners = Listeners { kafka: node.kafka, amqp: node.amqp(), rocketmq, mqtt, http: node.http };
+    let (rocketmq, mqtt, web) = (address("rocketmq"), address("mqtt"), address("web"));
+    let listeners = Listeners { kafka: node.kafka, amqp: node.amqp(), rocketmq, mqtt, web, http: node.http };
     (dir, node, listeners)
 }
 
@@ -163,6 +171,9 @@ fn is_syntax_error(answer: &Answer) -> bool {
         Wire::Remoting => says(&["is missing", "malformed", "not supported"]),
         Wire::Grpc => answer.bytes.is_empty() || says(&["malformed"]),
         Wire::Mqtt => matches!(answer.bytes[..], [0xe0, _, 0x81, ..] | [0x20, _, _, 0x81, ..]),
+        Wire::Web => {
+            says(&[r#"error\":\"malformed"#, "HTTP/1.1 405", "MalformedInput", "MissingParameter", "InvalidAction"])
+        }
         Wire::Http => says(&["HTTP/1.1 400", "HTTP/1.1 405"]) && !says(&["Polylog has no "]),
     }
 }

@@ -199,7 +199,7 @@ fn every_listener_takes_a_renewed_certificate_and_keeps_the_old_one_after_a_bad_
         ["polylog.toml", "server.pem", "server.key"].map(|name| dir.path().join(name)).into();
     fs::copy(file("server.pem"), &certificate).unwrap();
     fs::copy(file("server.key"), &key).unwrap();
-    let protocols = ["kafka", "amqp", "rocketmq", "mqtt"];
+    let protocols = ["kafka", "amqp", "rocketmq", "mqtt", "web"];
     let keys = format!("tls_certificate = {certificate:?}\ntls_key = {key:?}\n");
     let listener = |protocol| format!("[[{protocol}.listener]]\nname = \"tls\"\nbind = \"127.0.0.1:0\"\n{keys}");
     fs::write(&settings, protocols.map(listener).concat()).unwrap();

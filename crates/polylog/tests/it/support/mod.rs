@@ -10,3 +10,4 @@ pub mod s3;
 pub mod schema;
 pub mod stand_in;
 pub mod tls_node;
+pub mod web_client;

@@ -10,6 +10,7 @@ use crate::support::mqtt_client::{MqttClient, socket};
 use crate::support::process::{Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use crate::support::s3::Bucket;
+use crate::support::web_client::WebClient;
 use head_amqp::wire::Method;
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_rocketmq::grpc::Code;
@@ -29,7 +30,7 @@ type Sender<'a> = Box<dyn FnMut() -> Outcome + Send + 'a>;
 type Way = (&'static str, Option<&'static str>, fn(&Node) -> Sender<'_>);
 
 const STORED: Option<&str> = Some("stored bytes");
-const WAYS: [Way; 16] = [
+const WAYS: [Way; 19] = [
     ("Kafka", Some("44"), kafka),
     ("AMQP", Some("Nack"), amqp),
     ("AMQP transaction", STORED, amqp_transaction),
@@ -46,6 +47,9 @@ const WAYS: [Way; 16] = [
     // The broker stores no reply.
     ("Remoting reply", None, remoting_reply),
     ("gRPC", STORED, grpc_send),
+    ("web", STORED, |node| web(node, "POST /topics/t")),
+    ("web queue", STORED, |node| web(node, "POST /queues/q")),
+    ("web delayed", STORED, |node| web(node, "POST /topics/t?delay_s=900")),
     ("HTTP", STORED, |node| {
         Box::new(move || http(node, "POST /v1/messages", &json!({ "key": "q", "payload": payload() })).map(drop))
     }),
@@ -131,6 +135,11 @@ fn grpc_send(node: &Node) -> Sender<'_> {
         let status = client.send_to(grpc::named("t"), payload().as_bytes());
         if status.is(Code::Ok) { Ok(()) } else { Err(format!("{status:?}")) }
     })
+}
+
+fn web<'a>(node: &Node, request: &'a str) -> Sender<'a> {
+    let mut client = WebClient::connect(node);
+    Box::new(move || client.ask(&format!("{request} {}", payload())).outcome())
 }
 
 /// Adds a message to send back, and an offline session that stores MQTT's messages.

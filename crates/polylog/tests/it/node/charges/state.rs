@@ -6,6 +6,7 @@ use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{MqttClient, socket};
 use crate::support::process::{LONG, Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
+use crate::support::web_client::WebClient;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
@@ -59,8 +60,8 @@ const DURABLE: [Kind; 5] = [
     }),
 ];
 
-/// A start frees the charge of the second kind, which is a ledger.
-const SHARE: [Kind; 2] = [
+/// A start frees the charge of the later kinds, which are ledgers.
+const SHARE: [Kind; 3] = [
     ("Kafka share member", |tenant, name| {
         let topics = (0..10).map(|number| TopicName(format!("{number:0200}").into())).collect();
         let request = ShareGroupHeartbeatRequest::default().with_group_id(GroupId(name.to_owned().into()));
@@ -70,6 +71,10 @@ const SHARE: [Kind; 2] = [
     ("Kafka share offset", |tenant, name| {
         let mut connection = rig::kafka::Connection::open(tenant.node.kafka, LONG).unwrap();
         connection.set_share_start(name, "t", 0).map_err(|error| error.to_string())
+    }),
+    ("group over HTTP", |tenant, name| {
+        let mut client = WebClient::log_in(tenant.node, tenant.user, SECRET);
+        client.ask(&format!("POST /topics/t/groups/{name}/receive")).outcome()
     }),
 ];
 

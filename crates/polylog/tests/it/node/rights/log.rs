@@ -11,6 +11,7 @@ use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::{MqttClient, socket};
 use crate::support::process::{Node, TestDir, run};
 use crate::support::rocketmq_client::RocketMqClient;
+use crate::support::web_client::WebClient;
 use bytes::BytesMut;
 use head_amqp::wire::methods::{BasicPublish, ChannelOpen, ExchangeDelete, QueueDelete, QueuePurge};
 use head_amqp::wire::{ContentHeader, Properties, frame};
@@ -31,7 +32,7 @@ fn expect(node: &Node, protocol: &str, user: &str, object: &str, more: &[(&str, 
 #[test]
 fn a_failed_login_names_user_address_and_protocol_but_no_secret() {
     type LogIn = fn(&Node, &str);
-    let ways: [(&str, LogIn); 6] = [
+    let ways: [(&str, LogIn); 7] = [
         ("kafka", |node, user| {
             let mut client = Client::connect(node.kafka);
             client.call(1, &SaslHandshakeRequest::default().with_mechanism(text("PLAIN")));
@@ -49,6 +50,7 @@ fn a_failed_login_names_user_address_and_protocol_but_no_secret() {
             client.sign(user, WRONG);
             client.status("Heartbeat", &());
         }),
+        ("web", |node, user| drop(WebClient::log_in(node, user, WRONG).ask("POST /topics/t"))),
         ("http", |node, user| drop(http::send(node, &format!("{user}:{WRONG}"), "GET /v1/topics"))),
     ];
     let dir = TestDir::new();

@@ -21,6 +21,7 @@ mod remoting;
 mod trace;
 mod unknown_users;
 mod views;
+mod web;
 
 use crate::support::kafka_client::Client;
 use crate::support::process::{Node, TestDir};

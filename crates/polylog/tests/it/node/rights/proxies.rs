@@ -6,13 +6,14 @@ use crate::head_mqtt::framed;
 use crate::node::tls::{self, file};
 use crate::support::mqtt_client::{MqttClient, address, socket};
 use crate::support::process::{Node, TestDir};
+use crate::support::web_client::WebClient;
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 const TCP: u8 = 0x21;
 const HEALTH_CHECK: u8 = 0x20;
-const PROTOCOLS: [&str; 4] = ["kafka", "amqp", "rocketmq", "mqtt"];
+const PROTOCOLS: [&str; 5] = ["kafka", "amqp", "rocketmq", "mqtt", "web"];
 /// The MQTT listeners behind the first one.
 const WITH_TLS: usize = 1;
 const WITH_CERTIFICATES: usize = 2;
@@ -98,6 +99,7 @@ fn every_protocol_trusts_and_logs_the_address_of_the_client_and_never_that_of_a_
             ("tls", MqttClient::over(secure(), 4).ask("connect") == "connack 00"),
             ("ws", MqttClient::over(framed(socket(&node), "http://localhost", 99), 4).ask("connect") == "connack 00"),
             ("wss", MqttClient::over(framed(secure(), "http://localhost", 99), 4).ask("connect") == "connack 00"),
+            ("web", WebClient::connect(&node).ask("POST /topics/missing").status == 404),
             ("http", http::send(&node, "guest:guest", "GET /v1/topics").0 == 200),
         ];
         let further = further.into_iter().filter(|(_, is_admitted)| *is_admitted).map(|(name, _)| name);
@@ -105,7 +107,7 @@ fn every_protocol_trusts_and_logs_the_address_of_the_client_and_never_that_of_a_
     };
     for header in [text("127.0.0.1"), binary(TCP, [127, 0, 0, 1], &[])] {
         proxy.send(header);
-        assert_eq!(admitting(), "kafka amqp remoting grpc mqtt tls ws wss http");
+        assert_eq!(admitting(), "kafka amqp remoting grpc mqtt tls ws wss web http");
     }
     for (header, address) in [
         (text("2001:db8::7"), "2001:db8::7"),

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The progress of a group that leases records, for every dialect whose groups keep it in the kernel's ledgers.
+//!
+//! Owns: the translation of ledgers into administration's shapes. Must not know: rights, paging, lag.
+//! `group` is always the name of the ledgers, with the head's scope.
+
+use kernel::catalog::Topic;
+use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::{Command, Reply};
+use model::{Offset, PartitionId, ShardId};
+use ops::admin::dialect::{Commits, Committed};
+use ops::admin::groups::{LeaseShape, Unfinished};
+use ops::admin::{AdminError, Result, Scope};
+use std::sync::Arc;
+
+/// A group's answer lists at most this many leases.
+pub const LEASES_MAX: u32 = 100;
+
+fn manage(group: &Arc<str>, partitions: Vec<PartitionId>, action: LedgerAction) -> Command {
+    Command::Ledgers(Box::new(Manage { group: Some(group.clone()), partitions, action }))
+}
+
+async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<LedgerFigures>> {
+    let mut ledgers = Vec::new();
+    for reply in scope.ask_shards(commands).await? {
+        let Reply::Ledgers(figures) = reply else { return Err(AdminError::wrong_reply()) };
+        ledgers.extend(figures.map_err(|error| match error {
+            LeaseError::Denied => AdminError::forbidden("a right on the group or on one of its topics is missing"),
+            LeaseError::Full(full) => AdminError::conflict(full.to_string()),
+            LeaseError::NotFound => AdminError::conflict("a topic of the group has been deleted"),
+            LeaseError::Invalid | LeaseError::Unsupported | LeaseError::HasConsumers => {
+                AdminError::invalid("the group id is invalid")
+            }
+            LeaseError::Overloaded | LeaseError::Unreadable | LeaseError::LogFailed | LeaseError::NotOwner => {
+                AdminError::unavailable("a partition of the group is not available")
+            }
+        })?);
+    }
+    Ok(ledgers)
+}
+
+pub async fn on_all_shards(scope: &Scope, group: &Arc<str>, action: LedgerAction) -> Result<Vec<LedgerFigures>> {
+    let shards = (0..scope.catalog().shard_count()).map(ShardId);
+    run(scope, shards.map(|shard| (shard, manage(group, Vec::new(), action))).collect()).await
+}
+
+/// The sums over a group's ledgers, without a topic for dead letters.
+pub fn unfinished(ledgers: &[LedgerFigures]) -> Unfinished {
+    Unfinished {
+        leased: ledgers.iter().map(|ledger| ledger.leased).sum(),
+        retrying: ledgers.iter().map(|ledger| ledger.retried).sum(),
+        dead_letters: ledgers.iter().map(|ledger| ledger.totals.dead).sum(),
+        dead_letter_topic: String::new(),
+        dead_letter_offset: 0,
+        leases: ledgers.iter().flat_map(LeaseShape::all_of).take(LEASES_MAX as usize).collect(),
+    }
+}
+
+pub async fn commits(scope: &Scope, group: &Arc<str>) -> Result<Commits> {
+    let (ledgers, catalog) =
+        (on_all_shards(scope, group, LedgerAction::Describe { leases_max: 0 }).await?, scope.catalog());
+    let commits = ledgers.into_iter().filter_map(|ledger| {
+        let finished_count = (ledger.end.0 - ledger.floor.0).saturating_sub(ledger.backlog + ledger.leased);
+        let topic = catalog.by_name(&scope.ctx, &ledger.source)?.id;
+        Some(Committed { topic, partition: ledger.index, offset: ledger.floor.0, finished_count })
+    });
+    Ok(commits.collect())
+}
+
+/// Restarts a group at these offsets, which ends all leases and forgets all delivery counts.
+pub async fn reset(scope: &Scope, group: &Arc<str>, offsets: &[(Arc<Topic>, u32, u64)]) -> Result<()> {
+    let resets = offsets.iter().filter_map(|(topic, index, offset)| {
+        let place = topic.partitions.get(*index as usize)?;
+        Some((place.shard, manage(group, vec![place.partition], LedgerAction::Reset(Start::At(Offset(*offset))))))
+    });
+    run(scope, resets.collect()).await.map(drop)
+}
