@@ -8,10 +8,11 @@ use super::query::Query;
 use crate::cloud_events::{self, Incoming};
 use crate::errors::{Kind, Refusal};
 use crate::record::{self, Message};
-use crate::{Call, ORIGIN, Request, Response};
+use crate::{Call, ORIGIN, Request, Response, sqs};
 use bytes::Bytes;
 use contract::memory::REQUEST_WORK_BYTES;
-use kernel::auth::Action;
+use contract::tasks::Task;
+use kernel::auth::{Action, Sender};
 use kernel::catalog::Topic;
 use kernel::command::Publish;
 use kernel::error::PublishError;
@@ -72,7 +73,10 @@ pub(super) async fn publish(
         }
         Destination::Queue => {
             let key = Bytes::copy_from_slice(name.as_bytes());
-            messages.iter().map(|message| route("".into(), key.clone(), message)).collect()
+            // A denial that arrives during a delay still applies to the user.
+            let sender = delay_ms.and_then(|_| Sender::of(&call.ctx.principal)).map(Box::new);
+            let routed = |message: &Message| Route { sender: sender.clone(), ..route("".into(), key.clone(), message) };
+            messages.iter().map(routed).collect()
         }
         Destination::Exchange => {
             let keyed = |message: &mut Message| {
@@ -86,7 +90,8 @@ pub(super) async fn publish(
     // The routing inputs of a batch of events can be many times larger than the request.
     let inputs = routes.iter().flat_map(|route| &route.attributes).map(|inputs| inputs.headers.len() * HEADER_BYTES);
     let _inputs = call.memory.try_charge(inputs.sum()).map_err(|_| Refusal::no_memory())?;
-    let routed = match submit(call, routes).await? {
+    let task = if to == Destination::Queue { sqs::queue::sender(call, &name) } else { call.task.clone() };
+    let routed = match submit(&task, routes).await? {
         Err(QueueError::NoTopic) if delay_ms.is_none() && GIVEN_EXCHANGES.contains(&&*name) => Vec::new(),
         Err(QueueError::NoTopic | QueueError::NoQueue) => return Err(Refusal::missing(to.object(&name))),
         Err(QueueError::Denied { .. }) => return Err(Refusal::lacks("write", to.object(&name))),
@@ -178,13 +183,13 @@ fn check_storable(topic: &Topic, message: &Message, route: &Route) -> Result<(),
     if topic.settings.compaction.is_some() && message.key.is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
 }
 
-async fn submit(call: &Call, routes: Vec<Route>) -> Result<Result<Vec<Routed>, QueueError>, Refusal> {
+async fn submit(task: &Task, routes: Vec<Route>) -> Result<Result<Vec<Routed>, QueueError>, Refusal> {
     let command = match <[Route; 1]>::try_from(routes) {
         Ok([route]) => Command::Route(Box::new(route)),
         Err(routes) if routes.is_empty() => return Ok(Ok(Vec::new())),
         Err(routes) => Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })),
     };
-    match call.ask(call.cell(), command).await {
+    match task.ask(task.cell(), command).await {
         Reply::Routed(routed) => Ok(routed.map(|routed| vec![routed])),
         Reply::Committed(routed) => Ok(routed),
         _ => Err(Refusal::unexpected()),

@@ -105,10 +105,10 @@ fn a_stream_reads_no_faster_than_its_client() {
     const COUNT: u64 = 40;
     let dir = TestDir::new();
     let node = start(&dir, &[("POLYLOG_CONNECTIONS_WRITE_STALL_MS", "1s")]);
-    let _deaf = follow(WebClient::connect(&node), "t/events");
     let mut kafka = Client::connect(node.kafka);
     (0..COUNT).for_each(|_| _ = kafka.produce("t", &[&vec![b'x'; 500_000]]));
+    let _deaf = follow(WebClient::connect(&node), "t/events?from=start&partitions=0");
     until(|| node.log().iter().any(|line| line["setting"] == "connections.write_stall_ms"));
-    // The sockets of both ends hold up to ten megabytes.
-    assert!(node.figure(r#"polylog_messages_out_total{protocol="web"}"#) < 3 * COUNT / 4);
+    // Each read yields one record, and the sockets of both ends hold up to ten megabytes.
+    assert!((1..3 * COUNT / 4).contains(&node.figure("polylog_fetch_read_seconds_count")));
 }

@@ -30,7 +30,7 @@ type Sender<'a> = Box<dyn FnMut() -> Outcome + Send + 'a>;
 type Way = (&'static str, Option<&'static str>, fn(&Node) -> Sender<'_>);
 
 const STORED: Option<&str> = Some("stored bytes");
-const WAYS: [Way; 19] = [
+const WAYS: [Way; 20] = [
     ("Kafka", Some("44"), kafka),
     ("AMQP", Some("Nack"), amqp),
     ("AMQP transaction", STORED, amqp_transaction),
@@ -49,6 +49,12 @@ const WAYS: [Way; 19] = [
     ("gRPC", STORED, grpc_send),
     ("web", STORED, |node| web(node, "POST /topics/t")),
     ("web queue", STORED, |node| web(node, "POST /queues/q")),
+    ("SQS", STORED, |node| {
+        let mut client = WebClient::connect(node).with("X-Amz-Target", "AmazonSQS.SendMessage");
+        client = client.with("Content-Type", "application/x-amz-json-1.0");
+        let body = json!({ "QueueUrl": "http://localhost/000000000000/q", "MessageBody": payload() });
+        Box::new(move || client.ask(&format!("POST / {body}")).outcome())
+    }),
     ("web delayed", STORED, |node| web(node, "POST /topics/t?delay_s=900")),
     ("HTTP", STORED, |node| {
         Box::new(move || http(node, "POST /v1/messages", &json!({ "key": "q", "payload": payload() })).map(drop))

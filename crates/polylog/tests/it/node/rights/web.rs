@@ -6,7 +6,8 @@ use crate::support::web_client::WebClient;
 
 /// A request of SQS reads `OPERATION BODY`.
 fn attempt(case: &Case<'_>) -> Result<bool, String> {
-    let request = case.operation.replace("NAME", case.name).replace("OWN", case.own);
+    let request =
+        case.operation.replace("URL", r#""QueueUrl":"http://localhost/000000000000/NAME""#).replace("NAME", case.name);
     let mut client = WebClient::log_in(case.node, case.user, SECRET);
     let answer = match request.split_once(' ').unwrap() {
         ("GET" | "POST", _) => client.ask(&request),
