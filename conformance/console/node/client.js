@@ -353,6 +353,7 @@ async function eventSource(browser) {
       window.bodies = [];
       window.source = new EventSource(`${web}/topics/t/events?access_token=${token}`);
       source.onmessage = event => bodies.push(JSON.parse(event.data).body);
+      source.onerror = () => { window.wasCut = true; };
       window.post = (body, options) => fetch(`${web}/topics/t`, { method: 'POST', body, ...options });
     }, given);
     return page;
@@ -371,10 +372,8 @@ async function eventSource(browser) {
   const headers = { authorization: `Basic ${btoa('guest:guest')}` };
   const { connections } = await (await fetch(`${given.origin}/v1/connections`, { headers })).json();
   assert.ok(connections.length > 0);
-  for (const { name } of connections) {
-    await fetch(`${given.origin}/v1/connections/${encodeURIComponent(name)}`, { method: 'DELETE', headers });
-  }
-  await page.waitForFunction(() => source.readyState === EventSource.CONNECTING, null, { polling: 10 });
+  for (const { id } of connections) await fetch(`${given.origin}/v1/connections/${id}`, { method: 'DELETE', headers });
+  await page.waitForFunction(() => window.wasCut);
   assert.equal(await post('meanwhile'), 202);
   await page.waitForFunction(() => bodies.length === 2);
   assert.deepEqual(await page.evaluate(() => bodies), ['before', 'meanwhile']);

@@ -24,8 +24,8 @@ use model::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The memory of a task and of its runner's tables, without the request.
-const TASK_BYTES: usize = 6 * 1024;
+/// The memory of a task, of its runner's tables and of its poll in a shard, without the request.
+const TASK_BYTES: usize = 11 * 1024;
 /// A body up to this size is state of the session. A larger body counts as request memory until its response.
 const SMALL_BODY_BYTES_MAX: usize = 4 * 1024;
 /// At this much output the session starts no further request.

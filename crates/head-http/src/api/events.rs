@@ -45,7 +45,7 @@ const INFLATED_BYTES_MAX: usize = 1024 * 1024;
 /// The pause before a browser reconnects, and before the stream asks a shard again that has no owner.
 const RETRY_MS: u64 = 1000;
 /// The memory of a stream with its task, and of each partition's offset and watch.
-const STREAM_BYTES: usize = 8 * 1024;
+const STREAM_BYTES: usize = 12 * 1024;
 const PARTITION_BYTES: usize = 128;
 
 pub(crate) struct EventStream {
