@@ -26,7 +26,8 @@ END = """
 ## Settings that differ from the defaults
 
 An SDK gets the endpoint, a region and credentials. Celery gets only its broker URL, `sqs://USER:SECRET@HOST:PORT`, and
-two worker processes.
+two worker processes. Give version 1 of the AWS CLI `--endpoint-url`: for SQS, that version ignores `AWS_ENDPOINT_URL`
+and dials Amazon.
 
 ## Signatures
 
@@ -43,13 +44,10 @@ OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 
 
 def main(results):
-    # Every SDK runs every feature, and only the SDKs have this case.
-    sdks = [result["client"] for result in results if result["case"].endswith("/equal_requests")]
-    features = {result["feature"] for result in results if result["client"] == sdks[-1]}
     rows, others = {}, []
     for result in results:
         client, cell = f"{result['client']} {result['version']}".strip(), OUTCOMES[result["outcome"]]
-        if result["client"] in sdks and result["feature"] in features:
+        if "/sdk/" in result["case"]:
             rows.setdefault(result["feature"], {})[client] = cell
         else:
             others.append(f"| {client} | {result['feature']} | {cell} |")

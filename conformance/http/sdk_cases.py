@@ -242,6 +242,7 @@ def driven(feature, command):
     def run(fixture):
         feature(Sdk(driver(*command(fixture.path)), fixture))
 
+    run.__name__ = f"sdk/{feature.__name__}"
     return run
 
 

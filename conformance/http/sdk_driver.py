@@ -35,8 +35,9 @@ class Boto:
 
 class Cli:
     def __init__(self, url, region, key, secret, token):
-        given = {"ENDPOINT_URL": url, "DEFAULT_REGION": region, "ACCESS_KEY_ID": key, "SECRET_ACCESS_KEY": secret}
-        self.variables = {f"AWS_{name}": it for name, it in {**given, "SESSION_TOKEN": token}.items() if it}
+        given = {"DEFAULT_REGION": region, "ACCESS_KEY_ID": key, "SECRET_ACCESS_KEY": secret, "SESSION_TOKEN": token}
+        self.url = url
+        self.variables = {f"AWS_{name}": it for name, it in given.items() if it}
 
     def call(self, operation, parameters):
         with tempfile.NamedTemporaryFile("w") as file:
@@ -44,7 +45,7 @@ class Cli:
             json.dump(parameters, file, default=bytes.decode)
             file.flush()
             verb = [botocore.xform_name(operation, "-"), "--cli-input-json", f"file://{file.name}"]
-            command = [sys.executable, "-m", "awscli", "sqs", *verb]
+            command = [sys.executable, "-m", "awscli", "--endpoint-url", self.url, "sqs", *verb]
             ran = subprocess.run(command, env=os.environ | self.variables, capture_output=True, text=True)
         if ran.returncode == 0:
             return json.loads(ran.stdout or "{}")
