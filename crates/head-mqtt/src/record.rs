@@ -22,7 +22,7 @@ use bytes::Bytes;
 use kernel::origin::Origin;
 use kernel::queue::{Delivery, Route};
 use model::batch::{self, Builder, Record};
-use model::cloud_event::{CloudEvent, Spelling};
+use model::cloud_event::{Attribute, CloudEvent, Spelling};
 use std::borrow::Cow;
 
 const MQTT: &[u8] = b"mqtt";
@@ -233,7 +233,7 @@ impl<'a> Delivered<'a> {
             && let Some(event) = CloudEvent::of_binary(&self.record)
         {
             self.put_renamed(now_ms, out, |name| event.other_header(Spelling::Bare, name));
-            put_attributes(&event, &self.record, out);
+            put_attributes(&event, out);
         } else {
             self.put_stored_properties(now_ms, out);
         }
@@ -267,9 +267,10 @@ impl<'a> Delivered<'a> {
     }
 }
 
-/// Appends the attributes of another protocol's event as user properties.
-pub(crate) fn put_attributes(event: &CloudEvent<'_>, record: &Record<'_>, out: &mut Vec<u8>) {
-    for (name, value) in event.delivered_headers(record, Spelling::Bare) {
+/// Appends the attributes of another protocol's event as user properties. The content type is among them, as in the
+/// binding's example, because the SDK for JavaScript looks only there.
+pub(crate) fn put_attributes(event: &CloudEvent<'_>, out: &mut Vec<u8>) {
+    for Attribute { name, value, .. } in event.attributes() {
         put_header(out, USER_PROPERTY, name.as_bytes(), value.as_bytes());
     }
 }

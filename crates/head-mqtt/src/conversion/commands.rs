@@ -149,6 +149,6 @@ fn put_properties(record: &Record<'_>, origin: Origin, out: &mut Vec<u8>) {
         }
     }
     if let Some(event) = &event {
-        put_attributes(event, record, out);
+        put_attributes(event, out);
     }
 }
