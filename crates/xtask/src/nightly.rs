@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 495;
+const MINUTES_MAX: u64 = 505;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -87,6 +87,7 @@ const STEPS: &[Step] = &[
     more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
     more(25, "conformance sql --release", "--rounds", 50),
     step(5, "conformance schemas --release"),
+    step(10, "conformance dapr --release"),
     step(75, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),
     more(25, "fuzz", "--seconds", 120),

@@ -84,7 +84,8 @@ impl Selection<'_> {
             let options = Options { quick: suite.long, one_client, only, ..Options::default() };
             (suite, options)
         };
-        Ok(suite::all(workspace)?.into_iter().filter(|suite| (self.includes)(suite)).map(with_options).collect())
+        let is_selected = |suite: &Suite| !suite.nightly && (self.includes)(suite);
+        Ok(suite::all(workspace)?.into_iter().filter(is_selected).map(with_options).collect())
     }
 }
 

@@ -11,6 +11,8 @@ pub struct Suite {
     pub peer: Option<String>,
     /// `cargo xtask test` runs only a part of the suite (`run.py --quick`).
     pub long: bool,
+    /// `cargo xtask test` leaves the whole suite out.
+    pub nightly: bool,
     /// The client of `cargo xtask test --quick`, as the names of the cases spell it. Without a name, all cases run.
     pub one_client: Option<String>,
     /// Release builds do not serve the protocol.
@@ -59,6 +61,7 @@ fn parse(name: &str, json: &Value) -> Option<Suite> {
         name: name.to_owned(),
         peer: text(&json["peer"]),
         long: json["long"] == true,
+        nightly: json["nightly"] == true,
         one_client: text(&json["one_client"]),
         debug_broker: json["debug_broker"] == true,
         needs_worker: json["needs_worker"] == true,
