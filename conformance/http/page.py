@@ -23,6 +23,11 @@ OTHERS = """
 | Client | Case | Passed |
 |---|---|---|"""
 END = """
+## Dapr
+
+`cargo xtask conformance dapr` runs Dapr's pub/sub components for Kafka, RabbitMQ and MQTT against those three heads.
+[The cases](../../conformance/dapr/run.py) cover fan-out, shared work, retries, bulk calls, dead letters and kills.
+
 ## Settings that differ from the defaults
 
 An SDK gets the endpoint, a region and credentials. Celery gets only its broker URL, `sqs://USER:SECRET@HOST:PORT`, and
