@@ -159,7 +159,7 @@ impl fmt::Display for EventError {
             EventError::Version => f.write_str("the event's specversion must be 1.0"),
             EventError::Name(name) => write!(
                 f,
-                "{name:?} is no attribute name: use at most {NAME_BYTES_MAX} lower-case letters and digits, but not data"
+                "{name:?} is no attribute name: use up to {NAME_BYTES_MAX} lower-case letters and digits, not data"
             ),
             EventError::Value { attribute, expected } => write!(f, "the attribute {attribute} must be {expected}"),
             EventError::TooManyAttributes => {

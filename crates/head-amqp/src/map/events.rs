@@ -4,7 +4,7 @@
 //! The record holds each attribute as text under its stored name. These marks replace the tags in the header `amqp`:
 //! ```text
 //! spelling u8 | for each header { tag u8, plus 0x80 for an attribute
-//!                                 | [attribute: length + 1 varint and the typed value, or 0 if the text is the value] }
+//!                                 | [attribute: length + 1 varint and the typed value, or 0 if the text equals it] }
 //! ```
 //! Source: the AMQP binding of CloudEvents 1.0.2, which is written for AMQP 1.0.
 
