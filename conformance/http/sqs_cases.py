@@ -10,6 +10,7 @@ import contextlib
 import hashlib
 import json
 import time
+import urllib.request
 import uuid
 
 import boto3
@@ -43,8 +44,8 @@ class Queue:
         return answer["Successful"]
 
     def look(self, **more):
-        everything = {"MessageSystemAttributeNames": ["All"], "MessageAttributeNames": ["All"], "MaxNumberOfMessages": 10}
-        return self.receive_message(**{**everything, **more}).get("Messages", [])
+        everything = {"MessageSystemAttributeNames": ["All"], "MessageAttributeNames": ["All"]}
+        return self.receive_message(**{**everything, "MaxNumberOfMessages": 10, **more}).get("Messages", [])
 
     def take(self, count=1, **more):
         messages = []
@@ -102,9 +103,9 @@ def fails(code, call, **given):
 
 
 @contextlib.contextmanager
-def amqp(fixture):
+def amqp(fixture, user=USER):
     host, port = fixture.broker.served_at("amqp").rsplit(":", 1)
-    parameters = pika.ConnectionParameters(host, int(port), credentials=pika.PlainCredentials(USER, SECRET))
+    parameters = pika.ConnectionParameters(host, int(port), credentials=pika.PlainCredentials(user, SECRET))
     with pika.BlockingConnection(parameters) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
@@ -123,7 +124,8 @@ def messages(fixture):
     sent = queue.send_message(MessageBody="hello 世界", MessageAttributes=attributes, **more)
     [first] = queue.take(VisibilityTimeout=0)
     equal((first["Body"], first["MessageAttributes"]), ("hello 世界", attributes), "the message")
-    equal((first["MessageId"], first["MD5OfMessageAttributes"]), (sent["MessageId"], sent["MD5OfMessageAttributes"]), "ids")
+    for field in ("MessageId", "MD5OfMessageAttributes"):
+        equal(first[field], sent[field], field)
     [second] = queue.take(MessageAttributeNames=["shop.*"])
     equal(sorted(second["MessageAttributes"]), ["shop.colour", "shop.size"], "the chosen attributes")
     system = second["Attributes"]
@@ -163,7 +165,7 @@ def invalid_messages(fixture):
     equal(len(queue.take()[0]["Body"]), 1048576, "the largest body")
 
 
-def visibility(fixture):
+def late_deletion(fixture):
     """Visibility timeouts and their changes; a late deletion works with the newest receipt."""
     sqs = fixture.sqs()
     queue, other = create(sqs, fixture.name), create(sqs, f"{fixture.name}-other")
@@ -174,7 +176,8 @@ def visibility(fixture):
     fails("ReceiptHandleIsInvalid", other.change_message_visibility, **change)
     fails("ReceiptHandleIsInvalid", queue.delete_message, ReceiptHandle="nonsense")
     entries = [{"Id": "long", **change, "VisibilityTimeout": 43201}, {"Id": "now", **change}]
-    equal([it["Id"] for it in queue.change_message_visibility_batch(Entries=entries)["Failed"]], ["long"], "the failures")
+    failed = queue.change_message_visibility_batch(Entries=entries)["Failed"]
+    equal([it["Id"] for it in failed], ["long"], "the failed entries")
     [second] = queue.take(VisibilityTimeout=0)
     fails("AWS.SimpleQueueService.MessageNotInflight", queue.change_message_visibility, **change)
     queue.delete(first)
@@ -184,7 +187,7 @@ def visibility(fixture):
     equal((queue.look(), queue.counts()), ([], (0, 0, 0)), "the queue after the late deletion")
 
 
-def delays(fixture):
+def purge(fixture):
     """Long polls, delays and their count; a purge also drops delayed and invisible messages."""
     queue = create(fixture.sqs(), fixture.name, DelaySeconds="900", ReceiveMessageWaitTimeSeconds="20")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -199,7 +202,7 @@ def delays(fixture):
     equal(queue.counts(), (0, 0, 0), "the counts after the purge")
 
 
-def queues(fixture):
+def attribute_ranges(fixture):
     """Create, describe, change, tag and delete a queue, with each attribute's range."""
     sqs, name = fixture.sqs(), fixture.name
     queue = Queue(sqs, sqs.create_queue(QueueName=name, tags={"team": "账单", "old": ""})["QueueUrl"])
@@ -283,7 +286,8 @@ def deduplication(fixture):
     sent = queue.send("one", "two", MessageGroupId="a", MessageDeduplicationId="x")
     queue.delete(*queue.take())
     sent += queue.send("three", MessageGroupId="b", MessageDeduplicationId="x")
-    equal((len({(it["MessageId"], it["SequenceNumber"]) for it in sent}), queue.counts()), (1, (0, 0, 0)), "ids and counts")
+    identities = {(it["MessageId"], it["SequenceNumber"]) for it in sent}
+    equal((len(identities), queue.counts()), (1, (0, 0, 0)), "the identities and the counts")
     queue.set_queue_attributes(Attributes={"DeduplicationScope": "messageGroup", "ContentBasedDeduplication": "true"})
     for group in "aba":
         queue.send("same", MessageGroupId=group)
@@ -300,7 +304,8 @@ def dead_letters(fixture):
     queue, other, fifo = create(sqs, name), create(sqs, f"{name}-other"), create(sqs, f"{name}.fifo")
     allowed = json.dumps({"redrivePermission": "byQueue", "sourceQueueArns": [queue.arn]})
     dead, absent = create(sqs, f"{name}-dead", RedriveAllowPolicy=allowed), Queue(sqs, f"/{name}-absent")
-    for source, target, count in ((other, dead, 1), (queue, fifo, 1), (queue, absent, 1), (queue, queue, 1), (queue, dead, 0)):
+    wrong = (other, dead, 1), (queue, fifo, 1), (queue, absent, 1), (queue, queue, 1), (queue, dead, 0)
+    for source, target, count in wrong:
         fails(INVALID, source.set_queue_attributes, Attributes={"RedrivePolicy": redrive_to(target, count)})
     queue.set_queue_attributes(Attributes={"RedrivePolicy": redrive_to(dead, "2")})
     equal(json.loads(queue.attributes()["RedrivePolicy"]), json.loads(redrive_to(dead, 2)), "the policy")
@@ -372,12 +377,47 @@ def least_rights(fixture):
     fails("AccessDenied", reader.sqs.start_message_move_task, SourceArn=dead.arn)
     for foreign in (dead.name, "absent"):
         fails("AccessDenied", writer.sqs.get_queue_url, QueueName=foreign)
-    equal([url.rsplit("/", 1)[1] for url in reader.sqs.list_queues()["QueueUrls"]], [name, fifo.name], "the visible queues")
+    visible = [url.rsplit("/", 1)[1] for url in reader.sqs.list_queues()["QueueUrls"]]
+    equal(visible, [name, fifo.name], "the visible queues")
     reader.take(VisibilityTimeout=0)
     queue.await_counts(1, 0, 0)
     equal((reader.look(), dead.counts()), ([], (1, 0, 0)), "the queue and its dead letters")
     writer.send("two")
     reader.delete(*reader.take())
+
+
+def forged_policy(fixture):
+    """A RedrivePolicy among AMQP's arguments takes no message that the declaring user may not read."""
+    sqs, name = fixture.sqs(), fixture.name
+    loot = create(sqs, f"{name}-loot")
+    fixture.broker.add_user(name, configure=f"^{name}-", write=f"^{name}-loot$", read=f"^{name}-own$")
+    arguments = {"sqs.RedrivePolicy": redrive_to(loot, 1), "sqs.RedrivePolicy.checked-by": USER}
+    with amqp(fixture, name) as channel:
+        for suffix, left in (("secret", ["one"]), ("own", [])):
+            channel.queue_declare(f"{name}-{suffix}", durable=True, arguments=arguments)
+            queue = Queue(sqs, f"/{name}-{suffix}")
+            queue.send("one")
+            queue.take(VisibilityTimeout=0)
+            queue.await_counts(1, 0, 0)
+            equal(bodies(queue.look()), left, f"the second receive from {queue.name}")
+    equal(loot.counts(), (1, 0, 0), "the dead letters")
+
+
+def with_plain_http(fixture):
+    """The plain API obeys a queue's FIFO order and redrive policy."""
+    sqs = fixture.sqs()
+    dead = create(sqs, f"{fixture.name}-dead.fifo")
+    queue = create(sqs, f"{fixture.name}.fifo", ContentBasedDeduplication="true", RedrivePolicy=redrive_to(dead, 1))
+
+    def receive():
+        with urllib.request.urlopen(f"{fixture.url}/queues/{queue.name}/receive", b"", DEADLINE_S) as response:
+            return [message["body"] for message in json.load(response)["messages"]]
+
+    queue.send("one", "two", MessageGroupId="a")
+    [first] = queue.take()
+    equal(receive(), [], "the messages behind one in flight")
+    queue.change_message_visibility(ReceiptHandle=first["ReceiptHandle"], VisibilityTimeout=0)
+    equal((receive(), bodies(dead.take())), (["two"], ["one"]), "the next message, and the dead letter")
 
 
 def with_amqp(fixture):
@@ -398,7 +438,8 @@ def with_amqp(fixture):
         queue.delete(message)
         [sent] = queue.send("from SQS", MessageAttributes={"shop": text("south")})
         _, properties, body = next(channel.consume(name, auto_ack=True, inactivity_timeout=DEADLINE_S))
-        equal((body, properties.message_id, properties.headers), (b"from SQS", sent["MessageId"], {"shop": "south"}), "ours")
+        seen = body, properties.message_id, properties.headers
+        equal(seen, (b"from SQS", sent["MessageId"], {"shop": "south"}), "SQS's message")
         fails(UNSUPPORTED, queue.receive_message)
 
         limits = {"x-max-length": 2, "x-overflow": "reject-publish"}
@@ -483,8 +524,8 @@ def retention(fixture):
 
 
 def cases(shared):
-    usual = [messages, invalid_messages, visibility, delays, queues, lists, fifo_order, deduplication, dead_letters]
-    usual += [move_tasks, least_rights, with_amqp, policies, memory_quota]
+    usual = [messages, invalid_messages, late_deletion, purge, attribute_ranges, lists, fifo_order, deduplication]
+    usual += [dead_letters, move_tasks, least_rights, forged_policy, with_amqp, with_plain_http, policies, memory_quota]
     version = boto3.__version__
     return [
         *shared.cases("boto3", version, usual),

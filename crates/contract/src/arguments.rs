@@ -12,13 +12,15 @@ use std::sync::Arc;
 
 /// The longest name of an argument in bytes, with its prefix.
 pub const NAME_BYTES_MAX: usize = 255;
+/// Ends the name of a text that only [`QueueArguments::write`] stores. A client's declaration loses such an argument.
+pub const CHECKED_BY: &str = ".checked-by";
 
 /// One head's arguments of a queue. No client has to repeat these arguments when the client declares the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnArguments {
     /// The queue drops older messages. A lower TTL of the declaration or of a policy wins.
     pub retention_ms: Option<u64>,
-    /// By name, without the head's prefix. Any client that declares a queue can write such a text.
+    /// By name, without the head's prefix. A declaration can bring any text, except under [`CHECKED_BY`].
     pub texts: BTreeMap<String, String>,
 }
 

@@ -6,11 +6,20 @@
 use super::queue::{self, RETENTION_MS};
 use crate::errors::QueueType;
 use crate::stored_policies::PolicyCache;
-use crate::wire::{RawField, TableWriter, Value};
-use contract::arguments::{NAME_BYTES_MAX, OwnArguments, QueueArguments};
+use crate::wire::{RawField, Table, TableWriter, Value};
+use contract::arguments::{CHECKED_BY, NAME_BYTES_MAX, OwnArguments, QueueArguments};
 use kernel::auth::facts::Namespace;
 use kernel::queue::{Lifetime, QueueSettings};
 use std::sync::Arc;
+
+/// A client's arguments without those that only another head may write.
+pub(super) fn without_forged(arguments: Table) -> Table {
+    let is_forged = |field: &RawField<'_>| field.name.ends_with(CHECKED_BY.as_bytes());
+    if !arguments.raw().any(|field| is_forged(&field)) {
+        return arguments;
+    }
+    arguments.raw().filter(|field| !is_forged(field)).fold(TableWriter::new(), |all, field| all.raw(&field)).table()
+}
 
 #[derive(Debug, Default)]
 pub struct GuestArguments {

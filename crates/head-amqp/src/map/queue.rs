@@ -254,8 +254,8 @@ pub fn settings(
         (false, true) => Lifetime::Holder(holder),
         (false, false) => Lifetime::Volatile,
     };
-    made(&with_type(arguments, queue_type), queue_type, &applied, (life, declare.auto_delete))
-        .map(DeclaredSettings::Queue)
+    let declared = super::guests::without_forged(with_type(arguments, queue_type));
+    made(&declared, queue_type, &applied, (life, declare.auto_delete)).map(DeclaredSettings::Queue)
 }
 
 /// Builds queue settings from validated arguments and the policies that apply.

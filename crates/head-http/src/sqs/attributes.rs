@@ -2,8 +2,9 @@
 //! The attributes and tags of a queue: their ranges, their defaults and their place among the queue's arguments.
 //!
 //! ```text
-//! sqs.NAME       an attribute as text, if a client has set the attribute
-//! sqs.tag.KEY    a tag
+//! sqs.NAME                        an attribute as text, if a client has set the attribute
+//! sqs.tag.KEY                     a tag
+//! sqs.RedrivePolicy.checked-by    the user who has set that policy
 //! ```
 //! `MessageRetentionPeriod` is [`OwnArguments::retention_ms`] instead, which the kernel enforces.
 //!
@@ -12,7 +13,7 @@
 
 use super::addresses::name_in_arn;
 use super::wire::{Code, SqsError, Texts, is_text};
-use contract::arguments::{NAME_BYTES_MAX, OwnArguments};
+use contract::arguments::{CHECKED_BY, NAME_BYTES_MAX, OwnArguments};
 use serde_json::{Map, Value, json};
 use std::ops::RangeInclusive;
 
@@ -69,6 +70,8 @@ pub struct RedrivePolicy {
     /// The name of the dead-letter queue.
     pub target: String,
     pub receives_max: u32,
+    /// The user who has set the policy over SQS. `None` if a declaration of another protocol has brought the policy.
+    pub author: Option<String>,
 }
 
 impl Number {
@@ -125,7 +128,16 @@ impl Attributes {
 
     pub fn redrive_policy(&self) -> Option<RedrivePolicy> {
         let (arn, receives_max) = read_redrive_policy(self.text(REDRIVE_POLICY)?).ok()?;
-        Some(RedrivePolicy { target: name_in_arn(&arn)?.to_owned(), receives_max })
+        let author = self.text(&author_key()).map(str::to_owned);
+        Some(RedrivePolicy { target: name_in_arn(&arn)?.to_owned(), receives_max, author })
+    }
+
+    /// Notes the user whose rights allow the present redrive policy.
+    pub fn set_redrive_author(&mut self, user: Option<&str>) {
+        match user.filter(|_| self.text(REDRIVE_POLICY).is_some()) {
+            Some(user) => self.0.texts.insert(author_key(), user.to_owned()),
+            None => self.0.texts.remove(&author_key()),
+        };
     }
 
     /// True if the `RedriveAllowPolicy` lets the queue `source` send its dead letters here.
@@ -251,6 +263,10 @@ impl Attributes {
             self.0.texts.remove(&format!("{TAG}{key}"));
         }
     }
+}
+
+fn author_key() -> String {
+    format!("{REDRIVE_POLICY}{CHECKED_BY}")
 }
 
 pub fn unknown_name(name: &str) -> SqsError {

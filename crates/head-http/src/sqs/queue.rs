@@ -85,19 +85,35 @@ impl Queue {
 
     /// A poll in the queue's order, with the queue's visibility timeout, and under the queue's redrive policy.
     ///
-    /// A dead letter needs the right to send to the dead-letter queue, which the receiver or else the queue's owner
+    /// A dead letter needs the right to send to the dead-letter queue, which the receiver or else the policy's author
     /// must have at each poll. Without that right the queue keeps delivering the message.
-    pub fn poll(&self, receiver: &Ctx) -> Acquire {
+    pub fn poll(&self, receiver: &Task) -> Acquire {
         let (source, policy) = (Source::Queue(self.name().clone()), self.attributes.redrive_policy());
-        let dead_letters = policy.as_ref().map(|RedrivePolicy { target, .. }| {
-            let may_send = may_address(receiver, target) || receiver.allows_topic(target, Action::Write);
-            DeadLetters::to_queue(target.as_str().into(), self.figures.queue.owner.clone().filter(|_| !may_send))
-        });
+        let redrive = policy.and_then(|policy| Some((policy.receives_max, self.dead_letters(receiver, policy)?)));
+        let (deliveries_max, dead_letters) = redrive.unzip();
         Acquire {
             order: if self.attributes.is_fifo() { Order::Key } else { Order::None },
-            deliveries_max: policy.map(|policy| policy.receives_max),
+            deliveries_max,
             dead_letters,
             ..Acquire::plain(QUEUE_GROUP.into(), vec![source], self.attributes.number(&VISIBILITY_S) * 1000)
         }
+    }
+
+    /// `None` for a policy that would take messages out of a queue which the policy's maker may not read.
+    fn dead_letters(&self, receiver: &Task, policy: RedrivePolicy) -> Option<DeadLetters> {
+        let (ctx, target) = (&*receiver.ctx, policy.target.as_str());
+        let writer = match (policy.author, &self.figures.queue.owner) {
+            (Some(_), _) if may_address(ctx, target) || ctx.allows_topic(target, Action::Write) => None,
+            (Some(author), _) => Some(author.into()),
+            // The operator has declared or imported the queue.
+            (None, None) => None,
+            // Nobody has checked a policy among the arguments of a declaration, so only the owner's rights count.
+            (None, Some(owner)) => {
+                let principal = receiver.catalog().access.principal(ctx.namespace, owner)?;
+                let may_read = Use::Receive.is_granted(&Ctx { principal, ..*ctx }, self.name());
+                Some(may_read.then(|| owner.clone())?)
+            }
+        };
+        Some(DeadLetters::to_queue(target.into(), writer))
     }
 }

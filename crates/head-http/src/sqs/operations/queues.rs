@@ -33,7 +33,7 @@ impl Service {
         if !ctx.may(Resource::Queue { namespace: ctx.namespace, name: &name }, Action::Create) {
             return Err(Code::AccessDenied.because(format!("The user may not create the queue {name}.")));
         }
-        self.check_redrive(&name, &wanted, &given).await?;
+        self.check_redrive(&name, &mut wanted, &given).await?;
         let settings = Some(self.settings(&name, None, &wanted)?);
         // Only a policy gives a new queue a dead-letter exchange.
         let declare = DeclareQueue { name: name.as_str().into(), settings, by_policy: true };
@@ -114,7 +114,7 @@ impl Service {
             let Queue { figures, mut attributes } = self.queue_at(url, Use::Configure).await?;
             let (name, seen) = (figures.queue.name.clone(), figures.queue.settings.clone());
             edit(&mut attributes)?;
-            self.check_redrive(&name, &attributes, given).await?;
+            self.check_redrive(&name, &mut attributes, given).await?;
             let settings = self.settings(&name, Some(&seen), &attributes)?;
             if self.count_done(Command::AlterQueue(Alter { name: name.clone(), seen, settings })).await? > 0 {
                 self.call.ctx.audit(format_args!("queue {name}"), format_args!("{noun} changed"));
@@ -124,8 +124,11 @@ impl Service {
         Err(Code::RequestThrottled.because("Other requests keep changing the queue."))
     }
 
-    /// Checks a redrive policy among the `given` attributes. Such a policy reads one queue and writes another.
-    async fn check_redrive(&self, name: &str, attributes: &Attributes, given: &Texts) -> Outcome<()> {
+    /// Checks a redrive policy among the `given` attributes, and notes its author. Such a policy reads and writes.
+    async fn check_redrive(&self, name: &str, attributes: &mut Attributes, given: &Texts) -> Outcome<()> {
+        if given.contains_key(REDRIVE_POLICY) {
+            attributes.set_redrive_author(self.call.ctx.user().map(|user| &**user));
+        }
         let Some((text, policy)) = given.get(REDRIVE_POLICY).zip(attributes.redrive_policy()) else { return Ok(()) };
         require(&self.call.ctx, name, Use::Receive)?;
         require(&self.call.ctx, &policy.target, Use::Send)?;

@@ -17,8 +17,8 @@ use kernel::{Command, Reply};
 use model::batch::Record;
 use sha2::{Digest, Sha256};
 
-/// A receive takes fewer messages beyond this size.
-const ANSWER_BYTES_MAX: u32 = 4 * 1024 * 1024;
+/// A receive takes fewer messages beyond this size. The first message may be larger.
+const ANSWER_BYTES_MAX: u32 = 1024 * 1024;
 
 impl Service {
     pub(super) async fn receive(&self, request: ReceiveMessage) -> Outcome<Output> {
@@ -30,7 +30,7 @@ impl Service {
         let (name, is_fifo) = (queue.name().clone(), queue.attributes.is_fifo());
         let wait_ms = wait_s.unwrap_or_else(|| queue.attributes.number(&WAIT_S)) * 1000;
         let attempt = request.receive_request_attempt_id.clone().filter(|_| is_fifo).map(Bytes::from);
-        let (task, acquire) = (&self.call, queue.poll(&self.call.ctx));
+        let (task, acquire) = (&self.call, queue.poll(&self.call));
         let lease_ms = visibility_s.map_or(acquire.lease_ms, |seconds| seconds * 1000);
         // A waiting poll must not hold the queue's tags and policy.
         drop(queue);
