@@ -20,4 +20,7 @@ pub mod signature;
 pub mod transform;
 pub mod watch;
 
+#[cfg(test)]
+mod tests;
+
 pub use coordinator::{coordinator, purge};

@@ -19,4 +19,5 @@ mod node;
 mod ops;
 mod polylog;
 mod s3;
+mod service_events;
 mod support;

@@ -241,7 +241,10 @@ impl Store {
         self.held_bytes = self.held_bytes + price(note.value.as_ref()) - price(before.as_ref());
         match &key {
             Key::Cursors(topic, partition) => {
-                self.change_bus(*topic, |bus| match note.value.as_deref().and_then(read_cursors) {
+                let cursors = note.value.as_deref().and_then(read_cursors);
+                // The entry of a deleted trigger stays until the next round, and must not pass for a later run.
+                self.revision_max = cursors.iter().flatten().fold(self.revision_max, |max, (run, _)| max.max(*run));
+                self.change_bus(*topic, |bus| match cursors {
                     Some(cursors) => drop(bus.cursors.insert(*partition, cursors)),
                     None => drop(bus.cursors.remove(partition)),
                 });

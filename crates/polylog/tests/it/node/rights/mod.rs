@@ -9,7 +9,7 @@ mod certificates;
 mod conversions;
 mod copies;
 mod grpc;
-mod http;
+pub mod http;
 mod identities;
 mod kafka;
 mod kafka_share;

@@ -1,0 +1,4 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The event bus in the real binary.
+
+mod triggers;

@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Triggers with real clients, real kills and real take-overs. The crate's own tests cover each rule alone.
+
+use crate::node::cluster_members::{cli, column, counts, member, until as until_equal};
+use crate::node::rights::{administer, http};
+use crate::support::amqp_client::AmqpClient;
+use crate::support::kafka_client::Client;
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::{Node, TestDir, until};
+use crate::support::rocketmq_client::RocketMqClient;
+use crate::support::s3::Bucket;
+use crate::support::s3::wire::{self, Message};
+use serde_json::{Value, json};
+use std::ops::Range;
+
+const SHARDS: [(&str, &str); 1] = [("POLYLOG_SHARDS", "2")];
+const TO_BOTH: &str = r#"PUT /v1/triggers/t {"topic":"bus","targets":[{"topic":"copy"},{"queue":"out"}]}"#;
+
+/// Consecutive topics of one partition lie on different shards.
+fn add_bus(node: &Node) {
+    for request in ["PUT /v1/topics/bus {}", "PUT /v1/topics/copy {}", "PUT /v1/queues/out {}"] {
+        administer(node, request);
+    }
+}
+
+fn produce(node: &Node, numbers: Range<usize>) {
+    let (mut client, values) = (Client::connect(node.kafka), Vec::from_iter(numbers.map(|it| it.to_string())));
+    for chunk in values.chunks(50) {
+        client.produce("bus", &Vec::from_iter(chunk.iter().map(String::as_bytes)));
+    }
+}
+
+/// Waits for the last number, and expects each number once and in order at both targets.
+fn expect_numbers(node: &Node, count: usize) {
+    let expected = Vec::from_iter((0..count).map(|number| number.to_string()));
+    let copies = || Client::connect(node.kafka).fetch_all("copy", 0);
+    until(|| copies().last().is_some_and(|last| *last == expected[count - 1]));
+    assert_eq!(copies(), expected);
+    let mut client = AmqpClient::connect(node.amqp());
+    assert_eq!(client.declare("out") as usize, count);
+    assert_eq!(client.get("out").unwrap().1, "0");
+}
+
+fn take_all(node: &Node, queue: &str) -> Vec<String> {
+    let mut client = AmqpClient::connect(node.amqp());
+    std::iter::from_fn(|| Some(String::from_utf8(client.get(queue)?.1.to_vec()).unwrap())).collect()
+}
+
+#[test]
+fn kills_neither_lose_nor_repeat_a_copy() {
+    let dir = TestDir::new();
+    let mut node = Node::start_with(&dir.data(), &SHARDS);
+    add_bus(&node);
+    administer(&node, TO_BOTH);
+    for round in 0..3 {
+        produce(&node, round * 500..(round + 1) * 500);
+        node.kill();
+        node = Node::start_with(&dir.data(), &SHARDS);
+    }
+    // A clean stop leaves the cursors in a checkpoint.
+    assert_eq!(node.terminate(), 0);
+    let node = Node::start_with(&dir.data(), &SHARDS);
+    produce(&node, 1_500..1_501);
+    expect_numbers(&node, 1_501);
+}
+
+#[test]
+fn the_least_privileged_user_gets_the_committed_events_of_all_protocols_and_redrives() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &SHARDS);
+    let permit = |write: &str| {
+        let rights = json!({ "configure": r"^trigger\.t", "write": write, "read": r"^bus$|^trigger\.t" });
+        administer(&node, &format!("PUT /v1/permissions/ann {rights}"));
+    };
+    let ann = |request: &str| {
+        let (status, body) = http::send(&node, "ann:secret", request);
+        assert!(status < 300, "{request}: {status} {body}");
+        body.parse().unwrap_or(Value::Null)
+    };
+    let figure = |name: &str, expected: Value| until_equal(expected, || ann("GET /v1/triggers/t")[name].clone());
+    add_bus(&node);
+    administer(&node, r#"PUT /v1/users/ann {"password":"secret"}"#);
+    administer(&node, r#"POST /v1/mqtt/recordings {"filter":"devices/#","topic":"bus"}"#);
+    permit(r"^out$|^trigger\.t$");
+    let target = json!({ "queue": "out", "transform": { "path": "$.data.by" } });
+    let new = json!({ "topic": "bus", "pattern": { "data": { "by": [{ "exists": true }] } }, "targets": [target] });
+    let mut kafka = Client::connect(node.kafka);
+    kafka.produce("bus", &[br#"{"by":0}"#]);
+    ann(&format!("PUT /v1/triggers/t {new}"));
+
+    let abort = kafka.open_transaction("aborted", "bus", &[br#"{"by":0}"#]).with_committed(false);
+    let commit = kafka.open_transaction("committed", "bus", &[br#"{"by":1}"#, br#"{"other":0}"#]);
+    assert_eq!([kafka.call(3, &abort).error_code, kafka.call(3, &commit).error_code], [0, 0]);
+    figure("delivered", json!(1));
+    AmqpClient::connect(node.amqp()).publish("bus", br#"{"by":2}"#);
+    figure("delivered", json!(2));
+    assert_eq!(MqttClient::connect(&node, "id=d").ask(r#"publish devices/d {"by":3} qos=1 id=1"#), "puback 1");
+    figure("delivered", json!(3));
+    RocketMqClient::connect(&node).send("topic=bus", "TAGS=paid", r#"{"by":4}"#);
+    figure("delivered", json!(4));
+    let web = node.ready["web"][0]["address"].as_str().unwrap().parse().unwrap();
+    let head = "POST /topics/bus HTTP/1.1\r\nHost: localhost\r\nContent-Length: 8\r\n\r\n".to_owned();
+    assert_eq!(Message { head, body: br#"{"by":5}"#.into() }.send_to(web).unwrap().status(), 202);
+    figure("delivered", json!(5));
+    assert_eq!(take_all(&node, "out"), ["1", "2", "3", "4", "5"]);
+
+    permit("^$");
+    figure("reason", json!("the owner ann lacks the right to write queue out"));
+    kafka.produce("bus", &[br#"{"by":6}"#]);
+    administer(&node, "DELETE /v1/queues/out");
+    permit(r"^out$|^trigger\.t$");
+    figure("dead_letters", json!(1));
+    administer(&node, "PUT /v1/queues/out {}");
+    ann("POST /v1/triggers/t/redrive {}");
+    figure("delivered", json!(6));
+    assert_eq!(take_all(&node, "out"), ["6"]);
+
+    administer(&node, "DELETE /v1/topics/bus");
+    until(|| node.get("/v1/queues/trigger.t.dead").0 == 404);
+}
+
+#[test]
+fn hops_end_a_circle_through_a_webhooks_replies() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_EGRESS_ALLOW", "127.0.0.1")]);
+    let endpoint = wire::serve(|_| {
+        let Message { head, body } = Message::response(200, "");
+        let attributes = "\r\nce-specversion: 1.0\r\nce-id: 1\r\nce-source: /echo\r\nce-type: again\r\n";
+        Some(Message { head: head.replacen("\r\n", attributes, 1), body })
+    });
+    add_bus(&node);
+    administer(&node, &format!(r#"PUT /v1/webhooks/echo {{"url":"http://{endpoint}/","reply_topic":"bus"}}"#));
+    administer(&node, r#"PUT /v1/triggers/t {"topic":"bus","targets":[{"webhook":"echo"}]}"#);
+    produce(&node, 0..1);
+    until(|| administer(&node, "GET /v1/triggers/t")["dead_letters"] == 1);
+    let error = administer(&node, "GET /v1/triggers/t")["last_error"].take();
+    assert_eq!(error, "the event has reached 16 hops, and seems to go round in a circle");
+}
+
+#[test]
+fn a_move_and_the_death_of_the_owner_neither_lose_nor_repeat_a_copy() {
+    let Some(bucket) = Bucket::new() else { return };
+    let dir = TestDir::new();
+    let mut nodes = ["a", "b"].map(|name| Node::from(member(&bucket, &dir, name, 2)));
+    nodes.iter().for_each(|node| until_equal(json!([1, 1]), || counts(node, 2)));
+    let owner = column(&nodes[0], "shards", "node")[0].as_u64().unwrap() as usize;
+    nodes.rotate_left(owner);
+    let [first, second] = &mut nodes;
+    add_bus(first);
+    administer(first, TO_BOTH);
+    produce(first, 0..150);
+    // The router leaves the first node with its cell, and returns when the second node dies.
+    until(|| cli(first, &format!("shard move 0 --to {}", 1 - owner)).0 == 0);
+    until_equal(json!(1 - owner), || column(second, "shards", "node")[0].clone());
+    produce(second, 150..300);
+    second.kill();
+    until_equal(json!(2), || counts(first, 2)[owner].clone());
+    produce(first, 300..301);
+    expect_numbers(first, 301);
+}

@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The coordinator and the router on real shards.
+
+mod dead_letters;
+mod definitions;
+mod delivery;
+mod world;

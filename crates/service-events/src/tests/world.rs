@@ -1,0 +1,461 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Real shards on a log in memory, with routers, under the test's control.
+//!
+//! Owns: durability, crashes and lost answers. Must not know: what is being tested.
+
+use crate::definitions::{Destination, EVENTS, Target, Trigger};
+use crate::requests::{DescribeTrigger, EventsError, Offsets, PutTrigger, Request, Saved, TriggerStatus};
+use bytes::Bytes;
+use contract::memory::Budget;
+use contract::service::{Opening, Service};
+use contract::{Event, Submission};
+use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant};
+use kernel::auth::{Access, Principal};
+use kernel::catalog::Topic;
+use kernel::check::{Flaw, Question, Validator, Verdict, Verdicts};
+use kernel::command::{DeclareTopic, Isolation, LocateBy, Origin, Publish, Read, TopicSettings};
+use kernel::format::v1::entry::{Entries, Entry};
+use kernel::queue::{DeclareQueue, Delivery, QueueSettings};
+use kernel::shard::{Loaded, ShardConfig, ShardMessage};
+use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
+use model::batch::{self, Batch, HEADER_BYTES, Header, NewRecord, Numbering, Record, Records};
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
+use model::{HolderId, Lsn, NamespaceId, Now, Offset, ShardEpoch, ShardId, Ticket, TopicId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+const CLIENT: HolderId = HolderId(1);
+
+pub struct World {
+    members: Vec<Member>,
+    pub now: Now,
+    pub catalog: Catalog,
+    access: Access,
+    pub routers: Vec<Box<dyn Service>>,
+    pub memory: Budget,
+    /// The identity of the test's commands.
+    pub ctx: Ctx,
+    /// The routers' commands so far.
+    pub read_count: usize,
+    pub round_count: usize,
+    /// The fates of the next rounds.
+    pub faults: VecDeque<Fault>,
+    mail: VecDeque<(HolderId, Event)>,
+    messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
+    verdicts: VecDeque<(usize, Verdicts)>,
+    number: u64,
+}
+
+#[derive(Clone, Copy)]
+pub enum Fault {
+    Overloaded,
+    /// The round takes effect, and the router hears that its outcome is unknown.
+    AnswerLost,
+}
+
+struct Member {
+    shard: Shard,
+    epoch: u32,
+    frames: Vec<(Lsn, Bytes)>,
+    durable_count: usize,
+}
+
+/// A record as a test sees it.
+#[derive(Clone, Debug)]
+pub struct Message {
+    pub body: String,
+    pub headers: BTreeMap<String, String>,
+}
+
+/// The tests stay far below a spill, so the storage has no blob.
+#[derive(Default)]
+struct NoBlobs(VecDeque<BlobTag>);
+
+impl Blobs for NoBlobs {
+    fn submit(&mut self, tag: BlobTag, op: BlobOp) {
+        assert!(matches!(op, BlobOp::List { .. }));
+        self.0.push_back(tag);
+    }
+
+    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+        Some((self.0.pop_front()?, BlobDone::Listed(Ok(Vec::new()))))
+    }
+
+    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
+        self.poll_done().unwrap()
+    }
+}
+
+/// Defers every question, and refuses each value that holds `bad`.
+#[derive(Debug)]
+struct Slow;
+
+impl Validator for Slow {
+    fn passes_at_once(&self, _: Now, _: &Question, _: &mut u64) -> bool {
+        false
+    }
+
+    fn fingerprint(&self, question: &Question) -> u64 {
+        model::partitioner::stable_hash(question.batch.bytes())
+    }
+
+    fn coordinator(&self) -> u8 {
+        0
+    }
+
+    fn forget(&self, _: Option<NamespaceId>) {}
+}
+
+fn verdict(question: &Question) -> Verdict {
+    let bad = (0..).zip(messages_of(question.batch.bytes())).filter(|(_, message)| message.body.contains("bad"));
+    let flaws: Arc<[Flaw]> = bad.map(|(index, _)| Flaw { index, reason: "the value is bad".into() }).collect();
+    if flaws.is_empty() { Verdict::Valid } else { Verdict::Invalid(flaws) }
+}
+
+fn messages_of(mut batches: &[u8]) -> Vec<Message> {
+    let mut messages = Vec::new();
+    while let Some(header) = Header::read(batches) {
+        let records = Records::of(&batches[HEADER_BYTES..header.bytes], &header);
+        messages.extend(records.map(|record| Message::of(&record.unwrap())));
+        batches = &batches[header.bytes..];
+    }
+    messages
+}
+
+impl Message {
+    fn of(record: &Record<'_>) -> Message {
+        let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+        let headers = record.headers().map(|(name, value)| (text(Some(name)), text(value))).collect();
+        Message { body: text(record.value), headers }
+    }
+}
+
+pub fn bodies(messages: &[Message]) -> Vec<&str> {
+    messages.iter().map(|message| &*message.body).collect()
+}
+
+pub fn record(body: &str) -> NewRecord {
+    NewRecord { value: Some(body.to_owned().into()), ..NewRecord::default() }
+}
+
+pub fn to_queue(name: &str) -> Target {
+    Target { to: Destination::Queue(name.to_owned()), transform: None }
+}
+
+pub fn to_topic(name: &str) -> Target {
+    Target { to: Destination::Topic(name.to_owned()), transform: None }
+}
+
+pub fn trigger(name: &str, topic: &str, pattern: &str, targets: impl Into<Vec<Target>>) -> Trigger {
+    Trigger { name: name.to_owned(), topic: topic.to_owned(), pattern: pattern.to_owned(), targets: targets.into() }
+}
+
+fn open(index: usize, shard_count: usize, epoch: u32, frames: &[(Lsn, Bytes)], now: Now) -> Shard {
+    let (shard, shard_count) = (ShardId(index as u32), shard_count as u32);
+    let config = ShardConfig { shard, shard_count, validator: Some(Arc::new(Slow)), ..ShardConfig::default() };
+    let loaded = Loaded::load(&config, &mut NoBlobs::default()).unwrap();
+    let (epoch, next) = (ShardEpoch(epoch), Lsn(frames.len() as u64 + 1));
+    let wal = WalOpened { epoch, frames: frames.to_vec(), next, copied_forward: 0, torn_at: None };
+    Shard::open(config, loaded, wal, vec![crate::coordinator()], now).unwrap()
+}
+
+impl World {
+    pub fn new(shard_count: usize) -> World {
+        let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
+        let member = |index| Member {
+            shard: open(index, shard_count, 1, &[], now),
+            epoch: 1,
+            frames: Vec::new(),
+            durable_count: 0,
+        };
+        let (catalog, access, routers, faults, mail, messages, verdicts) = Default::default();
+        let mut world = World {
+            members: (0..shard_count).map(member).collect(),
+            now,
+            catalog,
+            access,
+            routers,
+            memory: Budget::new("", usize::MAX),
+            ctx: Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: CLIENT },
+            read_count: 0,
+            round_count: 0,
+            faults,
+            mail,
+            messages,
+            verdicts,
+            number: 100,
+        };
+        world.start();
+        world.settle();
+        world
+    }
+
+    fn start(&mut self) {
+        let epochs: Arc<[ShardEpoch]> = self.members.iter().map(|member| member.shard.epoch()).collect();
+        for index in 0..self.members.len() {
+            self.members[index].shard.hello(self.now, epochs.clone());
+            self.members[index].shard.set_access(Arc::new(self.access.clone()));
+            self.drain(index);
+        }
+        self.add_router();
+    }
+
+    pub fn add_router(&mut self) {
+        self.number += 1;
+        let opening = Opening::plain(ShardId::META, HolderId(self.number), 1, self.now);
+        let mut router = crate::router::open(&Opening { memory: self.memory.clone(), ..opening });
+        router.handle_timeout(self.now, &self.catalog);
+        self.routers.push(router);
+    }
+
+    /// Loses the routers, and every frame that is not durable.
+    pub fn crash(&mut self) {
+        (self.routers, self.mail, self.messages, self.verdicts, self.catalog) = Default::default();
+        let count = self.members.len();
+        for (index, member) in self.members.iter_mut().enumerate() {
+            member.frames.truncate(member.durable_count);
+            member.epoch += 1;
+            member.shard = open(index, count, member.epoch, &member.frames, self.now);
+        }
+        self.start();
+    }
+
+    /// The frames of the namespace's cell.
+    pub fn frame_count(&self) -> usize {
+        self.members[0].frames.len()
+    }
+
+    /// The coordinator's notes that a replay of the cell's log leaves.
+    pub fn note_count(&self) -> usize {
+        let mut notes = BTreeMap::new();
+        for entry in self.members[0].frames.iter().flat_map(|(_, body)| Entries::of(body)) {
+            match entry.unwrap() {
+                Entry::Note { which: EVENTS, note } => notes.extend([(note.key, note.value)]),
+                Entry::TopicDelete(topic) => notes.retain(|key, _| !key[1..].starts_with(&topic.0)),
+                _ => {}
+            }
+        }
+        notes.values().flatten().count()
+    }
+
+    fn drain(&mut self, index: usize) {
+        let member = &mut self.members[index];
+        member.shard.finish(self.now);
+        while let Some(effect) = member.shard.poll_effect() {
+            match effect {
+                Effect::Reply { holder, ticket, reply } => self.mail.push_back((holder, Event::Reply(ticket, reply))),
+                Effect::Wake { holder, watch } => self.mail.push_back((holder, Event::Wake(watch))),
+                Effect::Deliver { holder, deliveries } => self.mail.push_back((holder, Event::Records(deliveries))),
+                Effect::Notice { holder, notice } => self.mail.push_back((holder, Event::Notice(notice))),
+                Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
+                Effect::Wal(WalOp::Append { lsn, body }) => member.frames.push((lsn, body)),
+                Effect::Send { shard, message } => self.messages.push_back((ShardId(index as u32), shard, message)),
+                Effect::Validate(deferral) => {
+                    let verdicts = deferral.questions.iter().map(|(print, question)| (*print, verdict(question)));
+                    self.verdicts
+                        .push_back((index, Verdicts { holder: deferral.holder, verdicts: verdicts.collect() }));
+                }
+                Effect::Work(work) => member.shard.handle_work(self.now, work.run()),
+                Effect::Wal(_) | Effect::Blob(_, BlobOp::Reserve { .. }) => {}
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn submit(&mut self, Submission { shard, ctx, mut ticket, command }: Submission) {
+        self.read_count += usize::from(matches!(command, Command::Read(_)) && ctx.holder != CLIENT);
+        if matches!(command, Command::PublishVia { .. }) {
+            self.round_count += 1;
+            if let Some(fault) = self.faults.pop_front() {
+                let busy = kernel::error::CoordinatorError::Overloaded { retry_after_ms: 1 };
+                let reply = match fault {
+                    Fault::Overloaded => Reply::Coordinated(Err(busy)),
+                    Fault::AnswerLost => Reply::in_doubt(&command).unwrap(),
+                };
+                self.mail.push_back((ctx.holder, Event::Reply(ticket, reply)));
+                let Fault::AnswerLost = fault else { return };
+                ticket = Ticket(u64::MAX);
+            }
+        }
+        self.members[shard.0 as usize].shard.submit(self.now, &ctx, ticket, command);
+        self.drain(shard.0 as usize);
+    }
+
+    /// Lets every party make one move. Returns false if no party had one.
+    pub fn step(&mut self) -> bool {
+        let (now, mut has_moved) = (self.now, false);
+        for index in 0..self.members.len() {
+            let member = &mut self.members[index];
+            if member.durable_count < member.frames.len() {
+                member.durable_count += 1;
+                member.shard.handle_wal(now, WalDone::Durable { through: Lsn(member.durable_count as u64) });
+            } else if member.shard.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
+                member.shard.handle_timeout(now);
+            } else {
+                continue;
+            }
+            has_moved = true;
+            self.drain(index);
+        }
+        if let Some((from, to, message)) = self.messages.pop_front() {
+            self.members[to.0 as usize].shard.handle_message(now, from, message);
+            self.drain(to.0 as usize);
+            has_moved = true;
+        }
+        if let Some((index, verdicts)) = self.verdicts.pop_front() {
+            self.members[index].shard.handle_verdicts(now, verdicts);
+            self.drain(index);
+            has_moved = true;
+        }
+        for index in 0..self.routers.len() {
+            let router = &mut self.routers[index];
+            if let Some(at) = self.mail.iter().position(|(holder, _)| *holder == router.ctx().holder) {
+                router.handle_event(now, &self.catalog, self.mail.remove(at).unwrap().1);
+                has_moved = true;
+            } else if router.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
+                router.handle_timeout(now, &self.catalog);
+                has_moved = true;
+            }
+            while let Some(submission) = self.routers[index].poll_command() {
+                self.submit(submission);
+                has_moved = true;
+            }
+        }
+        has_moved
+    }
+
+    /// Runs until nothing happens without time.
+    pub fn settle(&mut self) {
+        assert!((0..1_000_000).any(|_| !self.step()), "somebody spins");
+    }
+
+    pub fn pass(&mut self, ms: u64) {
+        let end_us = self.now.mono_us + ms * 1_000;
+        while self.now.mono_us < end_us {
+            self.settle();
+            let shards = self.members.iter().filter_map(|member| member.shard.poll_timeout());
+            let mono_us = shards.chain(self.routers.iter().filter_map(|it| it.poll_timeout())).fold(end_us, u64::min);
+            self.now = Now { mono_us, wall_ms: self.now.wall_ms + (mono_us - self.now.mono_us) / 1_000 };
+        }
+        self.settle();
+    }
+
+    /// Returns with the reply, whatever else is under way.
+    pub fn ask(&mut self, shard: ShardId, command: Command) -> Reply {
+        self.submit(Submission { shard, ctx: Arc::new(self.ctx.clone()), ticket: Ticket(1), command });
+        loop {
+            let at = self.mail.iter().position(|(holder, _)| *holder == CLIENT);
+            if let Some((_, Event::Reply(_, reply))) = at.and_then(|at| self.mail.remove(at)) {
+                return reply;
+            }
+            assert!(self.step(), "no reply comes");
+        }
+    }
+
+    pub fn request<R: Request>(&mut self, request: &R) -> Result<R::Answer, EventsError> {
+        R::answer(self.ask(ShardId::META, request.command()))
+    }
+
+    /// Creates or changes a user, with expressions for configuring, writing and reading. `None` deletes the user.
+    pub fn set_user(&mut self, name: &str, rights: Option<[&str; 3]>) {
+        let grant = rights.map(|rights| {
+            let [change, write, read] = rights.map(Arc::from);
+            let names = NameGrant { change, write, read, nameless_topic: "amq.default".into() };
+            Fact::Grant(Grant { names: Some(names), keys: Vec::new() })
+        });
+        self.access.apply(FactKey::User("root".into()), Some(Fact::User(Account::default())));
+        self.access.apply(FactKey::User(name.into()), rights.map(|_| Fact::User(Account::default())));
+        self.access.apply(FactKey::Grant(NamespaceId::DEFAULT, name.into()), grant);
+        self.members[0].shard.set_access(Arc::new(self.access.clone()));
+    }
+
+    pub fn as_user<T>(&mut self, name: &str, work: impl FnOnce(&mut World) -> T) -> T {
+        self.ctx.principal = self.access.principal(NamespaceId::DEFAULT, name).unwrap();
+        let outcome = work(self);
+        self.ctx.principal = Principal::Anonymous;
+        outcome
+    }
+
+    pub fn add_topic(&mut self, name: &str, partition_count: u32, settings: TopicSettings) {
+        self.number += 1;
+        let topic = TopicId(u128::from(self.number).to_be_bytes());
+        let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
+        assert!(matches!(self.ask(ShardId::META, Command::DeclareTopic(declare)), Reply::Declared(Ok(_))));
+    }
+
+    pub fn add_queue(&mut self, name: &str, settings: QueueSettings) {
+        let declare = DeclareQueue { name: name.into(), settings: Some(settings.into()), by_policy: false };
+        assert!(matches!(self.ask(ShardId::META, Command::DeclareQueue(declare)), Reply::Queue(Ok(_))));
+    }
+
+    pub fn has_queue(&mut self, name: &str) -> bool {
+        let lookup = DeclareQueue { name: name.into(), settings: None, by_policy: false };
+        matches!(self.ask(ShardId::META, Command::DeclareQueue(lookup)), Reply::Queue(Ok(_)))
+    }
+
+    /// Carries out a command that answers with `Done`.
+    pub fn change(&mut self, command: Command) {
+        let reply = self.ask(ShardId::META, command);
+        assert!(matches!(reply, Reply::Done(Ok(_))), "{reply:?}");
+    }
+
+    pub fn topic(&self, name: &str) -> Arc<Topic> {
+        self.catalog.by_name(&self.ctx.as_system(), name).unwrap().clone()
+    }
+
+    pub fn offsets(&mut self, topic: &str, by: LocateBy) -> Offsets {
+        let topic = self.topic(topic);
+        let replies = Vec::from_iter(Offsets::questions(&topic, by).map(|(shard, command)| self.ask(shard, command)));
+        Offsets::of(&topic, replies).unwrap_or_default()
+    }
+
+    pub fn try_put(&mut self, trigger: Trigger) -> Result<Saved, EventsError> {
+        let ends = self.offsets(&trigger.topic, LocateBy::End);
+        self.request(&PutTrigger { trigger, ends, may_change: true })
+    }
+
+    pub fn put(&mut self, trigger: Trigger) {
+        self.try_put(trigger).unwrap();
+    }
+
+    pub fn status(&mut self, name: &str) -> TriggerStatus {
+        self.request(&DescribeTrigger(name.to_owned())).unwrap()
+    }
+
+    pub fn append(&mut self, topic: &str, index: usize, batch: Batch) {
+        let placement = self.topic(topic).partitions[index];
+        let (partition, origin) = (placement.partition, Origin::VERBATIM);
+        let publish =
+            Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues: true, writer: None };
+        let reply = self.ask(placement.shard, Command::Publish(publish));
+        assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
+    }
+
+    pub fn publish(&mut self, topic: &str, index: usize, bodies: impl IntoIterator<Item = impl AsRef<str>>) {
+        let timestamp_ms = self.now.wall_ms as i64;
+        let records = Vec::from_iter(bodies.into_iter().map(|it| NewRecord { timestamp_ms, ..record(it.as_ref()) }));
+        self.append(topic, index, batch::build(&records, Numbering::NONE));
+    }
+
+    pub fn read(&mut self, topic: &str, index: usize) -> Vec<Message> {
+        self.settle();
+        let placement = self.topic(topic).partitions[index];
+        let (partition, isolation) = (placement.partition, Isolation::Committed);
+        let read = Read { partition, from: Offset(0), bytes_max: u32::MAX, isolation, leader_epoch: None, watch: None };
+        let Reply::Read(Ok(read)) = self.ask(placement.shard, Command::Read(read)) else { panic!("no records") };
+        read.pieces.iter().flat_map(|piece| messages_of(piece)).collect()
+    }
+
+    pub fn take_one(&mut self, queue: &str) -> Option<Delivery> {
+        let reply = self.ask(ShardId::META, Command::Take { queue: queue.into(), no_ack: true });
+        let Reply::Taken(Ok(taken)) = reply else { panic!("{reply:?}") };
+        taken.map(|taken| taken.delivery)
+    }
+
+    /// Empties a queue.
+    pub fn take(&mut self, queue: &str) -> Vec<Message> {
+        self.settle();
+        let deliveries = std::iter::from_fn(|| self.take_one(queue));
+        deliveries.map(|delivery| Message::of(&Record::of(&delivery.record, 0).unwrap())).collect()
+    }
+}
