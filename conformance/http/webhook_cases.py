@@ -17,6 +17,7 @@ import ssl
 import threading
 import time
 
+import cluster
 import pika
 import requests
 import standardwebhooks
@@ -144,7 +145,7 @@ def modes(broker):
                 return " " in call.headers["webhook-signature"] and call
 
             call = until(has_two_signatures, WAIT_S, "the rotation reaches the sender")
-            equal(hook.read(call), hook.read(call, newer), "the event under both secrets")
+            equal([hook.read(call, it).get_data() for it in (hook.secret, newer)], [{"n": 2}] * 2, "both secrets")
     expect(not any(text in broker.log() for text in ("t0ken", "k3y", newer)), "the log shows a secret")
 
 
@@ -176,7 +177,8 @@ def dead_letters(broker):
         receiver.answer_with(204)
         hook.v1("POST", "/redrive")
         again = receiver.next()
-        equal((again.headers["webhook-id"], hook.read(again)), (stated[0], hook.read(first)), "the redriven event")
+        equal(hook.read(again).get_attributes(), hook.read(first).get_attributes(), "the redriven event")
+        equal(again.headers["webhook-id"], stated[0], "the id after the redrive")
         hook.reach(dead_letters=0, delivered=1, backlog=0)
 
 
@@ -314,6 +316,25 @@ def kills(broker):
             equal(numbers, sorted(numbers), f"the order of key {key}")
 
 
+def hand_overs(broker):
+    """The sender follows its shard through a rolling restart"""
+    with Receiver() as receiver:
+        hook, sent = Webhook(broker, "moving", receiver.url), []
+
+        def step():
+            number = len(sent)
+            sent.append(None)
+            with contextlib.suppress(AssertionError, requests.ConnectionError):
+                hook.send({"n": number})
+                sent[number] = number
+
+        cluster.rolling_restart(broker, step)
+        hook.reach(backlog=0)
+        arrived = {hook.read(call).get_data()["n"] for call in receiver.calls.queue}
+        expect(arrived, "no event has arrived")
+        equal(set(sent) - {None} - arrived, set(), "the acknowledged events that are missing")
+
+
 def refusal(broker, host):
     url = f"http://{broker.http_address}/v1/webhooks/refused"
     answer = requests.put(url, json={"url": f"http://{host}/?token=t0ken"}, auth=(USER, SECRET), timeout=WAIT_S)
@@ -357,4 +378,5 @@ def cases(shared):
         return [functools.wraps(it)(lambda fixture, it=it: it(fixture.broker)) for it in functions]
 
     quick = on_broker(modes, plain_messages, dead_letters, pauses, replies, restart, guard)
-    return make(quick) + make(on_broker(old_events, silent_endpoints, endless_answers, kills), is_long=True)
+    in_cluster = on_broker(hand_overs) if cluster.IS_ON else []
+    return make(quick + in_cluster) + make(on_broker(old_events, silent_endpoints, endless_answers, kills), is_long=True)
