@@ -36,7 +36,7 @@ const POLL_LEAD_US: u64 = 500_000;
 /// The wait after a refused poll, and after a lack of memory.
 const RETRY_MS: u64 = 1_000;
 /// A slot that another session frees causes no event.
-const SLOT_RETRY_US: u64 = 50_000;
+const SLOT_RETRY_US: u64 = 200_000;
 const SWEEP_MAX: usize = 256;
 
 pub struct Hook {
@@ -47,6 +47,8 @@ pub struct Hook {
     memory: ClientMemory,
     pub pace: Pace,
     pub open_count: usize,
+    /// The hook stands in the session's line for a slot.
+    pub is_in_line: bool,
     at_hand: VecDeque<AtHand>,
     is_polling: bool,
     /// The open poll has the rules of an earlier revision, such as a shorter lease.
@@ -84,7 +86,26 @@ pub struct Call {
 #[derive(Default)]
 pub struct Calls {
     pub open: BTreeMap<CallId, Call>,
+    owner_counts: BTreeMap<Option<String>, usize>,
     last_id: u64,
+}
+
+impl Calls {
+    fn add(&mut self, call: Call) -> CallId {
+        *self.owner_counts.entry(call.endpoint.owner.user.clone()).or_default() += 1;
+        self.last_id += 1;
+        self.open.insert(CallId(self.last_id), call);
+        CallId(self.last_id)
+    }
+
+    pub fn remove(&mut self, id: CallId) -> Option<Call> {
+        let call = self.open.remove(&id)?;
+        match self.owner_counts.get_mut(&call.endpoint.owner.user) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(self.owner_counts.remove(&call.endpoint.owner.user)),
+        }
+        Some(call)
+    }
 }
 
 /// Why a hook has stopped short.
@@ -106,6 +127,7 @@ impl Hook {
             memory: ClientMemory::default(),
             pace: Pace::default(),
             open_count: 0,
+            is_in_line: false,
             at_hand: VecDeque::new(),
             is_polling: false,
             is_poll_outdated: false,
@@ -183,7 +205,9 @@ impl Hook {
             if now.mono_us < self.pace.start_us() {
                 return Wait { until_us: Some(self.pace.start_us()), is_starved: false };
             }
-            let Some(slot) = slots.try_take(self.pace.standing(now.mono_us, self.open_count)) else {
+            let owner_count = calls.owner_counts.get(&self.endpoint.owner.user).copied().unwrap_or(0);
+            let standing = self.pace.standing(now.mono_us, self.open_count, owner_count);
+            let Some(slot) = slots.try_take(standing) else {
                 return Wait { until_us: Some(now.mono_us + SLOT_RETRY_US), is_starved: self.open_count == 0 };
             };
             if first.charge.try_grow(REQUEST_BYTES + self.endpoint.answer_bytes_max()).is_err() {
@@ -212,8 +236,6 @@ impl Hook {
         }
         self.open_count += 1;
         self.pace.note_start(now.mono_us, &endpoint.webhook);
-        calls.last_id += 1;
-        out.requests.push_back((CallId(calls.last_id), request));
         let call = Call {
             hook: self.number,
             deadline_ms: endpoint.deadline_ms(&leased),
@@ -226,7 +248,7 @@ impl Hook {
             slot: Some(slot),
             _charge: charge,
         };
-        calls.open.insert(CallId(calls.last_id), call);
+        out.requests.push_back((calls.add(call), request));
     }
 
     /// Returns the time of a poll that must wait.

@@ -155,7 +155,7 @@ impl Sender {
         let Some(hook) = self.hooks.get_mut(&number) else { return };
         let wait = hook.advance(self.now, &self.opening.slots, &mut self.calls, &mut self.out);
         self.timers.set(number, wait.until_us);
-        if wait.is_starved && !self.starved.contains(&number) {
+        if wait.is_starved && !std::mem::replace(&mut hook.is_in_line, true) {
             self.starved.push_back(number);
         }
     }
@@ -208,7 +208,7 @@ impl Sender {
 
     /// Resolves the record of a call, and tells the hook and the coordinator.
     fn conclude(&mut self, id: CallId, answer: Answer, verdict: Verdict) {
-        let Some(call) = self.calls.open.remove(&id) else { return };
+        let Some(call) = self.calls.remove(id) else { return };
         self.pace_by(&call, answer, &verdict);
         let (outcome, error) = self.resolve(&call, answer.status, verdict);
         let news = self.news(&call.endpoint);
@@ -333,7 +333,9 @@ impl Service for Sender {
         if let Some(verdict) = verdict {
             self.conclude(id, answer, verdict);
         }
-        if let Some(number) = self.starved.pop_front() {
+        if let Some(hook) = self.starved.pop_front().and_then(|number| self.hooks.get_mut(&number)) {
+            let number = hook.number;
+            hook.is_in_line = false;
             self.advance(number);
         }
     }

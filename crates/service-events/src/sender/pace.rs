@@ -27,6 +27,9 @@ const DOUBTED_STREAK: u32 = 3;
 const PROOF_US: u64 = 5_000_000;
 /// An endpoint without proof may have just died, so it leaves this many further slots to proven endpoints.
 const UNPROVEN_HANDICAP: usize = REQUESTS_MAX / 4;
+/// An owner with this many open requests gets only further slots. Unproven endpoints then hold 128 further slots and
+/// at most 192 others, so other owners keep half of the further slots, which also serve first requests.
+const OWNER_COUNT_MAX: usize = REQUESTS_MAX * 5 / 8;
 
 #[derive(Debug, Default)]
 pub struct Pace {
@@ -59,11 +62,16 @@ impl Pace {
         self.held_until_us.max(self.paid_at_ns.div_ceil(1_000))
     }
 
-    pub fn standing(&self, now_us: u64, open_count: usize) -> Standing {
-        match open_count {
-            _ if self.fails_slowly && (open_count > 0 || self.streak >= DOUBTED_STREAK) => Standing::Failing,
-            1.. if self.proven_until_us <= now_us => Standing::Working { open_count: open_count + UNPROVEN_HANDICAP },
-            _ => Standing::Working { open_count },
+    /// `owner_count` is the number of the owner's open requests.
+    pub fn standing(&self, now_us: u64, open_count: usize, owner_count: usize) -> Standing {
+        if self.fails_slowly && (open_count > 0 || self.streak >= DOUBTED_STREAK) {
+            return Standing::Failing;
+        }
+        match open_count.max(usize::from(owner_count >= OWNER_COUNT_MAX)) {
+            open_count @ 1.. if self.proven_until_us <= now_us => {
+                Standing::Working { open_count: open_count + UNPROVEN_HANDICAP }
+            }
+            open_count => Standing::Working { open_count },
         }
     }
 

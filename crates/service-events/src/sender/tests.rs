@@ -340,6 +340,14 @@ fn a_hundred_silent_endpoints_leave_a_working_endpoint_all_its_requests() {
 }
 
 #[test]
+fn one_owner_with_any_number_of_silent_endpoints_leaves_slots_to_other_owners() {
+    let names: Vec<String> = (0..600).map(|number| format!("dead{number}")).collect();
+    let mut rig = Rig::new(names.iter().map(|name| webhook(name)));
+    names.iter().for_each(|name| rig.fill(name));
+    assert!((300..=contract::service::REQUESTS_MAX - 128).contains(&rig.requests.len()), "{}", rig.requests.len());
+}
+
+#[test]
 fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     let mut rig = Rig::new([Webhook { reply_topic: Some("replies".into()), ..webhook("a") }]);
     let record = rig.record(&[("ce_hops", "3")]);
