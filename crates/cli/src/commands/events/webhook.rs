@@ -97,7 +97,7 @@ pub struct Create {
     #[arg(long, value_name = "N")]
     in_flight: Option<u32>,
     /// The time that the endpoint has for its answer [default: 15s]
-    #[arg(long = "timeout", value_name = "TIME", value_parser = read_duration_ms)]
+    #[arg(long = "answer-within", value_name = "TIME", value_parser = read_duration_ms)]
     timeout_ms: Option<i64>,
     /// An older event becomes a dead letter [default: 24h]
     #[arg(long = "max-age", value_name = "TIME", value_parser = read_duration_ms)]
