@@ -17,6 +17,7 @@ pub mod clock;
 pub mod disk;
 pub mod fleet;
 pub mod guard;
+pub mod hosting;
 pub mod network;
 pub mod process;
 pub mod records;

@@ -58,6 +58,15 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("topic deleted", COMMANDS),
     ("topic recreated", &["kernel", "groups"]),
     ("watch fired", COMMANDS),
+    ("send repeated after a loss", SQS),
+    ("dead letter of a FIFO queue", SQS),
+    ("second router", EVENTS),
+    ("service reopened", EVENTS),
+    ("copy for a full target", EVENTS),
+    ("replay repeated events", EVENTS),
+    ("circle ended", EVENTS),
+    ("webhook called again after a success", EVENTS),
+    ("webhook gave a record up", EVENTS),
     ("two shards with records", KERNEL),
     ("history linearized", &["kernel", "kafka"]),
     ("connection cut", &["kafka", "groups", "amqp"]),
@@ -176,6 +185,8 @@ const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queue
 /// Scenarios that send commands directly to the shards.
 const COMMANDS: &[&str] = &["kernel", "rot"];
 const KERNEL: &[&str] = &["kernel"];
+const EVENTS: &[&str] = &["events"];
+const SQS: &[&str] = &["sqs"];
 const LEASES: &[&str] = &["leases"];
 const LENDING: &[&str] = &["kernel", "queues"];
 const COMPACTION: &[&str] = &["compaction"];

@@ -48,6 +48,8 @@ struct Events {
     room: Room,
     /// The request that waits for the results of its acts.
     acting: Option<Acting>,
+    /// Only a planted bug postpones the end of a round, until this monotonic time.
+    withheld: Option<(u64, Decision)>,
 }
 
 enum Acting {
@@ -158,12 +160,17 @@ impl Coordinator for Events {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        (self.upkeep.is_due() || self.followers.is_due()).then_some(0)
+        (self.upkeep.is_due() || self.followers.is_due())
+            .then_some(0)
+            .or(self.withheld.as_ref().map(|(due_us, _)| *due_us))
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
         self.acting = None;
         self.renew_rights();
+        if let Some((_, decision)) = self.withheld.take() {
+            return decision;
+        }
         // The followers learn the outcome of the upkeep, and never the state before.
         self.tend(now).unwrap_or_else(|| self.followers.answer(&self.store))
     }

@@ -19,6 +19,7 @@ use crate::round::{Advance, Outcome, Parcel, Round, Step};
 use kernel::coordinator::{Act, Acted, Decision, PaidBy};
 use kernel::queue::{Atomic, Attributes, QueueError, Route, Settle, SettleAction};
 use kernel::{Command, Ctx, Reply};
+use model::planted::{Bug, planted};
 use model::{Ticket, TopicId};
 use std::collections::BTreeMap;
 
@@ -95,7 +96,9 @@ impl Events {
         let (id, entry) = self.trigger_of(round, step.revision)?;
         let (owner, (trigger, run)) = (entry.working_ctx()?, entry.definition.trigger()?);
         match step.advance {
-            Advance::Cursor { from, .. } if from != self.store.cursor(run, round.partition) => {
+            Advance::Cursor { from, .. }
+                if from != self.store.cursor(run, round.partition) && !planted(Bug::CursorNotCompared) =>
+            {
                 return Some(Outcome::Moved(self.store.cursor(run, round.partition)));
             }
             // A parked round can outlast its router, whose letters are then back in the queue.
@@ -149,7 +152,12 @@ impl Events {
         if !moved.is_empty() {
             self.add_cursors(&round, &moved, &mut decision);
         }
-        round.call.answer::<Round>(outcomes, decision)
+        let decision = round.call.answer::<Round>(outcomes, decision);
+        if planted(Bug::CursorApartFromRoutes) && self.withheld.is_none() {
+            self.withheld = Some((round.call.now.mono_us_after_ms(2), decision));
+            return Decision::default();
+        }
+        decision
     }
 
     fn count(&mut self, call: &Call, open: &mut OpenStep) {

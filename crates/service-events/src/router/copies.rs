@@ -23,6 +23,7 @@ use kernel::queue_ledger::SettleReason;
 use model::batch::{self, Builder, Record};
 use model::cloud_event::{CONTENT_TYPE, Spelling};
 use model::limits::BATCH_BYTES_MAX;
+use model::planted::{Bug, planted};
 use std::cell::OnceCell;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -141,7 +142,8 @@ impl Failure {
 impl<'a> Original<'a> {
     /// A record of the trigger's topic.
     pub fn new(event: Event<'a>, record: Record<'a>, origin: Origin, now_ms: u64) -> Original<'a> {
-        Original { hops: event.hops().saturating_add(1), event, record, origin, now_ms, content: OnceCell::new() }
+        let hops = event.hops().saturating_add(u32::from(!planted(Bug::HopsNotCounted)));
+        Original { hops, event, record, origin, now_ms, content: OnceCell::new() }
     }
 
     /// A redrive is a user's decision, so the count of hops starts again.

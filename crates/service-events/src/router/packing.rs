@@ -16,6 +16,7 @@ use kernel::record_meta::RecordMeta;
 use kernel::{Catalog, Ctx};
 use model::batch::{Batch, Builder, HEADER_BYTES};
 use model::partitioner::place_of;
+use model::planted::{Bug, planted};
 
 /// A batch ends at this size, so that a reader of one record fetches little else.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -142,6 +143,9 @@ fn check_size(rule: &Rule, copy: &mut Copy, shapes: &[Shape], headers: &mut Vec<
 impl Packed {
     fn close(&mut self, rule: &Rule, OpenParcel { way, records, members, made_ms }: OpenParcel) {
         let batch = records.finish(ORIGIN.numbering());
+        if planted(Bug::RefusedCopyDropped) && way == Way::Dead(SettleReason::Dropped) {
+            return;
+        }
         self.parcels.push(match way {
             Way::Target { index, key, partition } => Parcel { target: Some(index), key, partition, batch },
             Way::Dead(why) => Parcel {

@@ -5,6 +5,7 @@ pub mod amqp;
 pub mod compaction;
 pub mod crowd;
 pub mod drive;
+pub mod events;
 pub mod groups;
 pub mod kafka;
 pub mod kernel;
@@ -20,6 +21,7 @@ pub mod rot;
 mod run;
 pub mod shards;
 pub mod share;
+pub mod sqs;
 pub mod streams;
 pub mod tiered;
 pub mod transactions;
@@ -42,6 +44,8 @@ pub const ALL: &[(&str, Run)] = &[
     ("transactions-bucket", nodes::transactions),
     ("rocketmq", rocketmq::run),
     ("mqtt", mqtt::run),
+    ("events", events::run),
+    ("sqs", sqs::run),
     ("queues", queues::run),
     ("line", line::run),
     ("rot", rot::run),

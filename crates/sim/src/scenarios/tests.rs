@@ -89,6 +89,16 @@ fn mqtt_keeps_qos_order_sessions_and_wills() {
 }
 
 #[test]
+fn triggers_copy_each_event_once_and_webhooks_get_each_event() {
+    clean("events", 1..2, 2);
+}
+
+#[test]
+fn a_fifo_queue_stores_each_message_once_and_keeps_the_order_of_its_groups() {
+    clean("sqs", 1..2, 1);
+}
+
+#[test]
 fn queues_keep_what_they_took_on_one_shard() {
     clean("queues", 1..11, 1);
 }

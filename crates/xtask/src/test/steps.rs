@@ -213,6 +213,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "groups" | "compaction" | "queues" => [500, 300],
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" | "share" => [40, 40],
+        "events" | "sqs" => [8, 8],
         "tiered" => [60, 60],
         "transactions" => [16, 8],
         "transactions-bucket" => [8, 4],

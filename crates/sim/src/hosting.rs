@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The simulator's driver for services: one session of each service on every shard that a process holds.
+//!
+//! Owns: the lives of those sessions, by the rules of [`contract::service`], and the requests that wait for an answer.
+//! Must not know: any service, or how an endpoint answers.
+//!
+//! A *twin* is a further session for the same shard, whose commands arrive late. A twin stands for the session of an
+//! owner that has not noticed its end.
+
+use crate::broker::Seat;
+use crate::process::Output;
+use crate::rng::Rng;
+use crate::service::event;
+use crate::world::{Violation, World};
+use contract::service::{HttpRequest, Open, Opening, Outcome, Service, Slots};
+use contract::{CallId, Event, Submission};
+use kernel::auth::Access;
+use model::{HolderId, ShardId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The holders of sessions lie above those of a scenario's clients.
+const FIRST_HOLDER: u64 = 1 << 32;
+/// A session may split its work into turns by asking for a timeout at once. More turns in a row are a busy loop.
+const TURNS_MAX: u32 = 10_000;
+
+/// The place of a session. `service` is an index into the list of services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Post {
+    seat: Seat,
+    shard: ShardId,
+    service: usize,
+}
+
+/// The terms of a twin.
+#[derive(Clone, Copy, Debug)]
+pub struct Twin {
+    pub lag_us: u64,
+    pub until_us: u64,
+}
+
+struct Hosted {
+    post: Post,
+    twin: Option<Twin>,
+    session: Box<dyn Service>,
+    /// The users and grants that the session has seen. `None` before its first timeout.
+    access: Option<Arc<Access>>,
+    /// Each command with the time at which the command reaches the broker.
+    commands: VecDeque<(u64, Submission)>,
+    has_lost_its_shard: bool,
+    /// The timeouts in a row that were due at once.
+    turn_count: u32,
+}
+
+/// One session's request to an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Caller(HolderId, CallId);
+
+/// All sessions of some services, in all processes.
+pub struct Hosting {
+    services: &'static [Open],
+    shard_count: u32,
+    sessions: BTreeMap<HolderId, Hosted>,
+    opened_count: u64,
+    slots: BTreeMap<usize, Slots>,
+    rng: Rng,
+    /// The scenario takes these requests, and answers each through [`Hosting::respond`].
+    pub requests: Vec<(Caller, HttpRequest)>,
+}
+
+impl Hosting {
+    pub fn new(seed: u64, shard_count: u32, services: &'static [Open]) -> Hosting {
+        let (sessions, slots, requests) = Default::default();
+        Hosting { services, shard_count, sessions, opened_count: 0, slots, rng: Rng::of(seed, 103), requests }
+    }
+
+    /// Opens a twin of every service for a shard, in a random process.
+    pub fn open_twins(&mut self, world: &World, shard: ShardId, twin: Twin) {
+        let seats = world.seats();
+        for service in (0..self.services.len()).filter(|_| !seats.is_empty()) {
+            let seat = self.rng.pick(&seats);
+            self.open(world, Post { seat, shard, service }, Some(twin));
+        }
+    }
+
+    /// Forgets all sessions after a crash.
+    pub fn died(&mut self) {
+        self.sessions.clear();
+        self.requests.clear();
+    }
+
+    /// The times of timeouts, of late commands, and of the ends of twins.
+    pub fn dues(&self) -> impl Iterator<Item = u64> {
+        self.sessions.values().flat_map(|hosted| {
+            let command_us = hosted.commands.front().map(|(due_us, _)| *due_us);
+            [hosted.session.poll_timeout(), command_us, hosted.twin.map(|twin| twin.until_us)].into_iter().flatten()
+        })
+    }
+
+    /// Passes a shard's output to its session, if that session still runs.
+    pub fn deliver(&mut self, world: &mut World, output: Output) {
+        let (now, (holder, event)) = (world.clock.now(), event(output));
+        let Some(hosted) = self.sessions.get_mut(&holder).filter(|hosted| !hosted.has_lost_its_shard) else { return };
+        let Some(broker) = world.broker(hosted.post.seat) else { return };
+        if let Event::ShardLost(shard) = event {
+            if shard == hosted.post.shard {
+                hosted.has_lost_its_shard = true;
+                return;
+            }
+            for (ticket, reply) in broker.take_loss(holder, shard) {
+                hosted.session.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
+            }
+        }
+        hosted.session.handle_event(now, broker.catalog(), event);
+    }
+
+    /// Ends a request. Returns false if the session has gone.
+    pub fn respond(&mut self, world: &mut World, Caller(holder, call): Caller, outcome: Outcome) -> bool {
+        let now = world.clock.now();
+        let Some(hosted) = self.sessions.get_mut(&holder) else { return false };
+        let Some(broker) = world.broker(hosted.post.seat) else { return false };
+        hosted.session.handle_response(now, broker.catalog(), call, outcome);
+        true
+    }
+
+    /// Ends and opens sessions as the shards move, and runs each session. Returns whether anything progressed.
+    ///
+    /// # Errors
+    /// A session violated its contract.
+    pub fn serve(&mut self, world: &mut World) -> Result<bool, Violation> {
+        let posts = self.posts(world);
+        let mut busy = self.end_sessions(world, &posts);
+        for post in posts {
+            if !self.sessions.values().any(|hosted| hosted.post == post && hosted.twin.is_none()) {
+                world.sightings.saw_if(world.lives() > 1, "service reopened");
+                self.open(world, post, None);
+            }
+        }
+        for (holder, hosted) in &mut self.sessions {
+            if !is_paused(world, hosted.post.seat) {
+                busy |= hosted.serve(world)?;
+                while let Some((call, request)) = hosted.session.poll_request() {
+                    self.requests.push((Caller(*holder, call), request));
+                    busy = true;
+                }
+            }
+        }
+        Ok(busy)
+    }
+
+    /// The sessions that should run.
+    fn posts(&self, world: &World) -> Vec<Post> {
+        let mut posts = Vec::new();
+        for shard in (0..self.shard_count).map(ShardId) {
+            for seat in world.fleet.as_ref().map_or_else(|| world.seats(), |fleet| fleet.holders(shard)) {
+                posts.extend((0..self.services.len()).map(|service| Post { seat, shard, service }));
+            }
+        }
+        posts
+    }
+
+    fn end_sessions(&mut self, world: &mut World, posts: &[Post]) -> bool {
+        let now_us = world.clock.us();
+        let is_over = |_: &HolderId, hosted: &mut Hosted| {
+            let is_due = hosted.twin.map_or_else(|| !posts.contains(&hosted.post), |twin| twin.until_us <= now_us);
+            let has_ended = is_due || hosted.has_lost_its_shard || hosted.session.poll_close().is_some();
+            has_ended && !is_paused(world, hosted.post.seat)
+        };
+        let ended: Vec<(HolderId, Hosted)> = self.sessions.extract_if(.., is_over).collect();
+        let busy = !ended.is_empty();
+        for (holder, mut hosted) in ended {
+            world.clock.note(46, [holder.0, 0, 0], format_args!("service session {} ends", holder.0));
+            let Some(broker) = world.broker(hosted.post.seat) else { continue };
+            let late = hosted.commands.into_iter().map(|(_, submission)| submission);
+            for Submission { shard, ctx, ticket, command } in late.chain(hosted.session.handle_end()) {
+                broker.submit(shard, &ctx, ticket, command);
+            }
+            broker.leave(hosted.session.ctx());
+        }
+        busy
+    }
+
+    fn open(&mut self, world: &World, post: Post, twin: Option<Twin>) {
+        self.opened_count += 1;
+        let holder = HolderId(FIRST_HOLDER + self.opened_count);
+        world.clock.note(45, [holder.0, 0, 0], format_args!("service session {} opens: {post:?} {twin:?}", holder.0));
+        let slots = self.slots.entry(post.seat.node).or_default().clone();
+        let opening = Opening { slots, ..Opening::plain(post.shard, holder, self.rng.bits(), world.clock.now()) };
+        let (session, commands) = (self.services[post.service](&opening), VecDeque::new());
+        self.sessions.insert(
+            holder,
+            Hosted { post, twin, session, access: None, commands, has_lost_its_shard: false, turn_count: 0 },
+        );
+    }
+}
+
+impl Hosted {
+    fn serve(&mut self, world: &mut World) -> Result<bool, Violation> {
+        let now = world.clock.now();
+        let Some(broker) = world.broker(self.post.seat) else { return Ok(false) };
+        let is_due = |session: &dyn Service| session.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us);
+        let knows_access = self.access.as_ref().is_some_and(|known| Arc::ptr_eq(known, &broker.catalog().access));
+        let has_timeout = is_due(&*self.session) || !knows_access;
+        if has_timeout {
+            self.access = Some(broker.catalog().access.clone());
+            self.session.handle_timeout(now, broker.catalog());
+        }
+        let (due_us, mut busy) = (now.mono_us + self.twin.map_or(0, |twin| twin.lag_us), has_timeout);
+        self.commands.extend(std::iter::from_fn(|| self.session.poll_command()).map(|command| (due_us, command)));
+        while let Some((_, submission)) = self.commands.pop_front_if(|(due_us, _)| *due_us <= now.mono_us) {
+            broker.submit(submission.shard, &submission.ctx, submission.ticket, submission.command);
+            busy = true;
+        }
+        self.turn_count = if is_due(&*self.session) { self.turn_count + 1 } else { 0 };
+        if self.turn_count > TURNS_MAX {
+            return Err("a service asks for one turn after the other, and never waits".into());
+        }
+        Ok(busy || is_due(&*self.session))
+    }
+}
+
+fn is_paused(world: &World, seat: Seat) -> bool {
+    world.paused() || world.fleet.as_ref().is_some_and(|fleet| fleet.is_paused(seat))
+}
