@@ -5,7 +5,7 @@
 //! Admin -> requests -> coordinator -> watch -> router: topic -> pattern -> transform -> targets
 //!                                           -> sender: a webhook's queue -> signature -> endpoint
 //! ```
-//! Must not know: any head, sockets, clocks or threads. `docs/internals/events.md` gives the guarantees and their reasons.
+//! Must not know: any head, sockets, clocks or threads. `docs/internals/events.md` explains the guarantees.
 
 mod coordinator;
 pub mod definitions;

@@ -147,7 +147,7 @@ impl Events {
         }
         let mut decision = Decision::default();
         for kind in [Kind::Trigger, Kind::Webhook] {
-            for (id, _) in self.store.from(call.ctx.namespace, kind, "") {
+            for (id, _) in self.store.starting_at(call.ctx.namespace, kind, "") {
                 add_deletion(&mut decision, &call.ctx, id);
             }
         }
@@ -266,7 +266,7 @@ impl Events {
         match self.store.entries.get(id) {
             Some(_) if !may_change => Err(EventsError::Conflict(format!("the {id} exists already"))),
             Some(entry) => check_right(call, id, Action::AlterSettings).map(|()| Some(entry.definition.clone())),
-            None if self.store.from(id.namespace, id.kind, "").count() >= PER_NAMESPACE_MAX => {
+            None if self.store.starting_at(id.namespace, id.kind, "").count() >= PER_NAMESPACE_MAX => {
                 Err(too_many(call, id, format!("a namespace has at most {PER_NAMESPACE_MAX} {}s", id.kind)))
             }
             None => Ok(None),
@@ -293,7 +293,8 @@ impl Events {
     /// Bindings and replies can close a circle later, so only `hops` ends those circles.
     fn check_circles(&self, namespace: NamespaceId, trigger: &Trigger) -> Result<(), EventsError> {
         let mut edges: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        let all = self.store.from(namespace, Kind::Trigger, "").filter_map(|(_, entry)| entry.definition.trigger());
+        let all =
+            self.store.starting_at(namespace, Kind::Trigger, "").filter_map(|(_, entry)| entry.definition.trigger());
         for (other, _) in all.filter(|(other, _)| other.name != trigger.name) {
             edges.entry(&other.topic).or_default().extend(fed_topics(other));
         }

@@ -119,7 +119,7 @@ impl Events {
         status: impl Fn(&Entry) -> Option<T>,
     ) -> Page<T> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for (id, entry) in self.store.from(call.ctx.namespace, kind, after.unwrap_or_default()) {
+        for (id, entry) in self.store.starting_at(call.ctx.namespace, kind, after.unwrap_or_default()) {
             if Some(&*id.name) == after || !may_see(&call.ctx, id, Some(entry)) {
                 continue;
             }

@@ -294,7 +294,7 @@ impl Store {
     }
 
     /// One kind's definitions in a namespace, from this name on.
-    pub fn from(&self, namespace: NamespaceId, kind: Kind, name: &str) -> impl Iterator<Item = (&Id, &Entry)> {
+    pub fn starting_at(&self, namespace: NamespaceId, kind: Kind, name: &str) -> impl Iterator<Item = (&Id, &Entry)> {
         let later = self.entries.range(Id { namespace, kind, name: name.to_owned() }..);
         later.take_while(move |(id, _)| (id.namespace, id.kind) == (namespace, kind))
     }

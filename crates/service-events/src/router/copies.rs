@@ -61,7 +61,7 @@ pub(super) struct Content {
 }
 
 /// One event on its way to one target.
-pub(super) struct Copy {
+pub(super) struct EventCopy {
     pub source: Source,
     /// `None` for a dead letter that no redrive can deliver.
     pub target: Option<u8>,
@@ -158,9 +158,9 @@ impl<'a> Original<'a> {
     }
 
     /// The copy for one of the rule's targets. With `failure`, the copy is a dead letter from the start.
-    pub fn copy(&self, rule: &Rule, source: Source, target: Option<u8>, failure: Option<Failure>) -> Copy {
+    pub fn copy(&self, rule: &Rule, source: Source, target: Option<u8>, failure: Option<Failure>) -> EventCopy {
         let original = self.content.get_or_init(|| Arc::new(self.content_with(None))).clone();
-        let mut copy = Copy { source, target, made_ms: self.now_ms, original, transformed: None, failure };
+        let mut copy = EventCopy { source, target, made_ms: self.now_ms, original, transformed: None, failure };
         let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
         if self.hops >= HOPS_MAX {
             let reason = format_args!("the event has reached {HOPS_MAX} hops, and seems to go round in a circle");
@@ -217,7 +217,7 @@ impl Content {
     }
 }
 
-impl Copy {
+impl EventCopy {
     /// The memory of the copy, as if no other copy shared its content.
     pub fn held_bytes(&self) -> usize {
         COPY_BYTES + self.original.bytes() + self.transformed.as_ref().map_or(0, Content::bytes)

@@ -8,7 +8,7 @@
 //! Owns: both positions. Must not know: the other lanes, or how records are read.
 //! Invariant: the pending copies are exactly the trigger's copies between the two positions.
 
-use super::copies::{Copy, Failure, Original, Rule, Source};
+use super::copies::{EventCopy, Failure, Original, Rule, Source};
 use super::packing::Place;
 use super::pending::Pending;
 use crate::requests::Position;
@@ -99,7 +99,7 @@ impl Lane {
 
     pub fn step(&mut self, place: Place<'_>) -> Step {
         let (parcels, error) = self.pending.pack(place);
-        let is_first = |copy: &&Copy| matches!(copy.source, Source::Log(Position { target: 0, .. }));
+        let is_first = |copy: &&EventCopy| matches!(copy.source, Source::Log(Position { target: 0, .. }));
         Step {
             revision: self.pending.rule.revision,
             advance: Advance::Cursor { from: self.stored, to: self.step_end() },

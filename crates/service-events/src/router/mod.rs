@@ -3,7 +3,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `bus.rs`, `partition.rs`, `lane.rs` | the triggers of a topic, their reads and rounds, and one trigger's positions |
+//! | `bus.rs`, `partition.rs`, `lane.rs` | a topic's triggers, their reads and rounds, and one trigger's positions |
 //! | `scan.rs` | the matching of a read |
 //! | `copies.rs`, `packing.rs`, `pending.rs` | the records for a target, their batches, and their retries |
 //! | `redrive.rs` | the dead letters that return |

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the parcels of one target keep the order of the copies.
 
-use super::copies::{Copy, Failure, Rule};
+use super::copies::{EventCopy, Failure, Rule};
 use crate::definitions::{Destination, Kind, ORIGIN};
 use crate::round::Parcel;
 use bytes::Bytes;
@@ -77,14 +77,14 @@ impl Shape {
     }
 
     /// The events without a key follow their own partition, and so keep their order.
-    fn partition(&self, copy: &Copy, place: Place<'_>) -> Option<u32> {
+    fn partition(&self, copy: &EventCopy, place: Place<'_>) -> Option<u32> {
         let following = (place.partition as usize).checked_rem(self.partition_count)?;
         Some(copy.content().key.as_ref().map_or(following, |key| place_of(key, self.partition_count)) as u32)
     }
 }
 
 /// Packs `copies`. A copy beyond its topic's size limit becomes a dead letter.
-pub(super) fn pack(rule: &Rule, copies: &mut [Copy], place: Place<'_>) -> Packed {
+pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: Place<'_>) -> Packed {
     let shapes: Vec<Shape> = rule.targets.iter().map(|(to, _)| Shape::of(to, place)).collect();
     // One open parcel for each target, and the last one for the dead letters.
     let mut open: Vec<Option<OpenParcel>> = (0..=shapes.len()).map(|_| None).collect();
@@ -125,7 +125,7 @@ pub(super) fn pack(rule: &Rule, copies: &mut [Copy], place: Place<'_>) -> Packed
 }
 
 /// The shard applies a topic's size limit only to a direct append.
-fn check_size(rule: &Rule, copy: &mut Copy, shapes: &[Shape], headers: &mut Vec<u8>) {
+fn check_size(rule: &Rule, copy: &mut EventCopy, shapes: &[Shape], headers: &mut Vec<u8>) {
     let Some(index) = copy.target.filter(|_| copy.failure.is_none()).map(usize::from) else { return };
     let bytes_max = shapes[index].batch_bytes_max;
     if HEADER_BYTES + copy.record_bytes() <= bytes_max {

@@ -11,7 +11,7 @@
 //!
 //! Bound: one command is under way at a time.
 
-use super::copies::{Copy, Rule};
+use super::copies::{EventCopy, Rule};
 use super::lane::Lane;
 use super::packing::Place;
 use super::scan::{Scan, ScanMemory, Slice, Sliced};
@@ -113,7 +113,7 @@ impl Partition {
         }
         let (mut steps, mut rules, mut round_bytes) = (Vec::new(), Vec::new(), 0);
         for lane in self.lanes.iter_mut().filter(|lane| lane.is_due(now) && (lane.has_news() || lane.trails())) {
-            let bytes: usize = lane.pending.next().iter().map(Copy::record_bytes).sum();
+            let bytes: usize = lane.pending.next().iter().map(EventCopy::record_bytes).sum();
             lane.is_held = bytes > 0;
             // A large event gets a frame to itself.
             if bytes > 0 && round_bytes > 0 && round_bytes + bytes > 2 * ROUND_BYTES {

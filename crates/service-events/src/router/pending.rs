@@ -9,7 +9,7 @@
 //! the shard is busy         -> the same step goes again after a pause
 //! ```
 
-use super::copies::{Copy, Failure, Rule};
+use super::copies::{EventCopy, Failure, Rule};
 use super::packing::{self, Place};
 use crate::round::{Outcome, Parcel};
 use contract::memory::{Charge, Exhausted};
@@ -24,7 +24,7 @@ const RETRY_US: (u64, u64) = (2_000, 1_000_000);
 pub(super) struct Pending {
     pub rule: Arc<Rule>,
     /// In the order of their source.
-    pub copies: Vec<Copy>,
+    pub copies: Vec<EventCopy>,
     charge: Charge,
     /// A step takes at most this many copies.
     count_max: usize,
@@ -48,7 +48,7 @@ impl Pending {
     ///
     /// # Errors
     /// The owner has no memory. The caller makes the copy again later.
-    pub fn push(&mut self, copy: Copy) -> Result<(), Exhausted> {
+    pub fn push(&mut self, copy: EventCopy) -> Result<(), Exhausted> {
         if self.rule.memory.bytes() == 0 {
             self.force(copy);
             return Ok(());
@@ -57,13 +57,13 @@ impl Pending {
     }
 
     /// Adds a copy even beyond the owner's share.
-    pub fn force(&mut self, copy: Copy) {
+    pub fn force(&mut self, copy: EventCopy) {
         self.charge.resize(self.charge.bytes() + copy.held_bytes());
         self.copies.push(copy);
     }
 
     /// The copies of the next step.
-    pub fn next(&self) -> &[Copy] {
+    pub fn next(&self) -> &[EventCopy] {
         &self.copies[..self.copies.len().min(self.count_max)]
     }
 
@@ -86,7 +86,7 @@ impl Pending {
         match outcome {
             Outcome::Done => {
                 self.copies.drain(..count);
-                self.charge.resize(self.copies.iter().map(Copy::held_bytes).sum());
+                self.charge.resize(self.copies.iter().map(EventCopy::held_bytes).sum());
                 self.busy_count = 0;
                 if self.copies.is_empty() {
                     self.clear();

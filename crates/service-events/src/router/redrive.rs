@@ -8,7 +8,7 @@
 //!
 //! A letter skips the pattern, and meets the target and the transform of today. A failure makes a dead letter again.
 
-use super::copies::{Copy, Failure, Original, Rule, Source};
+use super::copies::{EventCopy, Failure, Original, Rule, Source};
 use super::packing::Place;
 use super::partition::ROUND_BYTES;
 use super::pending::Pending;
@@ -54,7 +54,7 @@ pub(super) fn release(leases: Vec<Lease>) -> Command {
     Command::Settle(Settle { leases, how: SettleAction::Release })
 }
 
-fn leases_of(copies: &[Copy]) -> impl Iterator<Item = Lease> {
+fn leases_of(copies: &[EventCopy]) -> impl Iterator<Item = Lease> {
     copies.iter().filter_map(|copy| match copy.source {
         Source::Letter(lease) => Some(lease),
         Source::Log(_) => None,
@@ -165,7 +165,7 @@ impl Redrive {
         }
     }
 
-    fn copy_of(&self, now: Now, delivery: &Delivery) -> Copy {
+    fn copy_of(&self, now: Now, delivery: &Delivery) -> EventCopy {
         let (rule, timestamp_ms, nothing) = (&self.pending.rule, delivery.timestamp_ms, &[][..]);
         let empty = Record {
             offset_delta: 0,

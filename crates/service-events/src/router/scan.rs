@@ -74,9 +74,9 @@ pub(super) struct Slice<'a> {
 
 impl Scan {
     pub fn new(from: u64, read: ReadReply, memory: &ScanMemory) -> Scan {
-        let (mut _read, inflated) = (memory.read.charge(), memory.inflated.charge());
-        _read.resize(read.bytes);
-        Scan { pieces: read.pieces.into(), open: None, front: from, end: read.next.0, _read, inflated }
+        let (mut charge, inflated) = (memory.read.charge(), memory.inflated.charge());
+        charge.resize(read.bytes);
+        Scan { pieces: read.pieces.into(), open: None, front: from, end: read.next.0, _read: charge, inflated }
     }
 
     pub fn advance(&mut self, mut slice: Slice<'_>) -> Sliced {
