@@ -61,9 +61,11 @@ def queues(sdk):
     first, second = sdk.queue("-a", VisibilityTimeout="40"), sdk.queue("-b")
     expect(first.startswith(sdk.url), f"{first} is on the endpoint")
     equal(sdk.GetQueueUrl(QueueName=f"{sdk.name}-a")["QueueUrl"], first, "the URL")
-    page = sdk.ListQueues(QueueNamePrefix=f"{sdk.name}-", MaxResults=1)
-    rest = sdk.ListQueues(QueueNamePrefix=f"{sdk.name}-", MaxResults=1, NextToken=page["NextToken"])
-    equal(page["QueueUrls"] + rest["QueueUrls"], [first, second], "two pages")
+    listing = functools.partial(sdk.ListQueues, QueueNamePrefix=f"{sdk.name}-", MaxResults=1)
+    page = listing()
+    # The AWS CLI follows the token by itself.
+    rest = listing(NextToken=page["NextToken"])["QueueUrls"] if "NextToken" in page else []
+    equal(page["QueueUrls"] + rest, [first, second], "two pages")
     sdk.SetQueueAttributes(QueueUrl=first, Attributes={"DelaySeconds": "3"})
     seen = sdk.GetQueueAttributes(QueueUrl=first, AttributeNames=["All"])["Attributes"]
     equal((seen["VisibilityTimeout"], seen["DelaySeconds"]), ("40", "3"), "the attributes")
