@@ -172,6 +172,12 @@ fn consumers(view: &View, consumers: &[Consumer]) -> Markup {
         )
 }
 
+/// The name at the end of the ARN in the queue's redrive policy.
+fn redrive_target(queue: &Queue) -> Option<String> {
+    let policy: Value = serde_json::from_str(queue.arguments.get("sqs.RedrivePolicy")?.as_str()?).ok()?;
+    policy["deadLetterTargetArn"].as_str()?.splitn(6, ':').nth(5).map(str::to_owned)
+}
+
 fn settings(view: &View, queue: &Queue) -> Markup {
     let policies = &queue.policies;
     let dropped = queue.dropped.iter().map(|(reason, count)| (reason, text::grouped(*count)));
@@ -190,6 +196,10 @@ fn settings(view: &View, queue: &Queue) -> Markup {
     if !attributes.is_empty() || !tags.is_empty() {
         facts.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
         facts.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));
+    }
+    if let Some(target) = redrive_target(queue) {
+        let link = html! { a href=(view.link("queue", &[("name", &target)])) { (text::name(&target)) } };
+        facts.push((("Dead-letter queue", "死信队列"), link));
     }
     facts.extend([
         (("Policies", "策略"), text::names(policies.regular.iter().chain(&policies.operator))),
