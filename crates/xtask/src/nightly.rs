@@ -72,6 +72,8 @@ const STEPS: &[Step] = &[
     more(6, "sim --release cluster --require-sometimes", "--seeds", 8_000),
     more(1, "sim --release overload --shards 2 --require-sometimes", "--seeds", 1_500),
     more(1, "sim --release cut --shards 3 --require-sometimes", "--seeds", 1_500),
+    more(2, "sim --release events --shards 2 --require-sometimes", "--seeds", 400),
+    more(1, "sim --release sqs --require-sometimes", "--seeds", 400),
     more(4, "sim --release meta", "--seeds", 1_000),
     step(12, "bench cost"),
     more(12, "torture kill", "--rounds", 200),

@@ -15,6 +15,7 @@ const QUICK: &[(&str, &str)] = &[
     ("docs/user", "readme"),
     ("docs *.md LICENSE", ""),
     ("crates/head-kafka", "clippy unit:{name} it:{name} sim:kafka sim:groups conformance:kafka"),
+    ("crates/head-http", "clippy unit:{name} it:{name} sim:sqs conformance:http"),
     ("crates/head-* crates/service-*", "clippy unit:{name} it:{name} sim:{*} conformance:{*}"),
     ("crates/console", "clippy unit:{name} it:admin-http conformance:{name}"),
     ("crates/node crates/polylog", "clippy unit:{name} it"),
