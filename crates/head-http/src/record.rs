@@ -95,7 +95,7 @@ pub struct Delivery<'a> {
     /// Replaces the body and the headers that hold attributes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event: Option<Box<RawValue>>,
-    /// Of several headers with one name, the first counts.
+    /// The first header of each name counts.
     pub headers: BTreeMap<&'a str, Option<&'a str>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers_base64: BTreeMap<&'a str, String>,
