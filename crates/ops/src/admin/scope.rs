@@ -44,7 +44,7 @@ impl Scope {
         Ok(Scope { name: name.into(), namespace, ctx, host: host.clone() })
     }
 
-    pub(super) fn acting_as(&self, principal: Principal) -> Scope {
+    pub fn acting_as(&self, principal: Principal) -> Scope {
         Scope { ctx: Ctx { principal, ..self.ctx }, ..self.clone() }
     }
 

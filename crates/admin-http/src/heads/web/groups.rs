@@ -6,7 +6,7 @@
 use crate::heads::ledgers;
 use head_http::NAME;
 use head_http::api::SCOPE;
-use kernel::auth::Action;
+use kernel::auth::{Action, Principal};
 use kernel::catalog::Topic;
 use kernel::lease::{self, LedgerAction, LedgerFigures, Manage};
 use kernel::{Command, Reply};
@@ -39,9 +39,16 @@ async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Ve
     let shards = (0..catalog.shard_count()).map(ShardId).filter(has_owner);
     let commands = shards.map(|shard| (shard, describe.clone())).collect();
     let mut found = Vec::new();
-    for reply in scope.ask_shards(commands).await.unwrap_or_default() {
+    let is_visible = |ledger: &LedgerFigures| {
+        let (name, owner) = lease::unscoped(&ledger.group);
+        owner == Some(SCOPE)
+            && scope.ctx.allows_group(name, Action::Describe)
+            && scope.ctx.allows_topic(&ledger.source, Action::Describe)
+    };
+    // Unchecked: `is_visible` asks instead. The kernel would log a denial for each foreign topic with a ledger.
+    for reply in scope.acting_as(Principal::System).ask_shards(commands).await.unwrap_or_default() {
         if let Reply::Ledgers(Ok(figures)) = reply {
-            found.extend(figures.into_iter().filter(|ledger| lease::unscoped(&ledger.group).1 == Some(SCOPE)));
+            found.extend(figures.into_iter().filter(is_visible));
         }
     }
     found
