@@ -132,9 +132,9 @@ fn hops_end_a_circle_through_a_webhooks_replies() {
     administer(&node, &format!(r#"PUT /v1/webhooks/echo {{"url":"http://{endpoint}/","reply_topic":"bus"}}"#));
     administer(&node, r#"PUT /v1/triggers/t {"topic":"bus","targets":[{"webhook":"echo"}]}"#);
     produce(&node, 0..1);
-    until(|| administer(&node, "GET /v1/triggers/t")["dead_letters"] == 1);
-    let error = administer(&node, "GET /v1/triggers/t")["last_error"].take();
-    assert_eq!(error, "the event has reached 16 hops, and seems to go round in a circle");
+    until(|| administer(&node, "GET /v1/webhooks/echo")["dead_letters"] == 1);
+    // The trigger and the reply each count as a hop.
+    assert_eq!(administer(&node, "GET /v1/triggers/t")["delivered"], 8);
 }
 
 #[test]

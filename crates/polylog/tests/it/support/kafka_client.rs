@@ -159,7 +159,9 @@ impl Client {
             while let Some(header) = Header::read(&records) {
                 let batch = records.split_to(batch_bytes(&records));
                 let base = header.base_offset.0 as i64;
-                for (delta, record) in Records::of(&batch[batch::HEADER_BYTES..], &header).enumerate() {
+                // A spill compresses the batches that the broker has built.
+                let inner = batch::inflate(&batch, &header).unwrap();
+                for (delta, record) in Records::of(&inner, &header).enumerate() {
                     if base + delta as i64 >= offset {
                         values.push(Bytes::copy_from_slice(record.unwrap().value.unwrap()));
                     }
