@@ -123,7 +123,9 @@ fn transforms(view: &View, it: &Trigger) -> Markup {
         @let texts = [&transform.constant, &transform.path, &transform.template];
         p.label { "→ " (link(view, target)) }
         pre {
-            @for line in texts.into_iter().flatten().flat_map(|all| all.lines()) { (text::visible(line, usize::MAX)) "\n" }
+            @for line in texts.into_iter().flatten().flat_map(|all| all.lines()) {
+                (text::visible(line, usize::MAX)) "\n"
+            }
             @for (name, path) in transform.paths.iter().flatten() {
                 span.muted { "<" (text::long(name)) "> = " (text::long(path)) } "\n"
             }
@@ -139,7 +141,7 @@ fn details(view: &View, it: &Trigger) -> Markup {
     let facts = vec![
         (("Last match", "最近匹配"), text::maybe(it.matched_at_ms, |at_ms| text::moment(view, at_ms))),
         (("Last error", "最近错误"), error),
-        (("Acts as", "执行身份"), text::maybe(it.owner.as_deref(), text::name)),
+        (("Acts as", "执行身份"), deliveries::owner(view, it.owner.as_deref())),
         (("Created", "创建时间"), text::moment(view, it.created_at_ms)),
         (("Changed", "修改时间"), text::moment(view, it.changed_at_ms)),
     ];

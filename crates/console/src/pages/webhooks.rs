@@ -67,8 +67,9 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         (button(view, "delete-webhook", &this))
         @if it.dead_letters > 0 { (button(view, "redrive", &letters)) }
         (button(view, "rotate-webhook", &this)) (change(view, &it))
-        @if matches!(it.state, DeliveryState::Paused | DeliveryState::Stopped) { (primary(view, "resume-webhook", &this)) }
-        @else { (button(view, "pause-webhook", &this)) (primary(view, "test-webhook", &this)) }
+        @if matches!(it.state, DeliveryState::Paused | DeliveryState::Stopped) {
+            (primary(view, "resume-webhook", &this))
+        } @else { (button(view, "pause-webhook", &this)) (primary(view, "test-webhook", &this)) }
     };
     let line = html! { (deliveries::badge(view, it.state)) " " (text::code(&it.url)) };
     let body = html! { (notices(view, &it)) (figures) (tabs) (content) };
@@ -113,7 +114,7 @@ fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Markup {
         .text(("Answer", "响应"), |it| {
             html! {
                 @if let Some(status) = it.status { code { (status) } " " }
-                @if let Some(error) = &it.error { span.muted lang="en" { (text::name(error)) } }
+                @if let Some(error) = it.detail() { span.muted lang="en" { (text::name(error)) } }
             }
         })
         .text(("Event", "事件"), |it| html! { span title=(it.id) { (text::code(&it.event_id)) } })
@@ -158,7 +159,7 @@ fn settings(view: &View, it: &Webhook) -> Markup {
             ("Size of the backlog", "堆积大小"),
             html! { (text::bytes(it.backlog_bytes)) " / " (text::bytes(it.queue_bytes_max)) },
         ),
-        (("Acts as", "执行身份"), text::maybe(it.owner.as_deref(), text::name)),
+        (("Acts as", "执行身份"), deliveries::owner(view, it.owner.as_deref())),
         (("Created", "创建时间"), text::moment(view, it.created_at_ms)),
     ];
     facts.extend(

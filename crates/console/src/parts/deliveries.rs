@@ -17,6 +17,10 @@ pub fn badge(view: &View, of: DeliveryState) -> Markup {
     state(tone, view.t(word))
 }
 
+pub fn owner(view: &View, user: Option<&str>) -> Markup {
+    user.map_or_else(|| html! { (view.t(("The operator, with every right", "运维者（拥有全部权限）"))) }, text::name)
+}
+
 /// A sentence in the viewer's language, and the broker's own words behind that sentence.
 pub fn notice(tone: Tone, sentence: &str, detail: Option<&str>) -> Markup {
     let (class, picture) = tone.parts();

@@ -23,6 +23,9 @@ use ops::admin::events::shapes::DeliveryState;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 
+/// The owner of a definition that the token in the data directory has saved.
+const OPERATOR: &str = "the operator, with every right";
+
 #[derive(Args, Debug)]
 pub struct Named {
     /// The name

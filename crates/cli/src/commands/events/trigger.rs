@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog trigger`: creates, tests and steers triggers.
 
-use super::{Delete, Named, Pause, Redrive, ago, state_text, unless_zero};
+use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
 use crate::commands::flags::InVhost;
 use crate::now_ms;
 use crate::outcome::CommandError;
@@ -212,7 +212,7 @@ fn show(api: &Api, trigger: &Trigger) -> Result<(), CommandError> {
     lines.extend(trigger.targets.iter().map(|target| ("target", target.to_string())));
     let error = trigger.last_error.as_ref().zip(trigger.last_error_ms);
     lines.extend([
-        ("owner", trigger.owner.clone().unwrap_or_default()),
+        ("owner", trigger.owner.as_deref().unwrap_or(OPERATOR).to_owned()),
         ("backlog", trigger.backlog.map_or("unknown".to_owned(), |count| count.to_string())),
         ("replaying", unless_zero(trigger.replaying)),
         ("matched", trigger.matched.to_string()),

@@ -3,7 +3,7 @@
 //!
 //! Secrets and the values of headers come from standard input, because other users can read a command line.
 
-use super::{Delete, Named, Pause, Redrive, ago, state_text, unless_zero};
+use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
 use crate::commands::flags::InVhost;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
@@ -217,12 +217,13 @@ fn attempts(it: &Named) -> Result<Vec<WebhookAttempt>, CommandError> {
 fn attempt_row(attempt: &WebhookAttempt) -> Value {
     let mut row = json!(attempt);
     row["time"] = write_rfc3339(attempt.at_ms as i64).into();
+    row["error"] = attempt.detail().into();
     row
 }
 
 fn answer_text(attempt: &WebhookAttempt) -> String {
     let status = attempt.status.map(|status| format!("status {status}"));
-    let parts: Vec<String> = status.into_iter().chain(attempt.error.clone()).collect();
+    let parts: Vec<String> = status.into_iter().chain(attempt.detail().map(str::to_owned)).collect();
     format!("{} after {} ms", parts.join(", "), attempt.took_ms)
 }
 
@@ -263,7 +264,7 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("timeout", format!("{} ms", webhook.timeout_ms)),
         ("gives up after", age(webhook.age_ms_max)),
         ("old secret until", until.unwrap_or_default()),
-        ("owner", webhook.owner.clone().unwrap_or_default()),
+        ("owner", webhook.owner.as_deref().unwrap_or(OPERATOR).to_owned()),
         ("queue", KIND.queue(&webhook.name)),
         (
             "backlog",

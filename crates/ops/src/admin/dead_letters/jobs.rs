@@ -199,7 +199,8 @@ async fn warnings_of(source: &Source<'_>, destination: &str, count: u64) -> Resu
     }
     let mut warnings = Vec::new();
     if let Some(figures) = queues::figures(source.scope, destination).await? {
-        if figures.consumer_count == 0 {
+        // A webhook leases the messages of its queue, and is no consumer.
+        if figures.consumer_count == 0 && !destination.starts_with("webhook.") {
             warnings.push(JobWarning::NoConsumer);
         }
         if figures.queue.settings.ledger.records_max.is_some_and(|max| figures.depth.ready + count > max) {

@@ -370,6 +370,13 @@ impl Row for Webhook {
     const PLURAL: &'static str = "webhooks";
 }
 
+impl WebhookAttempt {
+    /// The error, unless the error only repeats the status.
+    pub fn detail(&self) -> Option<&str> {
+        self.error.as_deref().filter(|error| self.status.is_none_or(|status| !error.ends_with(&status.to_string())))
+    }
+}
+
 impl DeliveryState {
     /// The name in `/v1` and in the metrics.
     pub fn word(self) -> &'static str {
