@@ -82,7 +82,7 @@ def through_a_topic(fixture, clients):
 
 @with_clients
 def through_a_queue(fixture, clients):
-    """The same through a queue"""
+    """An event keeps its attributes through a queue"""
     target = topic(fixture)
     for reader in ("amqp", "http"):
         target.queue = clients.bound_queue(target.topic)
@@ -95,7 +95,7 @@ def through_a_queue(fixture, clients):
 
 @with_clients
 def retained(fixture, clients):
-    """The same as a retained message"""
+    """An event keeps its attributes as a retained message"""
     target = topic(fixture)
     target.mqtt_name, target.retain = f"state/{target.topic}", True
     target.headers = {"mqtt-topic": target.mqtt_name + "/{name}", "mqtt-retain": "true"}
@@ -109,7 +109,7 @@ def retained(fixture, clients):
 
 @with_clients
 def dead_letters_of_a_queue(fixture, clients):
-    """The same as a dead letter of a queue"""
+    """An event keeps its attributes as a dead letter of a queue"""
     target, dead = topic(fixture), topic(fixture, "-dead")
     # MQTT gets dead letters through its own exchange, under their subjects.
     for exchange in (dead.topic, "amq.topic"):
@@ -119,7 +119,7 @@ def dead_letters_of_a_queue(fixture, clients):
 
 @with_clients
 def dead_letters_of_a_share_group(fixture, clients):
-    """The same as a dead letter of a share group"""
+    """An event keeps its attributes as a dead letter of a share group"""
     target, dead = topic(fixture), topic(fixture, "-dead")
 
     def fill():
@@ -132,7 +132,7 @@ def dead_letters_of_a_share_group(fixture, clients):
 
 @with_clients
 def delayed(fixture, clients):
-    """The same after a delay"""
+    """An event keeps its attributes after a delay"""
     target = topic(fixture)
     target.exchange, target.delay_s = f"{target.topic}-later", 1
     clients.channel.exchange_declare(target.exchange, "x-delayed-message", durable=True, arguments={"x-delayed-type": "topic"})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The same features of SQS with each of AWS's SDKs. `sdk_driver.py` describes the dialogue with their drivers."""
+"""An event keeps its attributes features of SQS with each of AWS's SDKs. `sdk_driver.py` describes the dialogue with their drivers."""
 
 import atexit
 import base64
@@ -225,10 +225,10 @@ SDKS = [
     ("boto3", "1.45.8", None, lambda _: [sys.executable, DRIVER]),
     ("AWS CLI", "1.46.3", "applications", lambda python: [python, DRIVER, "cli"]),
     ("Java", "2.59.7", "java", java),
-    ("Java 1", "1.12.797", "java-v1", java),
+    ("Java v1", "1.12.797", "java-v1", java),
     ("JavaScript", "3.1193.0", "javascript", lambda path: ["node", path]),
     ("boto3 with Query", "1.28.80", "query-protocol", lambda python: [python, DRIVER]),
-    ("Java 1 with Query", "1.12.500", "java-query", java),
+    ("Java v1 with Query", "1.12.500", "java-query", java),
 ]
 
 
