@@ -23,6 +23,8 @@ OTHERS = """
 | Client | Case | Passed |
 |---|---|---|"""
 END = """
+Chromium's `EventSource` runs in [the console's suite](../../conformance/console/run.py).
+
 ## Dapr
 
 `cargo xtask conformance dapr` runs Dapr's pub/sub components for Kafka, RabbitMQ and MQTT against those three heads.

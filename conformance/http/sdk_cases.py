@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An event keeps its attributes features of SQS with each of AWS's SDKs. `sdk_driver.py` describes the dialogue with their drivers."""
+"""An event keeps its attributes features of SQS with each of AWS's SDKs. `sdk_driver.py` describes their drivers."""
 
 import atexit
 import base64
@@ -103,7 +103,8 @@ def batches(sdk):
     messages = sdk.receive(url, MessageAttributeNames=["text"])
     equal(bodies(messages), ids, "the bodies")
     receipts = [{"Id": message["Body"], "ReceiptHandle": message["ReceiptHandle"]} for message in messages]
-    changed = sdk.ChangeMessageVisibilityBatch(QueueUrl=url, Entries=[{**it, "VisibilityTimeout": 99} for it in receipts])
+    changes = [{**it, "VisibilityTimeout": 99} for it in receipts]
+    changed = sdk.ChangeMessageVisibilityBatch(QueueUrl=url, Entries=changes)
     equal(len(changed["Successful"]), 10, "the extended messages")
     deleted = sdk.DeleteMessageBatch(QueueUrl=url, Entries=[*receipts[1:], {"Id": "bad", "ReceiptHandle": "x"}])
     failed = [(it["Id"], it["Code"], it["SenderFault"]) for it in deleted["Failed"]]

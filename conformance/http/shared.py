@@ -73,8 +73,9 @@ class Shared:
         if (is_long and self.is_quick) or (installed and installed not in self.paths | self.absent):
             return []
         run = functools.partial(self.run, installed=installed, settings=settings)
+        case = functools.partial(Case, lane="all", retries=False)
         return [
-            Case(f"http/{client}/{it.__name__}", client, version, title(it), functools.partial(run, it), "all", retries=False)
+            case(f"http/{client}/{it.__name__}", client, version, title(it), functools.partial(run, it))
             for it in functions
         ]
 

@@ -54,7 +54,8 @@ def altered(fixture):
     right = create(fixture)
     equal(right.altered(body=right.body.replace("case", "else")).send(), MISMATCH, "another body")
     equal(right.altered({"X-Amz-Target": "AmazonSQS.GetQueueUrl"}).send(), MISMATCH, "another operation")
-    equal(Signed(fixture, right.body, {}).altered({"X-Amz-Target": "AmazonSQS.CreateQueue"}).send(), INCOMPLETE, "a new target")
+    aimless = Signed(fixture, right.body, {})
+    equal(aimless.altered({"X-Amz-Target": "AmazonSQS.CreateQueue"}).send(), INCOMPLETE, "an added target")
     equal(create(fixture, age_s=16 * 60).send(), MISMATCH, "a request from 16 minutes ago")
     equal(fixture.sqs().list_queues(QueueNamePrefix=fixture.name).get("QueueUrls"), None, "the queues")
     equal(create(fixture, age_s=10 * 60).send(), DONE, "a request from 10 minutes ago")
@@ -84,7 +85,7 @@ def strangers(fixture):
 
 def required_login(fixture):
     """With `auth.require_login`, only a user's key passes"""
-    equal([create(fixture, key=key).send() for key in ("test", "guest", USER)], [MISMATCH, MISMATCH, DONE], "three keys")
+    equal([create(fixture, key=key).send() for key in ("test", "guest", USER)], [MISMATCH, MISMATCH, DONE], "keys")
 
 
 def cases(shared):

@@ -20,7 +20,8 @@ public class Client extends Lines {
 
     @Override
     void connect(String url, String region, String key, String secret, String token) {
-        var keys = token == null ? new BasicAWSCredentials(key, secret) : new BasicSessionCredentials(key, secret, token);
+        var keys =
+                token == null ? new BasicAWSCredentials(key, secret) : new BasicSessionCredentials(key, secret, token);
         sqs = AmazonSQSClientBuilder.standard().withEndpointConfiguration(new EndpointConfiguration(url, region))
                 .withCredentials(new AWSStaticCredentialsProvider(keys)).build();
     }

@@ -22,7 +22,8 @@ public class Client extends Lines {
 
     @Override
     void connect(String url, String region, String key, String secret, String token) {
-        var keys = token == null ? AwsBasicCredentials.create(key, secret) : AwsSessionCredentials.create(key, secret, token);
+        var keys =
+                token == null ? AwsBasicCredentials.create(key, secret) : AwsSessionCredentials.create(key, secret, token);
         sqs = SqsClient.builder().endpointOverride(URI.create(url)).region(Region.of(region))
                 .credentialsProvider(StaticCredentialsProvider.create(keys)).build();
     }

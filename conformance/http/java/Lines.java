@@ -25,7 +25,8 @@ abstract class Lines {
     /** Makes a new client. {@code token} may be null. */
     abstract void connect(String url, String region, String key, String secret, String token);
 
-    abstract Object call(String operation, String method, JsonNode parameters) throws ReflectiveOperationException, java.io.IOException;
+    abstract Object call(String operation, String method, JsonNode parameters)
+            throws ReflectiveOperationException, java.io.IOException;
 
     /** AWS's error code, or null if the SDK failed by itself. */
     abstract String code(Throwable error);
