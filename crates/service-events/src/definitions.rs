@@ -133,6 +133,9 @@ pub struct Secrets {
     pub previous: Option<(Sealed, u64)>,
     /// Each name with its value, which opens under [`Secrets::HEADER`].
     pub headers: Vec<(String, Sealed)>,
+    /// The user who has given the headers. Any later change makes its caller the owner, so the owner proves nothing.
+    #[serde(default)]
+    pub headers_giver: Option<String>,
 }
 
 /// The user in whose name a trigger or a webhook acts.

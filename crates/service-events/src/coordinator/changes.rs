@@ -120,17 +120,20 @@ impl Events {
         if let Some(name) = &webhook.reply_topic {
             self.topic(call, name)?;
         }
-        let mut secrets = Secrets { current: secret, previous: None, headers: Vec::new() };
-        if let Some((owner, (old, kept))) = before.as_ref().and_then(|it| Some((&it.owner, it.webhook()?))) {
+        let mut secrets = Secrets { current: secret, previous: None, headers: Vec::new(), headers_giver: None };
+        if let Some((old, kept)) = before.as_ref().and_then(Definition::webhook) {
             // Otherwise a user could send another user's credentials to an endpoint of the user's own.
-            let is_other_user = call.ctx.user().is_some_and(|user| owner.user.as_deref() != Some(user));
+            let is_other_user = call.ctx.user().is_some_and(|user| kept.headers_giver.as_deref() != Some(user));
             if headers.is_none() && !kept.headers.is_empty() && old.url != webhook.url && is_other_user {
-                let text = "only the owner may keep the headers for another URL; give the headers again";
+                let text = "only the user who gave the headers may keep them for another URL; give the headers again";
                 return Err(EventsError::Denied(text.to_owned()));
             }
-            secrets = if replaces_secret { Secrets { headers: kept.headers.clone(), ..secrets } } else { kept.clone() };
+            let Secrets { current, previous, .. } = if replaces_secret { secrets } else { kept.clone() };
+            secrets = Secrets { current, previous, ..kept.clone() };
         }
-        secrets.headers = headers.unwrap_or(secrets.headers);
+        if let Some(headers) = headers {
+            (secrets.headers, secrets.headers_giver) = (headers, Owner::of(&call.ctx).user);
+        }
         self.begin_saving(call, id, before, Body::Webhook(webhook, secrets))
     }
 

@@ -106,6 +106,9 @@ impl Events {
             };
             let reason = format!("the owner {} was deleted", definition.owner.user.as_deref().unwrap_or_default());
             definition.pause = Some(Pause { cause: Cause::OwnerDeleted, reason });
+            if let Body::Webhook(_, secrets) = &mut definition.body {
+                secrets.headers_giver = None;
+            }
             return Some(Decision { notes: vec![self.revised(now, &id, definition)], ..Decision::default() });
         }
         // The notes of a decision mark their topic again, so the work goes on until a pass finds nothing.

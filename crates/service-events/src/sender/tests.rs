@@ -40,6 +40,7 @@ fn active(webhook: Webhook) -> Update {
         current: Sealed(SECRET.into()),
         previous: Some((Sealed(OLD_SECRET.into()), START_MS + 60_000)),
         headers: vec![("authorization".into(), Sealed("Bearer x".into()))],
+        headers_giver: None,
     };
     let (namespace, name) = (NamespaceId::DEFAULT, webhook.name.clone());
     let active = ActiveWebhook { webhook, secrets, owner: Owner::default(), revision: 7 };

@@ -149,7 +149,21 @@ fn a_webhook_has_its_queues_and_keeps_its_secrets_through_changes() {
     let status = world.request(&DescribeWebhook("w".into())).unwrap();
     assert_eq!(status.header_names, ["authorization"]);
     assert!(status.previous_secret_until_ms.is_some());
-    world.set_user("eve", Some([".*"; 3]));
-    let theft = put_webhook(Webhook::new("w", "https://eve.example"), None);
-    assert!(refusal(world.as_user("eve", |world| world.request(&theft))).starts_with("only the owner may keep"));
+}
+
+#[test]
+fn headers_follow_a_webhook_to_another_url_only_for_the_user_who_gave_them() {
+    let mut world = world();
+    ["ann", "eve"].iter().for_each(|name| world.set_user(name, Some([".*"; 3])));
+    let put = |world: &mut World, user, url, headers| {
+        world.as_user(user, |world| world.request(&put_webhook(Webhook::new("w", url), headers)))
+    };
+    put(&mut world, "ann", "https://a.example", Some(vec![("authorization".to_owned(), Sealed("h".into()))])).unwrap();
+    put(&mut world, "eve", "https://a.example", None).unwrap();
+    assert!(refusal(put(&mut world, "eve", "https://eve.example", None)).starts_with("only the user who gave"));
+    put(&mut world, "ann", "https://b.example", None).unwrap();
+    world.set_user("ann", None);
+    world.set_user("ann", Some([".*"; 3]));
+    world.settle();
+    assert!(refusal(put(&mut world, "ann", "https://c.example", None)).starts_with("only the user who gave"));
 }
