@@ -240,7 +240,7 @@ impl Destination {
         name
     }
 
-    /// A queue shares its rights with the topic of the same name, which also gets the queue's records.
+    /// The topic of a queue's name also gets the queue's records, and only a topic's right heeds limits on keys.
     fn is_writable(&self, ctx: &Ctx) -> bool {
         let (namespace, queue) = (ctx.namespace, self.queue());
         let resource = match (self, queue.as_deref()) {
@@ -250,7 +250,7 @@ impl Destination {
             }
             _ => Resource::Topic { namespace, name: self.name() },
         };
-        ctx.allows(resource, Action::Write)
+        ctx.allows(resource, Action::Write) && queue.as_deref().is_none_or(|name| ctx.allows_topic(name, Action::Write))
     }
 }
 

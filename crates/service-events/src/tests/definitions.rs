@@ -64,6 +64,15 @@ fn a_trigger_needs_each_of_its_rights_and_pauses_without_them() {
 }
 
 #[test]
+fn a_queue_is_no_way_around_a_limit_on_the_keys_of_its_topic() {
+    let mut world = world();
+    world.set_user("ann", Some(LEAST));
+    world.limit_keys("ann", "out", "^own$");
+    let put = |world: &mut World| world.try_put(trigger("t", "bus", "{}", [to_queue("out")]));
+    assert!(refusal(world.as_user("ann", put)).ends_with("write queue out"));
+}
+
+#[test]
 fn a_new_user_inherits_no_trigger_from_a_deleted_user_of_the_same_name() {
     let mut world = world();
     world.set_user("ann", Some(LEAST));

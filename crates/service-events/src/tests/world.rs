@@ -9,7 +9,7 @@ use bytes::Bytes;
 use contract::memory::Budget;
 use contract::service::{Opening, Service};
 use contract::{Event, Submission};
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant};
+use kernel::auth::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
 use kernel::auth::{Access, Principal};
 use kernel::catalog::Topic;
 use kernel::check::{Flaw, Question, Validator, Verdict, Verdicts};
@@ -366,6 +366,15 @@ impl World {
         self.access.apply(FactKey::User("root".into()), Some(Fact::User(Account::default())));
         self.access.apply(FactKey::User(name.into()), rights.map(|_| Fact::User(Account::default())));
         self.access.apply(FactKey::Grant(NamespaceId::DEFAULT, name.into()), grant);
+        self.members[0].shard.set_access(Arc::new(self.access.clone()));
+    }
+
+    /// Limits the keys with which a user writes one topic.
+    pub fn limit_keys(&mut self, user: &str, topic: &str, keys: &str) {
+        let key = FactKey::Grant(NamespaceId::DEFAULT, user.into());
+        let Some(Fact::Grant(mut grant)) = self.access.fact(&key) else { panic!("{user} has no grant") };
+        grant.keys.push(KeyGrant { topic: topic.into(), write: keys.into(), read: ".*".into() });
+        self.access.apply(key, Some(Fact::Grant(grant)));
         self.members[0].shard.set_access(Arc::new(self.access.clone()));
     }
 
