@@ -18,7 +18,7 @@ use kernel::catalog::Topic;
 use kernel::coordinator::{Act, Decision, Note, PaidBy};
 use kernel::{Command, Ctx};
 use model::{NamespaceId, Now, Ticket, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The stored size of a definition. A pattern and five transforms of the greatest lengths fit.
@@ -72,9 +72,8 @@ fn check_trigger(trigger: &Trigger) -> Result<(), String> {
 }
 
 /// The topics that get a trigger's copies. A topic also gets the records of the exchange and the queue of its name.
-fn fed_topics(trigger: &Trigger) -> impl Iterator<Item = &str> {
-    let direct = trigger.targets.iter().filter(|target| !matches!(target.to, Destination::Webhook(_)));
-    direct.map(|target| target.to.name())
+fn fed_topics(trigger: &Trigger) -> impl Iterator<Item = String> {
+    trigger.targets.iter().map(|target| target.to.queue().unwrap_or_else(|| target.to.name().to_owned()))
 }
 
 impl Events {
@@ -295,23 +294,20 @@ impl Events {
 
     /// Bindings and replies can close a circle later, so only `hops` ends those circles.
     fn check_circles(&self, namespace: NamespaceId, trigger: &Trigger) -> Result<(), EventsError> {
-        let mut edges: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut edges: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let all =
             self.store.starting_at(namespace, Kind::Trigger, "").filter_map(|(_, entry)| entry.definition.trigger());
         for (other, _) in all.filter(|(other, _)| other.name != trigger.name) {
             edges.entry(&other.topic).or_default().extend(fed_topics(other));
         }
-        let mut seen = BTreeSet::new();
         for first in fed_topics(trigger) {
-            let mut open = vec![first];
+            let mut open = vec![first.clone()];
             while let Some(topic) = open.pop() {
                 if topic == trigger.topic {
                     let text = format!("the target {first} leads back to the topic {topic}, which forms a circle");
                     return Err(EventsError::Invalid(text));
                 }
-                if seen.insert(topic) {
-                    open.extend(edges.get(topic).into_iter().flatten());
-                }
+                open.extend(edges.remove(&*topic).into_iter().flatten());
             }
         }
         Ok(())

@@ -96,11 +96,14 @@ fn a_refused_trigger_names_its_flaw_and_leaves_no_queue() {
     world.put(trigger("first", "bus", "{}", [to_topic("next")]));
     world.put(trigger("second", "next", "{}", [to_topic("last")]));
     world.add_queue("trigger.taken", QueueSettings { life: Lifetime::Volatile, ..QueueSettings::default() });
+    world.add_topic("webhook.w", 1, TopicSettings::default());
+    world.request(&put_webhook(Webhook::new("w", "https://a.example"), None)).unwrap();
     let to = |to| Target { to, transform: None };
     let exchange = |name: &str| to(Destination::Exchange { name: name.into(), key: None });
     let cases = [
         (trigger("t", "last", "{}", [to_topic("bus")]), "the target bus leads back to the topic last"),
         (trigger("t", "bus", "{}", [exchange("bus")]), "forms a circle"),
+        (trigger("t", "webhook.w", "{}", [to(Destination::Webhook("w".into()))]), "forms a circle"),
         (trigger("t", "bus", "{}", [to_queue("none")]), "the queue none does not exist"),
         (trigger("t", "bus", "{}", [to_topic("none")]), "the topic none does not exist"),
         (trigger("t", "bus", "{}", [exchange("none")]), "the exchange none does not exist"),
