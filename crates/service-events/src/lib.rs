@@ -8,6 +8,7 @@
 //! Must not know: any head, sockets, clocks or threads. `docs/internals/events.md` explains the guarantees.
 
 mod coordinator;
+mod debts;
 pub mod definitions;
 pub mod event;
 mod fields;

@@ -8,6 +8,7 @@ use super::copies::Rule;
 use super::lane::Lane;
 use super::packing::Place;
 use super::partition::{Next, Partition};
+use crate::debts::Debts;
 use crate::pattern::Index;
 use crate::requests::Position;
 use kernel::{Catalog, Ctx};
@@ -55,9 +56,9 @@ impl Bus {
         self.index = None;
     }
 
-    pub fn advance(&mut self, now: Now, catalog: &Catalog, partition: u32) -> Option<Next> {
+    pub fn advance(&mut self, now: Now, catalog: &Catalog, partition: u32, debts: &mut Debts) -> Option<Next> {
         let index = self.index.get_or_insert_with(|| Index::new(self.rules.iter().map(|rule| rule.pattern.clone())));
         let place = Place { catalog, ctx: &self.ctx, partition };
-        Some(self.partitions.get_mut(partition as usize)?.advance(now, (&self.topic, index), place))
+        Some(self.partitions.get_mut(partition as usize)?.advance(now, (&self.topic, index), place, debts))
     }
 }

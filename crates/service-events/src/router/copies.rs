@@ -10,7 +10,7 @@
 //! Every copy is a CloudEvent in binary mode, so `hops` survives any transform. A dead letter holds the event before
 //! its transform, so a redrive applies the transform of that day.
 
-use crate::definitions::{Destination, HOPS_MAX, ORIGIN};
+use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
 use crate::event::Event;
 use crate::pattern::Pattern;
 use crate::requests::{ActiveTrigger, Position, WORDS_BYTES_MAX};
@@ -20,6 +20,7 @@ use contract::memory::ClientMemory;
 use kernel::origin::Origin;
 use kernel::queue::Lease;
 use kernel::queue_ledger::SettleReason;
+use model::NamespaceId;
 use model::batch::{self, Builder, Record};
 use model::cloud_event::{CONTENT_TYPE, Spelling};
 use model::limits::BATCH_BYTES_MAX;
@@ -44,6 +45,8 @@ const COPY_BYTES: usize = 256;
 pub(super) struct Rule {
     pub name: String,
     pub revision: u64,
+    pub namespace: NamespaceId,
+    pub owner: Owner,
     pub pattern: Arc<Pattern>,
     pub targets: Vec<(Destination, Option<Transform>)>,
     /// Shared by the owner's triggers in this router.
@@ -98,13 +101,14 @@ pub(super) struct Original<'a> {
 
 impl Rule {
     /// `None` if a text does not compile, which only a newer version could have stored.
-    pub fn compile(active: &ActiveTrigger, memory: Arc<ClientMemory>) -> Option<Rule> {
+    pub fn compile(namespace: NamespaceId, active: &ActiveTrigger, memory: Arc<ClientMemory>) -> Option<Rule> {
         let mut targets = Vec::new();
         for target in &active.trigger.targets {
             targets.push((target.to.clone(), target.transform.as_ref().map(|text| text.compile()).transpose().ok()?));
         }
         let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
-        Some(Rule { name: active.trigger.name.clone(), revision: active.revision, pattern, targets, memory })
+        let (name, owner) = (active.trigger.name.clone(), active.owner.clone());
+        Some(Rule { name, revision: active.revision, namespace, owner, pattern, targets, memory })
     }
 
     /// The target of a redriven letter: the same destination, or else the target that has taken its place.

@@ -24,6 +24,7 @@ mod pending;
 mod redrive;
 mod scan;
 
+use crate::debts::Debts;
 use crate::definitions::{Kind, Owner};
 use crate::requests::{Active, ActiveTrigger, Request, Update};
 use crate::round::Round;
@@ -82,6 +83,7 @@ struct Router {
     budget: Budget,
     owners: BTreeMap<(NamespaceId, Option<String>), Weak<ClientMemory>>,
     scan_memory: ScanMemory,
+    debts: Debts,
 }
 
 /// Opens the router of one shard.
@@ -104,6 +106,7 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
         budget: opening.memory.clone(),
         owners: BTreeMap::new(),
         scan_memory: ScanMemory::default(),
+        debts: Debts::default(),
     })
 }
 
@@ -134,7 +137,8 @@ impl Router {
     }
 
     fn start_trigger(&mut self, catalog: &Catalog, namespace: NamespaceId, active: &ActiveTrigger) {
-        let Some(rule) = Rule::compile(active, self.memory_of(catalog, namespace, &active.owner)) else { return };
+        let memory = self.memory_of(catalog, namespace, &active.owner);
+        let Some(rule) = Rule::compile(namespace, active, memory) else { return };
         let (rule, ctx) = (Arc::new(rule), system_ctx(namespace, self.ctx.holder));
         let bus = self.buses.entry(active.topic).or_insert_with(|| Bus::new(ctx.clone(), active.trigger.topic.clone()));
         bus.insert(&rule, &active.cursors);
@@ -166,13 +170,15 @@ impl Router {
         self.commands.push_back(Submission { shard, ctx, ticket, command });
     }
 
-    fn take_reply(&mut self, now: Now, ticket: Ticket, reply: Reply) {
+    fn take_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
         let Some(job) = self.tickets.take(ticket) else { return };
         match job {
             Job::Partition((topic, index)) => {
                 let partition = self.buses.get_mut(&topic).and_then(|bus| bus.partitions.get_mut(index as usize));
                 if let Some(partition) = partition {
-                    partition.handle_reply(now, reply, &self.scan_memory);
+                    for (rule, bytes) in partition.handle_reply(now, reply, &self.scan_memory) {
+                        self.debts.add(now, &catalog.access, (rule.namespace, &rule.owner), bytes);
+                    }
                 }
             }
             Job::Redrive(consumer) => {
@@ -219,7 +225,7 @@ impl Router {
     fn advance_partition(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
         let (job, (topic, partition)) = (Job::Partition(key), key);
         let Some(bus) = self.buses.get_mut(&topic) else { return };
-        let (ctx, next) = (bus.ctx.clone(), bus.advance(now, catalog, partition));
+        let (ctx, next) = (bus.ctx.clone(), bus.advance(now, catalog, partition, &mut self.debts));
         if !bus.partitions.get(partition as usize).is_some_and(Partition::is_busy) {
             self.readers.remove(&key);
             // A bus outlasts its commands, so that no reply reaches a later bus of the same topic.
@@ -288,7 +294,7 @@ impl Session for Router {
                 let updates = self.watch.handle_reply(now, catalog, reply);
                 self.take_updates(catalog, updates);
             }
-            Event::Reply(ticket, reply) => self.take_reply(now, ticket, reply),
+            Event::Reply(ticket, reply) => self.take_reply(now, catalog, ticket, reply),
             Event::Wake(number) => {
                 if let Some((_, key)) = self.watches.get(&number) {
                     self.wake_partition(*key);

@@ -15,6 +15,7 @@ use super::copies::{EventCopy, Rule};
 use super::lane::Lane;
 use super::packing::Place;
 use super::scan::{Scan, ScanMemory, Slice, Sliced};
+use crate::debts::Debts;
 use crate::pattern::Index;
 use crate::requests::{Position, Request};
 use crate::round::{Outcome, Round, Step};
@@ -49,10 +50,15 @@ pub(super) struct Partition {
 
 enum Flight {
     /// `is_woken`: the watch has fired before the reply arrived.
-    Read { from: u64, is_woken: bool },
-    /// The trigger of each step.
-    Round(Vec<Arc<Rule>>),
+    Read {
+        from: u64,
+        is_woken: bool,
+    },
+    Round(Vec<Written>),
 }
+
+/// The trigger of one step, and the size of the step's copies.
+type Written = (Arc<Rule>, usize);
 
 /// The partition's next need.
 pub(super) enum Next {
@@ -71,7 +77,7 @@ impl Partition {
     }
 
     /// Does at most one slice of work.
-    pub fn advance(&mut self, now: Now, (topic, index): (&str, &Index), place: Place<'_>) -> Next {
+    pub fn advance(&mut self, now: Now, (topic, index): (&str, &Index), place: Place<'_>, debts: &mut Debts) -> Next {
         if self.flight.is_some() {
             return Next::Wait(None);
         }
@@ -87,6 +93,12 @@ impl Partition {
             Some(Sliced::WorkSpent) => return Next::Turn,
             Some(Sliced::Finished) => self.scan = None,
             Some(Sliced::RoundFull | Sliced::NoMemory) | None => {}
+        }
+        for lane in self.lanes.iter_mut().filter(|lane| lane.is_due(now) && !lane.pending.copies.is_empty()) {
+            let rule = &lane.pending.rule;
+            if let Some(due_us) = debts.wait_us(now, &place.catalog.access, (rule.namespace, &rule.owner)) {
+                (lane.is_held, lane.pending.due_us) = (true, due_us);
+            }
         }
         if let Some(steps) = self.begin_round(now, place) {
             return Next::Round(steps);
@@ -120,8 +132,9 @@ impl Partition {
                 continue;
             }
             round_bytes += bytes;
-            steps.push(lane.step(place));
-            rules.push(lane.pending.rule.clone());
+            let step = lane.step(place);
+            rules.push((lane.pending.rule.clone(), step.parcels.iter().map(|parcel| parcel.batch.bytes().len()).sum()));
+            steps.push(step);
         }
         (self.flight, self.trail_due_us) = (Some(Flight::Round(rules)), None);
         Some(steps)
@@ -149,9 +162,10 @@ impl Partition {
         }
     }
 
-    pub fn handle_reply(&mut self, now: Now, reply: Reply, memory: &ScanMemory) {
+    /// Returns the steps that a round has stored.
+    pub fn handle_reply(&mut self, now: Now, reply: Reply, memory: &ScanMemory) -> Vec<Written> {
         match (self.flight.take(), reply) {
-            (Some(Flight::Round(rules)), reply) => self.end_round(now, &rules, reply),
+            (Some(Flight::Round(rules)), reply) => return self.end_round(now, rules, reply),
             (Some(Flight::Read { from, is_woken }), Reply::Read(Ok(read))) => {
                 self.read_end = read.next.0.max(from);
                 if read.next.0 > from {
@@ -178,6 +192,7 @@ impl Partition {
             (Some(Flight::Read { from, .. }), _) => self.delay_at(from, now.mono_us + READ_RETRY_US, None),
             (None, _) => {}
         }
+        Vec::new()
     }
 
     fn delay_at(&mut self, offset: u64, due_us: u64, error: Option<&str>) {
@@ -188,14 +203,16 @@ impl Partition {
     }
 
     /// A round with an unknown outcome counts as refused: its repetition finds the cursors moved.
-    fn end_round(&mut self, now: Now, rules: &[Arc<Rule>], reply: Reply) {
+    fn end_round(&mut self, now: Now, rules: Vec<Written>, reply: Reply) -> Vec<Written> {
         let outcomes = Round::answer(reply).unwrap_or_default();
-        for (index, rule) in rules.iter().enumerate() {
+        for (index, (rule, _)) in rules.iter().enumerate() {
             let found = self.lanes.binary_search_by(|lane| lane.pending.rule.name.cmp(&rule.name));
             // An update may have replaced the lane.
             if let Some(at) = found.ok().filter(|at| Arc::ptr_eq(&self.lanes[*at].pending.rule, rule)) {
                 self.lanes[at].take(now, outcomes.get(index).unwrap_or(&Outcome::Busy));
             }
         }
+        let done = rules.into_iter().zip(outcomes).filter(|(_, outcome)| *outcome == Outcome::Done);
+        done.map(|(written, _)| written).collect()
     }
 }

@@ -17,6 +17,7 @@ mod outbox;
 mod pace;
 mod verdict;
 
+use crate::debts::Debts;
 use crate::definitions::Kind;
 use crate::requests::{Active, Attempt, AttemptOutcome, Update, WebhookReport};
 use crate::watch::{Watch, system_ctx};
@@ -61,6 +62,8 @@ struct Sender {
     /// These hooks get a freed slot in turn, ahead of the hook that has freed the slot.
     starved: VecDeque<u64>,
     stop_us: Option<u64>,
+    /// For the stored replies.
+    debts: Debts,
 }
 
 /// The facts of an answer, for its attempt.
@@ -103,6 +106,7 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
         timers: Timers::default(),
         starved: VecDeque::new(),
         stop_us: None,
+        debts: Debts::default(),
     })
 }
 
@@ -153,6 +157,12 @@ impl Sender {
 
     fn advance(&mut self, number: u64) {
         let Some(hook) = self.hooks.get_mut(&number) else { return };
+        let Endpoint { namespace, owner, webhook, .. } = &*hook.endpoint;
+        if webhook.reply_topic.is_some()
+            && let Some(until_us) = self.debts.wait_us(self.now, &self.access, (*namespace, owner))
+        {
+            hook.pace.hold(until_us);
+        }
         let wait = hook.advance(self.now, &self.opening.slots, &mut self.calls, &mut self.out);
         self.timers.set(number, wait.until_us);
         if wait.is_starved && !std::mem::replace(&mut hook.is_in_line, true) {
@@ -186,6 +196,8 @@ impl Sender {
         };
         let answer = Answer { reply_count: records.len() as u64, ..answer };
         let publishes = verdict::publishes(topic, records, self.random.u64() as usize);
+        let bytes = publishes.iter().map(|(_, publish)| publish.batch.bytes().len()).sum();
+        self.debts.add(self.now, &catalog.access, (call.endpoint.namespace, &call.endpoint.owner), bytes);
         self.storing.insert(id, Storing { answer, publish_count: publishes.len(), verdict: Verdict::Delivered });
         for (shard, publish) in publishes {
             self.out.ask(Some(shard), ctx.clone(), Asked::Publish(id), Command::Publish(publish));

@@ -218,3 +218,20 @@ fn trimmed_records_and_malformed_batches_count_as_lost() {
     assert_eq!(figures.lost, 4);
     assert_eq!(figures.last_error.unwrap().1, "2 records before offset 5 were lost to a malformed batch");
 }
+
+#[test]
+fn copies_wait_for_their_owners_rate_and_hold_no_other_owner_back() {
+    let mut world = plain_world(1, 1);
+    world.add_queue("slow", QueueSettings::default());
+    world.set_user("ann", Some([".*"; 3]));
+    world.as_user("ann", |world| world.put(trigger("slow", "bus", "{}", [to_queue("slow")])));
+    world.limit_rate("ann", 1_000.0);
+    for body in ["x".repeat(100_000), "second".to_owned()] {
+        world.publish("bus", 0, [body]);
+        world.pass(5_000);
+    }
+    assert_eq!((world.status("all").figures.delivered, world.status("slow").figures.delivered), (2, 1));
+    world.limit_rate("ann", 1_000_000.0);
+    world.pass(1_000);
+    assert_eq!(bodies(&world.take("slow"))[1..], ["second"]);
+}

@@ -10,6 +10,7 @@ use contract::memory::Budget;
 use contract::service::{Opening, Service};
 use contract::{Event, Submission};
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use kernel::auth::quotas::{Amount, Measure, Party, Subject};
 use kernel::auth::{Access, Principal};
 use kernel::catalog::Topic;
 use kernel::check::{Flaw, Question, Validator, Verdict, Verdicts};
@@ -376,6 +377,12 @@ impl World {
         grant.keys.push(KeyGrant { topic: topic.into(), write: keys.into(), read: ".*".into() });
         self.access.apply(key, Some(Fact::Grant(grant)));
         self.members[0].shard.set_access(Arc::new(self.access.clone()));
+    }
+
+    pub fn limit_rate(&mut self, user: &str, bytes_per_s: f64) {
+        let key = FactKey::Quota(Subject::named(Party::User, user), Measure::BytesIn);
+        self.access.apply(key, Some(Fact::Quota(Amount::of(bytes_per_s))));
+        self.catalog.access = Arc::new(self.access.clone());
     }
 
     pub fn as_user<T>(&mut self, name: &str, work: impl FnOnce(&mut World) -> T) -> T {
