@@ -40,6 +40,8 @@ const SUBJECT: &[u8] = b"subject";
 const OF_DATA: [&[u8]; 4] = [CONTENT_TYPE.as_bytes(), b"content-encoding", b"ce_datacontenttype", b"ce_dataschema"];
 /// The memory of a copy beside its content, and a bound on its own headers and framing.
 const COPY_BYTES: usize = 256;
+/// A transform's reads weigh this many times less than a copy's bytes, so the costliest transform fills one round.
+const READ_DISCOUNT: usize = 16;
 
 /// A trigger, ready for events.
 pub(super) struct Rule {
@@ -72,6 +74,8 @@ pub(super) struct EventCopy {
     pub made_ms: u64,
     original: Arc<Content>,
     transformed: Option<Content>,
+    /// The JSON that the transform has read.
+    read_bytes: usize,
     /// Set if the copy goes to the dead letters.
     pub failure: Option<Failure>,
 }
@@ -164,13 +168,16 @@ impl<'a> Original<'a> {
     /// The copy for one of the rule's targets. With `failure`, the copy is a dead letter from the start.
     pub fn copy(&self, rule: &Rule, source: Source, target: Option<u8>, failure: Option<Failure>) -> EventCopy {
         let original = self.content.get_or_init(|| Arc::new(self.content_with(None))).clone();
-        let mut copy = EventCopy { source, target, made_ms: self.now_ms, original, transformed: None, failure };
+        let made_ms = self.now_ms;
+        let mut copy = EventCopy { source, target, made_ms, original, transformed: None, read_bytes: 0, failure };
         let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
         if self.hops >= HOPS_MAX {
             let reason = format_args!("the event has reached {HOPS_MAX} hops, and seems to go round in a circle");
             copy.failure = Some(Failure::new(SettleReason::Failed, reason));
         } else if let (Some(transform), None) = (transform, &copy.failure) {
-            match transform.apply(&self.event) {
+            let (output, read_bytes) = transform.apply_with_cost(&self.event);
+            copy.read_bytes = read_bytes;
+            match output {
                 Ok(output) => copy.transformed = Some(self.content_with(Some(output))),
                 Err(error) => copy.failure = Some(Failure::rejected(format_args!("the transform failed: {error}"))),
             }
@@ -225,6 +232,11 @@ impl EventCopy {
     /// The memory of the copy, as if no other copy shared its content.
     pub fn held_bytes(&self) -> usize {
         COPY_BYTES + self.original.bytes() + self.transformed.as_ref().map_or(0, Content::bytes)
+    }
+
+    /// The copy's part of a round: its memory, and the work of its transform.
+    pub fn cost_bytes(&self) -> usize {
+        self.held_bytes() + self.read_bytes / READ_DISCOUNT
     }
 
     /// The content for the target, or for the dead letters.

@@ -73,7 +73,7 @@ impl Lane {
             }
             let (source, target) = (Source::Log(self.scanned), Some(self.scanned.target));
             let copy = original.copy(&self.pending.rule, source, target, failure.cloned());
-            *room_bytes = room_bytes.saturating_sub(copy.held_bytes());
+            *room_bytes = room_bytes.saturating_sub(copy.cost_bytes());
             if self.pending.push(copy).is_err() {
                 // The other lanes go on, and this lane catches up by itself.
                 self.is_scanning = false;

@@ -152,7 +152,7 @@ impl Redrive {
             && let Some(delivery) = self.arrived.front()
         {
             let copy = self.copy_of(now, delivery);
-            bytes += copy.held_bytes();
+            bytes += copy.cost_bytes();
             // The first copy takes the place of its letter, and so always passes.
             if self.pending.copies.is_empty() {
                 self.pending.force(copy);

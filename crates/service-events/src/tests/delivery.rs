@@ -235,3 +235,13 @@ fn copies_wait_for_their_owners_rate_and_hold_no_other_owner_back() {
     world.pass(1_000);
     assert_eq!(bodies(&world.take("slow"))[1..], ["second"]);
 }
+
+#[test]
+fn a_costly_transform_ends_its_turn_even_within_one_event() {
+    let mut world = plain_world(1, 1);
+    let (paths, template) = (vec![("a".to_owned(), "$.none".to_owned())], "<a>".repeat(2_000));
+    let costly = Target { transform: Some(TransformText::Template { paths, template }), ..to_queue("out") };
+    world.put(trigger("all", "bus", "{}", [costly.clone(), costly]));
+    world.publish("bus", 0, ["x".repeat(20_000)]);
+    assert_eq!((world.take("trigger.all.dead").len(), world.round_count), (2, 2));
+}

@@ -132,11 +132,22 @@ impl Transform {
     /// # Errors
     /// The output or the work exceeds its bound.
     pub fn apply(&self, event: &Event<'_>) -> Result<Output, TransformError> {
-        let (mut body, mut bytes_left) = (Vec::new(), READ_BYTES_MAX);
+        self.apply_with_cost(event).0
+    }
+
+    /// Like [`Transform::apply`]. Also returns the bytes of JSON that the paths have read.
+    pub(crate) fn apply_with_cost(&self, event: &Event<'_>) -> (Result<Output, TransformError>, usize) {
+        let mut bytes_left = READ_BYTES_MAX;
+        let output = self.fill(event, &mut bytes_left);
+        (output, READ_BYTES_MAX - bytes_left)
+    }
+
+    fn fill(&self, event: &Event<'_>, bytes_left: &mut usize) -> Result<Output, TransformError> {
+        let mut body = Vec::new();
         for piece in &self.pieces {
             match piece {
                 Piece::Literal(text) => body.extend_from_slice(text.as_bytes()),
-                Piece::Value(at, place) => place.write(self.paths[*at].find(event.json(), &mut bytes_left)?, &mut body),
+                Piece::Value(at, place) => place.write(self.paths[*at].find(event.json(), bytes_left)?, &mut body),
             }
             if body.len() > OUTPUT_BYTES_MAX {
                 return Err(TransformError::OutputTooLong);
