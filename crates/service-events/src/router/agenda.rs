@@ -30,6 +30,10 @@ impl<T: Copy + Ord> Line<T> {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
     pub fn pop(&mut self) -> Option<T> {
         self.members.take(&self.order.pop_front()?)
     }

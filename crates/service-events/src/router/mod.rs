@@ -47,11 +47,14 @@ use partition::{Next, Partition};
 use redrive::Redrive;
 use scan::ScanMemory;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 const READ_BYTES_MAX: u32 = 1024 * 1024;
 /// At most this many partitions hold a read, or the round that follows. Further partitions wait in line.
 const READERS_MAX: usize = 32;
+/// One namespace's costly triggers leave the other reads to other namespaces.
+const NAMESPACE_READERS_MAX: usize = READERS_MAX * 3 / 4;
 
 /// A topic's id, and the index of a partition.
 type PartitionKey = (TopicId, u32);
@@ -74,8 +77,10 @@ struct Router {
     retired: BTreeSet<ConsumerId>,
     consumer_count: u64,
     agenda: Agenda<Job>,
-    readers: BTreeSet<PartitionKey>,
-    waiting_readers: Line<PartitionKey>,
+    readers: BTreeMap<PartitionKey, NamespaceId>,
+    waiting_readers: BTreeMap<NamespaceId, Line<PartitionKey>>,
+    /// The namespace that has started the latest read.
+    last_reading: NamespaceId,
     /// By the watch's number, which is the partition's id.
     watches: BTreeMap<u64, (ShardId, PartitionKey)>,
     tickets: Tickets<Job>,
@@ -98,8 +103,9 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
         retired: BTreeSet::new(),
         consumer_count: 0,
         agenda: Agenda::new(),
-        readers: BTreeSet::new(),
-        waiting_readers: Line::new(),
+        readers: BTreeMap::new(),
+        waiting_readers: BTreeMap::new(),
+        last_reading: NamespaceId::DEFAULT,
         watches: BTreeMap::new(),
         tickets: Tickets::default(),
         commands: VecDeque::new(),
@@ -216,10 +222,25 @@ impl Router {
             None => {}
         }
         while self.readers.len() < READERS_MAX
-            && let Some(key) = self.waiting_readers.pop()
+            && let Some(key) = self.next_reader()
         {
             self.read(now, catalog, key);
         }
+    }
+
+    /// The namespaces take turns.
+    fn next_reader(&mut self) -> Option<PartitionKey> {
+        let later = self.waiting_readers.range((Bound::Excluded(self.last_reading), Bound::Unbounded));
+        let mut waiting =
+            later.chain(self.waiting_readers.range(..=self.last_reading)).map(|(namespace, _)| *namespace);
+        let held_count = |namespace: &NamespaceId| self.readers.values().filter(|other| *other == namespace).count();
+        self.last_reading = waiting.find(|namespace| held_count(namespace) < NAMESPACE_READERS_MAX)?;
+        let line = self.waiting_readers.get_mut(&self.last_reading)?;
+        let key = line.pop();
+        if line.is_empty() {
+            self.waiting_readers.remove(&self.last_reading);
+        }
+        key
     }
 
     fn advance_partition(&mut self, now: Now, catalog: &Catalog, key: PartitionKey) {
@@ -231,7 +252,7 @@ impl Router {
             // A bus outlasts its commands, so that no reply reaches a later bus of the same topic.
             if bus.is_empty() && !bus.partitions.iter().any(Partition::is_busy) {
                 self.buses.remove(&topic);
-                self.readers.retain(|(other, _)| *other != topic);
+                self.readers.retain(|(other, _), _| *other != topic);
                 self.watches.retain(|_, (_, (other, _))| *other != topic);
             }
         }
@@ -240,7 +261,7 @@ impl Router {
             Some(Next::Round(steps)) => {
                 self.submit(self.shard, ctx, Some(job), Round { topic, partition, steps }.command());
             }
-            Some(Next::Read) => self.waiting_readers.push(key),
+            Some(Next::Read) => self.waiting_readers.entry(ctx.namespace).or_insert_with(Line::new).push(key),
             Some(Next::Wait(Some(due_us))) => self.agenda.sleep(job, due_us),
             Some(Next::Wait(None)) | None => {}
         }
@@ -259,7 +280,7 @@ impl Router {
         };
         let (partition, ctx) = (placement.partition, bus.ctx.clone());
         let (from, isolation, watch) = (Offset(from), Isolation::Committed, Some(partition.0));
-        self.readers.insert(key);
+        self.readers.insert(key, ctx.namespace);
         self.watches.insert(partition.0, (placement.shard, key));
         let read = Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch };
         self.submit(placement.shard, ctx, Some(job), Command::Read(read));

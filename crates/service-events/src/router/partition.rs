@@ -89,6 +89,9 @@ impl Partition {
             sliced = Some(scan.advance(Slice { now, topic, partition: place.partition, index, lanes, room_bytes }));
             self.fresh_bytes = ROUND_BYTES - *room_bytes;
         }
+        if let Some(spent) = self.scan.take_if(|scan| scan.is_spent()) {
+            self.read_end = spent.front;
+        }
         match sliced {
             Some(Sliced::WorkSpent) => return Next::Turn,
             Some(Sliced::Finished) => self.scan = None,

@@ -21,6 +21,8 @@ use std::collections::VecDeque;
 
 /// A slice ends after this much work, or about two milliseconds. A byte and a step of a pattern each count once.
 const SLICE_WORK: usize = 256 * 1024;
+/// After this many slices, a scan gives its read up, and its partition waits in line for another read.
+const SLICES_MAX: u32 = 64;
 /// The work of a record beside its bytes.
 const RECORD_WORK: usize = 256;
 /// A scan inflates no batch while the other scans hold more inflated bytes.
@@ -37,8 +39,9 @@ pub(super) struct Scan {
     pieces: VecDeque<Bytes>,
     open: Option<OpenBatch>,
     /// The scan has passed all offsets from the read's start up to here.
-    front: u64,
+    pub front: u64,
     end: u64,
+    slice_count: u32,
     _read: Charge,
     inflated: Charge,
 }
@@ -76,7 +79,13 @@ impl Scan {
     pub fn new(from: u64, read: ReadReply, memory: &ScanMemory) -> Scan {
         let (mut charge, inflated) = (memory.read.charge(), memory.inflated.charge());
         charge.resize(read.bytes);
-        Scan { pieces: read.pieces.into(), open: None, front: from, end: read.next.0, _read: charge, inflated }
+        let (pieces, end) = (read.pieces.into(), read.next.0);
+        Scan { pieces, open: None, front: from, end, slice_count: 0, _read: charge, inflated }
+    }
+
+    /// True if the scan has had all its slices.
+    pub fn is_spent(&self) -> bool {
+        self.slice_count >= SLICES_MAX
     }
 
     pub fn advance(&mut self, mut slice: Slice<'_>) -> Sliced {
@@ -86,6 +95,7 @@ impl Scan {
         if !slice.lanes.iter().any(|lane| lane.is_scanning && lane.scanned.offset < self.end) {
             return Sliced::Finished;
         }
+        self.slice_count += 1;
         let (mut work, mut matched) = (0, Vec::new());
         let sliced = loop {
             let ended = match self.open.take() {

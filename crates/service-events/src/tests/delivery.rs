@@ -245,3 +245,15 @@ fn a_costly_transform_ends_its_turn_even_within_one_event() {
     world.publish("bus", 0, ["x".repeat(20_000)]);
     assert_eq!((world.take("trigger.all.dead").len(), world.round_count), (2, 2));
 }
+
+#[test]
+fn a_read_with_much_work_gives_way_and_loses_nothing() {
+    let mut world = plain_world(1, 1);
+    world.put(trigger("all", "bus", r#"{"data":["last"]}"#, [to_queue("out")]));
+    world.settle();
+    let records = Vec::from_iter(std::iter::repeat_n("", 70_000).chain(["last"]).map(record));
+    let reads = world.read_count;
+    world.append("bus", 0, batch::build(&records, Numbering::NONE));
+    assert_eq!(bodies(&world.take("out")), ["last"]);
+    assert_eq!(world.read_count - reads, 3, "two reads and one watch");
+}
