@@ -132,21 +132,21 @@ fn webhooks(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
 }
 
 fn receivers(broker: &Broker, table: &mut GoalTable) -> Outcome<()> {
-    http::call(broker.http, "PUT /v1/queues/work", "{}")?;
+    http::call(broker.http, "PUT /v1/queues/jobs", "{}")?;
     let mut waiting = Vec::new();
     for _ in 0..RECEIVER_COUNT {
         // The first answer shows that the broker has accepted and logged in the connection.
         let mut connection = connect(broker)?;
-        connection.post("/queues/work/receive", "", "")?;
-        connection.send("/queues/work/receive?wait_s=20", "", "")?;
+        connection.post("/queues/jobs/receive", "", "")?;
+        connection.send("/queues/jobs/receive?wait_s=20", "", "")?;
         waiting.push(connection);
     }
     let mut publisher = connect(broker)?;
-    publisher.post("/queues/work/receive", "", "")?;
+    publisher.post("/queues/jobs/receive", "", "")?;
     let mb = process::resident_bytes(broker.pid())? as f64 / 1e6;
     let batch = events(BATCH_EVENTS);
     for _ in 0..RECEIVER_COUNT as u64 / BATCH_EVENTS {
-        publisher.post("/queues/work", BATCHED, &batch)?;
+        publisher.post("/queues/jobs", BATCHED, &batch)?;
     }
     for connection in &mut waiting {
         if !connection.receive()?.contains("receipt") {

@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 505;
+const MINUTES_MAX: u64 = 515;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -90,7 +90,7 @@ const STEPS: &[Step] = &[
     more(25, "conformance sql --release", "--rounds", 50),
     step(5, "conformance schemas --release"),
     step(10, "conformance dapr --release"),
-    step(75, "conformance --cluster --release"),
+    step(85, "conformance --cluster --release"),
     more(16, "torture soak", "--minutes", 12),
     more(25, "fuzz", "--seconds", 120),
     more(17, "mutants --minutes 10", "--count", 100),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Nodes of different versions refuse each other's links. Raise the version with every change of the encoding, and of
 /// the bytes that a head exchanges with its coordinator.
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
 
 /// One message on a link. A message may hold credentials and records, so never log a message.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -135,7 +135,8 @@ proptest! {
     fn the_index_finds_what_a_scan_finds(patterns in prop::collection::vec(small_pattern(), 0..8), of in "[abc]{3}") {
         let event = json!({"specversion": "1.0", "type": of[..1], "source": of[1..2], "id": of[2..]}).to_string();
         let event = Event::sample(&event);
-        let patterns: Vec<_> = patterns.iter().map(|json| Arc::new(Pattern::parse(&json.to_string()).unwrap())).collect();
+        let parsed = |json: &Value| Arc::new(Pattern::parse(&json.to_string()).unwrap());
+        let patterns: Vec<_> = patterns.iter().map(parsed).collect();
         let expected: Vec<_> = (0..patterns.len()).filter(|at| patterns[*at].matches(&event) == Ok(true)).collect();
         let mut matched = vec![99];
         prop_assert_eq!(Index::new(patterns.into_iter()).matching(&event, &mut matched).undecided, []);
