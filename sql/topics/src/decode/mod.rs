@@ -29,7 +29,7 @@ pub use cells::{micros_of_millis, timestamp_of};
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 4 << 20;
 /// The heads' own first headers, which hold fields that only their protocol knows.
-const RESERVED_HEADERS: [&[u8]; 3] = [b"amqp", b"rocketmq", b"mqtt"];
+const RESERVED_HEADERS: [&[u8]; 5] = [b"amqp", b"rocketmq", b"mqtt", b"http", b"sqs"];
 
 /// Collects the chosen columns of records.
 pub struct Decoder {
