@@ -399,8 +399,11 @@ fn every_form_of_a_single_node_reaches_its_operation() {
     for step in steps.lines().skip(1) {
         let [action, form, page, text] = step.trim().split(" | ").collect::<Vec<_>>()[..] else { panic!("{step}") };
         let done = browser.post(node, &format!("do/{action}"), form);
-        assert!(done.status == 303 || done.body.contains("whsec_"), "{step}\n{}", done.body);
-        assert_eq!(send(node, done.header("location"), &browser.cookie, None).status, 200, "{step}");
+        // A form that makes a secret shows that secret, instead of leading on.
+        if !done.body.contains("whsec_") {
+            assert_eq!(done.status, 303, "{step}\n{}", done.body);
+            assert_eq!(send(node, done.header("location"), &browser.cookie, None).status, 200, "{step}");
+        }
         let shown = browser.get(node, page).body;
         assert_eq!(shown.contains(text.trim_start_matches('!')), !text.starts_with('!'), "{step}\n{shown}");
     }
