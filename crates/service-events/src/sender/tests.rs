@@ -357,6 +357,7 @@ fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     let Command::Publish(publish) = &sent.command else { panic!("{sent:?}") };
     let stored = Records::of(&publish.batch.bytes()[HEADER_BYTES..], publish.batch.header()).next().unwrap().unwrap();
     assert!(sent.shard == ShardId(1) && stored.headers().any(|header| header == (b"ce_hops", Some(b"4"))));
+    assert!(stored.headers().skip(1).any(|(name, _)| name == b"subject"), "consumers skip the first header");
     rig.reply(sent.ticket, Reply::Published(Err(PublishError::LogFailed)));
     assert!(matches!(rig.resolutions.pop(), Some(Resolution::Release { counts: true, .. })));
 

@@ -127,11 +127,13 @@ fn record_of(mut event: CloudEvent<'_>, hops: u32, now_ms: u64) -> Result<NewRec
     event.set(Attribute::literal(HOPS, hops.to_string()));
     let owned = |name| event.attribute(name).map(|text| Bytes::copy_from_slice(text.as_bytes()));
     let subject = owned("type").filter(|text| text.len() <= SUBJECT_BYTES_MAX).map(|text| ("subject".into(), text));
+    // Every head skips the first header of another origin's record, so that place must hold no attribute.
+    let headers = [("reply".into(), Bytes::new())].into_iter().chain(subject).chain(event.stored_headers());
     Ok(NewRecord {
         timestamp_ms: now_ms as i64,
         key: owned(PARTITION_KEY),
         value: Some(Bytes::copy_from_slice(&event.data)),
-        headers: subject.into_iter().chain(event.stored_headers()).map(|(name, value)| (name, Some(value))).collect(),
+        headers: headers.map(|(name, value)| (name, Some(value))).collect(),
     })
 }
 
