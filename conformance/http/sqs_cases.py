@@ -403,6 +403,19 @@ def forged_policy(fixture):
     equal(loot.counts(), (1, 0, 0), "the dead letters")
 
 
+def revoked_author(fixture):
+    """A RedrivePolicy takes no message after its author has lost the right to read the queue."""
+    sqs, name = fixture.sqs(), fixture.name
+    queue, loot = create(sqs, name), create(sqs, f"{name}-loot")
+    fixture.broker.add_user(name)
+    Queue(fixture.sqs(name), queue.url).set_queue_attributes(Attributes={"RedrivePolicy": redrive_to(loot, 1)})
+    fixture.broker.operate("PUT", f"permissions/{name}", {"configure": "", "write": "-loot$", "read": "-loot$"})
+    queue.send("one")
+    queue.take(VisibilityTimeout=0)
+    queue.await_counts(1, 0, 0)
+    equal((bodies(queue.look()), loot.counts()), (["one"], (0, 0, 0)), "the second receive, and the dead letters")
+
+
 def with_plain_http(fixture):
     """The plain API obeys a queue's FIFO order and redrive policy."""
     sqs = fixture.sqs()
@@ -525,7 +538,8 @@ def retention(fixture):
 
 def cases(shared):
     usual = [messages, invalid_messages, late_deletion, purge, attribute_ranges, lists, fifo_order, deduplication]
-    usual += [dead_letters, move_tasks, least_rights, forged_policy, with_amqp, with_plain_http, policies, memory_quota]
+    usual += [dead_letters, move_tasks, least_rights, forged_policy, revoked_author]
+    usual += [with_amqp, with_plain_http, policies, memory_quota]
     version = boto3.__version__
     return [
         *shared.cases("boto3", version, usual),

@@ -103,6 +103,7 @@ impl Queue {
     fn dead_letters(&self, receiver: &Task, policy: RedrivePolicy) -> Option<DeadLetters> {
         let (ctx, target) = (&*receiver.ctx, policy.target.as_str());
         let writer = match (policy.author, &self.figures.queue.owner) {
+            (Some(author), _) if self.would_leak_to(receiver, &author, target) => return None,
             (Some(_), _) if may_address(ctx, target) || ctx.allows_topic(target, Action::Write) => None,
             (Some(author), _) => Some(author.into()),
             // The operator has declared or imported the queue.
@@ -115,5 +116,13 @@ impl Queue {
             }
         };
         Some(DeadLetters::to_queue(target.into(), writer))
+    }
+
+    /// True if `author` may read the dead-letter queue `target`, but has lost the right to read this queue.
+    fn would_leak_to(&self, receiver: &Task, author: &str, target: &str) -> bool {
+        let Some(principal) = receiver.catalog().access.principal(receiver.ctx.namespace, author) else { return false };
+        let ctx = Ctx { principal, ..*receiver.ctx };
+        ctx.allows(Resource::Queue { namespace: ctx.namespace, name: target }, Action::Read)
+            && !Use::Receive.is_granted(&ctx, self.name())
     }
 }
