@@ -416,6 +416,16 @@ def revoked_author(fixture):
     equal((bodies(queue.look()), loot.counts()), (["one"], (0, 0, 0)), "the second receive, and the dead letters")
 
 
+def fifo_delay(fixture):
+    """A shorter delay lets no message of a FIFO queue overtake a delayed message."""
+    queue = create(fixture.sqs(), f"{fixture.name}.fifo", ContentBasedDeduplication="true", DelaySeconds="600")
+    queue.send("one", MessageGroupId="a")
+    fails("InvalidAttributeValue", queue.set_queue_attributes, Attributes={"DelaySeconds": "0"})
+    queue.set_queue_attributes(Attributes={"DelaySeconds": "900"})
+    queue.purge_queue()
+    queue.set_queue_attributes(Attributes={"DelaySeconds": "0"})
+
+
 def with_plain_http(fixture):
     """The plain API obeys a queue's FIFO order and redrive policy."""
     sqs = fixture.sqs()
@@ -538,7 +548,7 @@ def retention(fixture):
 
 def cases(shared):
     usual = [messages, invalid_messages, late_deletion, purge, attribute_ranges, lists, fifo_order, deduplication]
-    usual += [dead_letters, move_tasks, least_rights, forged_policy, revoked_author]
+    usual += [dead_letters, move_tasks, least_rights, forged_policy, revoked_author, fifo_delay]
     usual += [with_amqp, with_plain_http, policies, memory_quota]
     version = boto3.__version__
     return [

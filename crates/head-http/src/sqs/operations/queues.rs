@@ -113,7 +113,12 @@ impl Service {
         for _ in 0..ATTEMPTS_MAX {
             let Queue { figures, mut attributes } = self.queue_at(url, Use::Configure).await?;
             let (name, seen) = (figures.queue.name.clone(), figures.queue.settings.clone());
+            let delay_s = attributes.number(&attributes::DELAY_S);
             edit(&mut attributes)?;
+            if attributes.is_fifo() && figures.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {
+                let why = "New messages would overtake the delayed messages. Lower DelaySeconds once none is delayed.";
+                return Err(Code::InvalidAttributeValue.because(why));
+            }
             self.check_redrive(&name, &mut attributes, given).await?;
             let settings = self.settings(&name, Some(&seen), &attributes)?;
             if self.count_done(Command::AlterQueue(Alter { name: name.clone(), seen, settings })).await? > 0 {
