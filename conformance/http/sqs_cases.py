@@ -375,6 +375,7 @@ def least_rights(fixture):
     fails("AccessDenied", setter.set_queue_attributes, Attributes={"RedrivePolicy": redrive_to(dead, 5)})
     fails("AccessDenied", writer.sqs.create_queue, QueueName=name)
     fails("AccessDenied", reader.sqs.start_message_move_task, SourceArn=dead.arn)
+    fails(INVALID, reader.sqs.list_message_move_tasks, SourceArn=queue.arn.replace("us-east-1", "x" * 512))
     for foreign in (dead.name, "absent"):
         fails("AccessDenied", writer.sqs.get_queue_url, QueueName=foreign)
     visible = [url.rsplit("/", 1)[1] for url in reader.sqs.list_queues()["QueueUrls"]]

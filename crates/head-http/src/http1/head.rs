@@ -7,6 +7,8 @@ use crate::message::Request;
 /// Room for a large token beside the cookies that a browser keeps for `localhost`. A larger head gets 431.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 const HEADERS_MAX: usize = 128;
+/// The longest name in DNS, with a port. A list of queues repeats the host 1,000 times, so a longer host gets 400.
+const HOST_BYTES_MAX: usize = 255 + ":65535".len();
 /// A proxy might believe another copy of these headers than the broker does.
 const SINGLE_HEADERS: [&str; 5] = ["host", "content-length", "transfer-encoding", "authorization", "origin"];
 
@@ -85,6 +87,9 @@ pub(super) fn framing(request: &Request, manner: Manner) -> Result<Framing, Refu
     }
     if request.header("host").is_none() && !manner.is_http_1_0 {
         return Err(malformed("the header host is missing"));
+    }
+    if request.header("host").is_some_and(|host| host.len() > HOST_BYTES_MAX) {
+        return Err(malformed(&format!("the header host has at most {HOST_BYTES_MAX} bytes")));
     }
     match (request.header("transfer-encoding"), request.header("content-length")) {
         (None, None) => Ok(Framing::Length(0)),

@@ -59,6 +59,7 @@ fn a_request_that_two_parsers_could_frame_differently_is_refused() {
         (chunked(&format!("1;{}\r\nx\r\n", "e".repeat(1000)).repeat(100)), 413),
         (chunked(&format!("0\r\n{}", "a: b\r\n".repeat(20_000))), 413),
         (chunked(&"0".repeat(2000)), 400),
+        (format!("POST / HTTP/1.1\r\nHost: {}\r\n\r\n", "h".repeat(262)), 400),
         (format!("{POST}X: {}", "x".repeat(HEAD_BYTES_MAX)), 431),
         (format!("{POST}{}", "X: x\r\n".repeat(200)), 431),
         ("\r\n".repeat(HEAD_BYTES_MAX), 431),

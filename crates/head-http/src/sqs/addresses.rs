@@ -11,6 +11,8 @@ use std::fmt::Write;
 /// The account in every address that the broker writes.
 const ACCOUNT: &str = "000000000000";
 const NEW_NAME_BYTES_MAX: usize = 80;
+/// Room for any region and name. A list of move tasks repeats the request's ARN, so a longer text is no ARN.
+const ARN_BYTES_MAX: usize = 512;
 pub const FIFO_SUFFIX: &str = ".fifo";
 
 /// The broker as one request has named it.
@@ -53,7 +55,7 @@ pub fn name_in_url(url: &str) -> Result<String, SqsError> {
 /// Returns the queue's name, or `None` if the text is not the ARN of a queue.
 pub fn name_in_arn(arn: &str) -> Option<&str> {
     match Vec::from_iter(arn.splitn(6, ':'))[..] {
-        ["arn", _, "sqs", _, _, name] if !name.is_empty() => Some(name),
+        ["arn", _, "sqs", _, _, name] if !name.is_empty() && arn.len() <= ARN_BYTES_MAX => Some(name),
         _ => None,
     }
 }
