@@ -18,6 +18,7 @@ import botocore.config
 import botocore.exceptions
 import pika
 
+import bindings
 from case import equal, expect, until
 from shared import SECRET, USER
 
@@ -476,6 +477,29 @@ def with_amqp(fixture):
         equal(bodies(theirs.take(2)), ["a", "b"], "the messages")
 
 
+def with_other_protocols(fixture):
+    """Kafka, RocketMQ and MQTT fill an SQS queue through bindings, and forge no sender."""
+    name = fixture.name
+    queue = create(fixture.sqs(), f"{name}.fifo")
+    fixture.broker.operate("PUT", f"topics/{name}", {"partition_count": 1})
+    with bindings.Clients(fixture.broker) as clients:
+        clients.channel.queue_bind(queue.name, name, "#")
+        clients.channel.queue_bind(queue.name, "amq.topic", f"devices.{name}")
+        forged = [("sqs", b"\x05\x04root\0\0"), ("shop", b"north")]
+        clients.produce(name, [(b"ann", b"one", forged), (b"ann", b"two", [])])
+        [first] = queue.take()
+        seen = first["Body"], first["Attributes"]["MessageGroupId"], first["MessageAttributes"]["shop"]
+        equal(seen, ("one", "ann", text("north")), "Kafka's message")
+        equal((first["Attributes"].get("SenderId"), queue.look()), (None, []), "the sender, and the rest of the group")
+        queue.delete(first)
+        equal(bodies(queue.take()), ["two"], "Kafka's second message")
+        clients.write_remoting(bindings.Target(name, name, name))
+        wanted = [bindings.BODY.decode(), bindings.structured("remoting structured").decode()]
+        equal(bodies(queue.take(2)), wanted, "RocketMQ's messages")
+        bindings.publish(clients.mqtt(5), f"devices/{name}", b"warm")
+        equal(bodies(queue.take()), ["warm"], "MQTT's message")
+
+
 def policies(fixture):
     """Policies apply to SQS queues, and /v1 shows attributes, tags and the retention."""
     sqs, name = fixture.sqs(), fixture.name
@@ -550,7 +574,7 @@ def retention(fixture):
 def cases(shared):
     usual = [messages, invalid_messages, late_deletion, purge, attribute_ranges, lists, fifo_order, deduplication]
     usual += [dead_letters, move_tasks, least_rights, forged_policy, revoked_author, fifo_delay]
-    usual += [with_amqp, with_plain_http, policies, memory_quota]
+    usual += [with_amqp, with_other_protocols, with_plain_http, policies, memory_quota]
     version = boto3.__version__
     return [
         *shared.cases("boto3", version, usual),
