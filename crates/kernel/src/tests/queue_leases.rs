@@ -216,6 +216,17 @@ fn a_poll_gets_no_expired_record_even_from_disk_and_behind_a_fresh_record() {
 }
 
 #[test]
+fn a_move_reaches_a_record_on_the_disk_behind_the_head_of_a_queue_with_a_ttl() {
+    let mut system = filled(ruled(Settings { ttl_ms: Some(u64::MAX), ..Settings::default() }), Default::default(), "a");
+    spill(&mut system);
+    system.call_all([send(to("q", "b"))]);
+    spill(&mut system);
+    let second = Move { queue: "q".into(), offsets: vec![1], to: MoveTo::Queue("dead".into()) };
+    system.call_all([(); 2].map(|()| Command::Move(Box::new(second.clone()))));
+    assert_eq!(system.take_all("dead"), ["b"]);
+}
+
+#[test]
 fn a_queue_with_priorities_leases_in_the_order_of_arrival() {
     let mut system =
         filled(QueueSettings { priority_max: 5, ..QueueSettings::default() }, QueueSettings::default(), "a");

@@ -210,7 +210,7 @@ impl QueueOps<'_> {
         self.pause(&pauses);
         has_more |= self.send_dead_letters(now, id, records_left);
         if let Some(key) = wanted {
-            self.read_if_paid(id, key);
+            self.read_head(now, id, key);
         }
         if !has_more {
             self.schedule_or_expire(now, id);

@@ -87,7 +87,7 @@ use payloads::Payloads;
 use purse::Reservations;
 use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
 use scratch::Scratch;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 use volatile_room::OwnerBytes;
@@ -130,6 +130,8 @@ pub(super) struct Queues {
     pieces: ColdRecordCache,
     /// Queues with a disk read in flight.
     reading: BTreeSet<PartitionId>,
+    /// Queues whose cached records belong to a move, each until a monotonic time (`moves.rs`).
+    moving: BTreeMap<PartitionId, u64>,
     /// Queues whose disk read failed and must be retried.
     unread: Vec<PartitionId>,
     /// Takes and peeks that wait for a disk read.

@@ -30,6 +30,8 @@ use std::sync::Arc;
 const RECORDS_MAX: usize = 1_024;
 /// One command ends with the record that crosses this size, which keeps the shard's turn short.
 const BYTES_MAX: usize = 1024 * 1024;
+/// A queue keeps the records that were read for a move this long, for the repeated command.
+const KEPT_MS: u64 = 5_000;
 
 /// A ready record of the source.
 #[derive(Clone, Copy)]
@@ -51,6 +53,7 @@ impl QueueOps<'_> {
             return Err(QueueError::Unsupported);
         }
         [source].into_iter().chain(destination).for_each(|id| self.catch_up(now, id));
+        self.queues.moving.retain(|id, until_us| *id != source && now.mono_us < *until_us);
         // Earlier outcomes are logged first, so that each group holds only one move.
         self.log_decided(source);
         let (mut outcomes, mut bytes) = (Vec::new(), 0);
@@ -72,6 +75,7 @@ impl QueueOps<'_> {
             let found = match queue_records.find(key) {
                 Ok(found) => found,
                 Err(RecordLookup::Cold) => {
+                    self.queues.moving.insert(source, now.mono_us_after_ms(KEPT_MS));
                     self.read_wanted(source, key);
                     break;
                 }
@@ -90,6 +94,16 @@ impl QueueOps<'_> {
         let end = self.queue(source).map_or(0, |live| live.ledger.end());
         let after = destination.map_or(Lsn(0), |id| self.queue_lsn(id)).max(self.queue_lsn(source));
         Ok((Moved { queue: source, end, outcomes }, after))
+    }
+
+    /// Reads a queue's first record from the disk, unless only limits need that record and a move needs the cache.
+    /// A queue caches one read, so the two would otherwise evict each other's records for ever.
+    pub(super) fn read_head(&mut self, now: Now, id: PartitionId, key: u64) {
+        let is_idle = || self.queue(id).is_some_and(|live| live.ledger.consumer_count() == 0);
+        match self.queues.moving.get(&id).copied().filter(|until_us| now.mono_us < *until_us && is_idle()) {
+            Some(until_us) => self.set_queue_timer(id, until_us),
+            None => self.read_if_paid(id, key),
+        }
     }
 
     /// The caller could bind the queue, or could publish to the queue by its name.
