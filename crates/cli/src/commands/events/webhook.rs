@@ -230,7 +230,11 @@ fn answer_text(attempt: &WebhookAttempt) -> String {
 fn test(it: &Named) -> Result<(), CommandError> {
     let webhook: Webhook = parse(it.call(KIND, "GET", "", None)?)?;
     if matches!(webhook.state, DeliveryState::Paused | DeliveryState::Stopped) {
-        return Err(CommandError::failed(format!("the webhook is {}: resume it first", webhook.state.word())));
+        let state = state_text(webhook.state, webhook.reason.as_deref());
+        return Err(CommandError::failed(format!(
+            "a test needs a running webhook, but the state is {}",
+            plain(&state)
+        )));
     }
     let sent: WebhookTest = parse(it.call(KIND, "POST", "/test", Some(json!({})))?)?;
     let deadline = Instant::now() + Duration::from_millis(webhook.timeout_ms) + TEST_WAIT;

@@ -21,6 +21,8 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
+const QUEUE_MISSING: &str = "the webhook's queue is deleted; save the webhook again to get a new queue";
+
 /// All triggers and webhooks of one namespace, without their patterns and targets.
 pub struct Census {
     pub namespace: Arc<str>,
@@ -57,7 +59,7 @@ pub(super) async fn triggers(scope: &Scope, statuses: Vec<TriggerStatus>) -> Res
         if is_answered && let Entry::Vacant(place) = ranges.entry(topic) {
             is_answered = stored_ranges(&scope, topic).await.map(|found| place.insert(found)).is_ok();
         }
-        rows.push(trigger(status, ranges.get(&topic), &dead, scope.host.now().wall_ms));
+        rows.push(trigger(status, ranges.get(&topic), &dead.unwrap_or_default(), scope.host.now().wall_ms));
     }
     Ok(rows)
 }
@@ -67,7 +69,7 @@ pub(super) async fn webhooks(scope: &Scope, statuses: Vec<WebhookStatus>) -> Res
     let queues = names.flat_map(|name| [Kind::Webhook.queue(name), Kind::Webhook.dead_queue(name)]).collect();
     let depths = depths(&as_broker(scope), queues).await?;
     let rows = statuses.into_iter().zip(depths.as_chunks::<2>().0);
-    Ok(rows.map(|(status, [waiting, dead])| webhook(status, waiting, dead)).collect())
+    Ok(rows.map(|(status, [waiting, dead])| webhook(status, waiting.as_ref(), dead.as_ref())).collect())
 }
 
 pub(super) fn attempt(attempt: Attempt) -> WebhookAttempt {
@@ -86,11 +88,11 @@ fn as_broker(scope: &Scope) -> Scope {
     scope.acting_as(Principal::System)
 }
 
-/// A missing queue is empty.
-async fn depths(scope: &Scope, queues: Vec<String>) -> Result<Vec<Depth>> {
+/// A missing queue has no depth.
+async fn depths(scope: &Scope, queues: Vec<String>) -> Result<Vec<Option<Depth>>> {
     let surveys = queues.into_iter().map(|name| Command::Survey(Survey::Queue { name: name.into() })).collect();
     let depth = |reply| Ok(optional(surveyed(reply))?.and_then(|mut it| it.queues.pop()).map(|it| it.depth));
-    scope.ask_all(surveys).await?.into_iter().map(|reply| depth(reply).map(Option::unwrap_or_default)).collect()
+    scope.ask_all(surveys).await?.into_iter().map(depth).collect()
 }
 
 /// The offsets that each partition holds. A deleted topic has no partitions.
@@ -143,11 +145,13 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth
     }
 }
 
-fn webhook(status: WebhookStatus, waiting: &Depth, dead: &Depth) -> Webhook {
+fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>) -> Webhook {
     let WebhookStatus { webhook, standing, header_names, previous_secret_until_ms, counts, failure_streak, attempts } =
         status;
+    let backlog = waiting.map_or(0, count);
     let (state, reason) = match state(standing.pause) {
-        (DeliveryState::Running, _) if failure_streak > 0 && count(waiting) > 0 => (DeliveryState::Failing, None),
+        (DeliveryState::Running, _) if waiting.is_none() => (DeliveryState::Stopped, Some(QUEUE_MISSING.to_owned())),
+        (DeliveryState::Running, _) if failure_streak > 0 && backlog > 0 => (DeliveryState::Failing, None),
         other => other,
     };
     Webhook {
@@ -166,9 +170,9 @@ fn webhook(status: WebhookStatus, waiting: &Depth, dead: &Depth) -> Webhook {
         state,
         reason,
         owner: standing.owner.user,
-        backlog: count(waiting),
-        backlog_bytes: waiting.bytes,
-        dead_letters: count(dead),
+        backlog,
+        backlog_bytes: waiting.map_or(0, |depth| depth.bytes),
+        dead_letters: dead.map_or(0, count),
         delivered: counts.delivered,
         failed: counts.failed,
         dead: counts.dead,

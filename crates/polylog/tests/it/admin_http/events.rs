@@ -69,3 +69,14 @@ fn a_user_without_a_tag_mends_a_webhook_and_no_secret_shows() {
     let shown = json!([broker.node.log(), broker.ok("GET /v1/webhooks"), attempts]).to_string();
     assert!(!shown.contains("hidden-") && !shown.contains(&secret), "{shown}");
 }
+
+#[test]
+fn a_webhook_without_its_queue_shows_as_stopped_until_a_user_saves_the_webhook() {
+    let dir = TestDir::new();
+    let broker = Broker { node: Node::start_with(&dir.data(), &ENV), dir };
+    broker.ok(r#"PUT /v1/webhooks/shop {"url":"http://127.0.0.1:1/"}"#);
+    broker.ok("DELETE /v1/queues/webhook.shop");
+    until(|| broker.ok("GET /v1/webhooks/shop")["state"] == "stopped");
+    broker.ok("PUT /v1/webhooks/shop {}");
+    until(|| broker.ok("GET /v1/webhooks/shop")["state"] == "running");
+}
