@@ -118,6 +118,8 @@ impl TriggerCommand {
             }
             TriggerCommand::Show(it) => show(&it.place.api, &parse(it.call(KIND, "GET", "", None)?)?),
             TriggerCommand::Test(Test { event, count, pattern, it }) => {
+                warn(event.as_ref().and_then(sample_warning));
+                warn(pattern.as_ref().and_then(pattern_warning));
                 let body = json!({ "event": event, "count": count, "pattern": pattern });
                 print_tested(&it.place.api, it.call(KIND, "POST", "/test", Some(body))?)
             }
@@ -132,6 +134,7 @@ impl TriggerCommand {
 
 impl Create {
     fn run(&self) -> Result<(), CommandError> {
+        warn(self.pattern.as_ref().and_then(pattern_warning));
         let transform = TriggerTransform {
             constant: self.constant.clone(),
             path: self.path.clone(),
@@ -172,6 +175,29 @@ impl Replay {
         let note = waits.then(|| format!("{} wait until you resume the trigger", counted(trigger.replaying, "record")));
         it.place.api.report(&answer, std::iter::once(format!("replaying: {}", it.name)).chain(note))
     }
+}
+
+fn warn(warning: Option<String>) {
+    if let Some(warning) = warning {
+        tell!("warning: {}", plain(&warning));
+    }
+}
+
+/// An incomplete CloudEvent is a valid body of a plain record, so the broker cannot refuse such a sample.
+fn sample_warning(sample: &Fields) -> Option<String> {
+    let resembles_event = ["specversion", "type", "data"].iter().any(|name| sample.contains_key(*name));
+    let mut missing = vec!["specversion", "id", "source", "type"];
+    missing.retain(|name| !sample.contains_key(*name));
+    (resembles_event && !missing.is_empty())
+        .then(|| format!("the sample lacks {}, so the whole sample is the data of a plain message", missing.join(", ")))
+}
+
+/// No event has a top-level field such as `ce-type` or `detail-type`, because attributes have no such names.
+fn pattern_warning(pattern: &Fields) -> Option<String> {
+    let is_possible =
+        |name: &str| name == "$or" || name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
+    let name = pattern.keys().find(|name| !is_possible(name.split('.').next().unwrap_or_default()))?;
+    Some(format!("no event has the field {name}; an event has data, headers, and attributes such as type and source"))
 }
 
 /// Reads a JSON object from the argument, from `@FILE`, or from `@-`.
@@ -247,4 +273,20 @@ fn tested_text(tested: &TestedEvent) -> String {
         lines += &format!("  to {}: {}\n", plain(&output.target), output.data.as_ref().map_or_else(failure, text));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{pattern_warning, read_object, sample_warning};
+
+    #[test]
+    fn half_an_event_and_an_impossible_field_get_a_warning() {
+        let sample = |text| sample_warning(&read_object(text).unwrap());
+        assert!(sample(r#"{"type":"a","id":"1"}"#).unwrap().contains("lacks specversion, source,"));
+        assert_eq!(sample(r#"{"specversion":"1.0","id":"1","source":"/","type":"a"}"#), None);
+        assert_eq!(sample(r#"{"id":1}"#), None);
+        let pattern = |text| pattern_warning(&read_object(text).unwrap());
+        assert!(pattern(r#"{"ce-type":["a"]}"#).unwrap().contains("ce-type"));
+        assert_eq!(pattern(r#"{"type":["a"],"data.orderId":[1],"$or":[]}"#), None);
+    }
 }
