@@ -245,7 +245,8 @@ fn test(it: &Named) -> Result<(), CommandError> {
         };
         if attempt.outcome != AttemptOutcome::Delivered {
             it.place.api.report(&json!(attempt), std::iter::empty())?;
-            return Err(CommandError::failed(format!("the test failed: {}", plain(&answer_text(&attempt)))));
+            let note = if attempt.outcome == AttemptOutcome::Retried { "; the webhook will try again" } else { "" };
+            return Err(CommandError::failed(format!("the test failed: {}{note}", plain(&answer_text(&attempt)))));
         }
         return it.place.api.report(&json!(attempt), std::iter::once(format!("delivered: {}", answer_text(&attempt))));
     }
