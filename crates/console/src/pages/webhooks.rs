@@ -114,7 +114,7 @@ fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Markup {
         .text(("Answer", "响应"), |it| {
             html! {
                 @if let Some(status) = it.status { code { (status) } " " }
-                @if let Some(error) = it.detail() { span.muted lang="en" { (text::name(error)) } }
+                @if let Some(error) = it.detail() { div.wraps.muted lang="en" { (text::long(error)) } }
             }
         })
         .text(("Event", "事件"), |it| html! { span title=(it.id) { (text::code(&it.event_id)) } })
