@@ -37,7 +37,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let LetterSources { sources, unsearched_count } = view.ask("letter_sources").get().await?;
     let table = Table::new(view, &sources)
         .text(SOURCE, |it| source_link(view, it.kind, &it.name))
-        .text(("Protocol", "协议"), protocol)
+        .text(("Kind", "类型"), |it| kind_badge(view, it))
         .text(("Reasons", "原因"), |it| {
             html! { span.pairs { @for (reason, count) in by_count(it).take(LISTED_REASONS_MAX) {
                 span.badge { (reason_word(view, reason)) " · " (text::rounded(count as f64)) }
@@ -106,7 +106,7 @@ pub async fn letters(view: &View<'_>) -> Result<Screen> {
     let state = html! {
         @if let Some(source) = &source {
             @let total = text::grouped(source.count);
-            (protocol(source)) (say!(view, "Waiting dead letters: {total}.", "有 {total} 条死信等待处理。"))
+            (kind_badge(view, source)) (say!(view, "Waiting dead letters: {total}.", "有 {total} 条死信等待处理。"))
         }
         a href=(view.link(word(kind), &[("name", name)])) { (view.t(match kind {
             SourceKind::Queue => ("Open the queue", "查看队列"),
@@ -206,8 +206,9 @@ fn source_link(view: &View, kind: SourceKind, name: &str) -> Markup {
     html! { a href=(view.link("letters", &fields(kind, name))) { (text::name(name)) } }
 }
 
-fn protocol(source: &LetterSource) -> Markup {
-    parts::protocol(source.protocol.as_deref().unwrap_or("amqp"))
+/// A queue's dead letters have no protocol, because AMQP, SQS, triggers and webhooks share one form.
+fn kind_badge(view: &View, source: &LetterSource) -> Markup {
+    source.protocol.as_deref().map_or_else(|| parts::badge(view.t(("Queue", "队列"))), parts::protocol)
 }
 
 fn count(view: &View, source: &LetterSource, count: u64) -> Markup {
