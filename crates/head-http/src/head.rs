@@ -23,7 +23,10 @@ impl Head for Web {
         settings: Settings::LIST,
         is_example: false,
         start_note: "messages over HTTP, CloudEvents and SQS",
-        try_it: &[],
+        try_it: &[
+            "curl -d 'it works' http://{address}/topics/greetings",
+            "curl -X POST 'http://{address}/topics/greetings/groups/demo/receive?count=10'",
+        ],
     };
     type Stream = Session;
 
