@@ -64,8 +64,10 @@ impl Server {
         for api in plugs.iter().filter_map(|plug| plug.foreign_api) {
             routes = routes.merge((api.router)(pages.clone()));
         }
-        let unknown =
-            || async { Refused::new(StatusCode::NOT_FOUND, "unknown path; /v1/openapi.json lists all paths") };
+        let unknown = || async {
+            let why = "unknown path; /v1/openapi.json lists all paths; /topics and /queues are on port 7080 by default";
+            Refused::new(StatusCode::NOT_FOUND, why)
+        };
         Server {
             plugs,
             pages,

@@ -43,9 +43,12 @@ enum Operation {
     Events(Arc<str>),
 }
 
+const UNKNOWN_PATH: &str = "the path is unknown: try POST /topics/NAME, /queues/NAME, /queues/NAME/receive or \
+    /topics/NAME/groups/GROUP/receive; the console and /v1 have their own port, by default 7070";
+
 impl Operation {
     fn of(request: &Request) -> Result<Operation, Refusal> {
-        let unknown = || Kind::NotFound.because("the path is unknown: try POST /topics/NAME or /queues/NAME");
+        let unknown = || Kind::NotFound.because(UNKNOWN_PATH);
         let lease = |place, verb| match verb {
             "receive" => Ok(Operation::Receive(place)),
             _ => Verb::named(verb).map(|verb| Operation::Resolve(place, verb)).ok_or_else(unknown),
