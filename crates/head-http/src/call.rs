@@ -35,7 +35,7 @@ impl Call {
     /// Sends a piece of a streamed body. Returns once the driver has taken the piece, so a slow client slows the task.
     pub(crate) async fn send(&self, piece: impl Into<Bytes>) {
         let drained = self.watch(DRAINED_WATCH);
-        self.output.lock().push(piece.into());
+        self.output.lock().push_streamed(piece.into());
         drained.await;
     }
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The bytes on their way to the client, and the leases that those bytes carry.
 
+use crate::http1::Coding;
 use bytes::Bytes;
 use contract::tasks::Unsent;
 use std::collections::VecDeque;
@@ -14,12 +15,22 @@ pub(crate) struct Output {
     taken_count: usize,
     /// The leases of responses that have not left the node, each with the number of pieces up to the response's end.
     leases: VecDeque<(usize, Unsent)>,
+    /// The framing of the connection's streamed body.
+    pub coding: Coding,
 }
 
 impl Output {
     pub fn push(&mut self, piece: Bytes) {
         self.bytes += piece.len();
         self.pieces.push_back(piece);
+    }
+
+    /// Adds a piece of a streamed body. An empty piece ends the body.
+    pub fn push_streamed(&mut self, piece: Bytes) {
+        let framed = self.coding.frame(piece);
+        if !framed.is_empty() {
+            self.push(framed);
+        }
     }
 
     pub fn pop(&mut self) -> Option<Bytes> {

@@ -10,7 +10,7 @@
 use crate::api::{self, Answer};
 use crate::call::{ACCESS_WATCH, Call, DRAINED_WATCH};
 use crate::errors::{Kind, Refusal};
-use crate::http1::{self, Fault, Manner, Reader, Step};
+use crate::http1::{self, Coding, Fault, Manner, Reader, Step};
 use crate::output::Output;
 use crate::{Request, Response, Settings, login, origins, serve};
 use bytes::{Buf, Bytes, BytesMut};
@@ -176,7 +176,9 @@ impl Session {
                 Some(Answer::Stream(head, stream)) => {
                     self.count(now, exchange.began_us, &head);
                     let head = origins::share(head, exchange.origin.take());
-                    self.output.lock().push(http1::write_stream_head(&head, now.wall_ms));
+                    let coding = Coding::of(exchange.manner);
+                    self.output.lock().coding = coding;
+                    self.output.lock().push(http1::write_stream_head(&head, coding, now.wall_ms));
                     exchange.phase = Phase::Streaming;
                     exchange.task = self.spawn(stream.ctx(), async |call| {
                         stream.run(call).await;
@@ -184,7 +186,10 @@ impl Session {
                     });
                     self.exchange = Some(exchange);
                 }
-                None => self.close = Some(Close::Done),
+                None => {
+                    self.output.lock().push_streamed(Bytes::new());
+                    self.close = Some(Close::Done);
+                }
             }
         }
     }

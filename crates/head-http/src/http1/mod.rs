@@ -11,7 +11,7 @@ mod writer;
 
 pub use head::{HEAD_BYTES_MAX, Manner};
 pub use reader::{Fault, Reader, Step};
-pub use writer::{CONTINUE, write_response, write_stream_head};
+pub use writer::{CONTINUE, Coding, write_response, write_stream_head};
 
 #[cfg(test)]
 mod tests;

@@ -100,6 +100,19 @@ fn a_response_to_head_has_a_length_but_no_body_and_no_value_ends_its_line() {
     assert_eq!(String::from_utf8(written).unwrap(), expected);
 }
 
+#[test]
+fn a_stream_has_chunks_unless_its_client_speaks_http_1_0() {
+    for (is_http_1_0, end) in [
+        (false, "close\r\ntransfer-encoding: chunked\r\n\r\na\r\ndata: 12\n\n\r\n0\r\n\r\n"),
+        (true, "close\r\n\r\ndata: 12\n\n"),
+    ] {
+        let coding = Coding::of(Manner { is_http_1_0, ..Manner::default() });
+        let head = write_stream_head(&Response::empty(200), coding, 0);
+        let written = [head, coding.frame("data: 12\n\n".into()), coding.frame("".into())].concat();
+        assert!(written.ends_with(end.as_bytes()), "{written:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

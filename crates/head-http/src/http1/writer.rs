@@ -12,6 +12,29 @@ pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// A body up to this size joins its head in one piece.
 const COPIED_BYTES_MAX: usize = 2048;
 
+/// The framing of a streamed body. Without chunks, Python's `requests` holds an event back until its buffer is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Coding {
+    /// The body ends with the connection, because HTTP/1.0 has no chunks.
+    #[default]
+    Plain,
+    Chunked,
+}
+
+impl Coding {
+    pub fn of(manner: Manner) -> Coding {
+        if manner.is_http_1_0 { Coding::Plain } else { Coding::Chunked }
+    }
+
+    /// Frames one piece of the body. An empty piece ends the body.
+    pub fn frame(self, piece: Bytes) -> Bytes {
+        match self {
+            Coding::Plain => piece,
+            Coding::Chunked => [format!("{:x}\r\n", piece.len()).as_bytes(), &piece[..], b"\r\n"].concat().into(),
+        }
+    }
+}
+
 /// Passes the response to `put` in one or two pieces.
 pub fn write_response(response: Response, manner: Manner, now_ms: u64, mut put: impl FnMut(Bytes)) {
     let mut head = head(&response, manner, now_ms);
@@ -29,9 +52,13 @@ pub fn write_response(response: Response, manner: Manner, now_ms: u64, mut put: 
     put(body);
 }
 
-/// The head of a response whose body ends with the connection.
-pub fn write_stream_head(response: &Response, now_ms: u64) -> Bytes {
-    (head(response, Manner::default(), now_ms) + "\r\n").into()
+/// The head of a streamed response, which is the last one of its connection.
+pub fn write_stream_head(response: &Response, coding: Coding, now_ms: u64) -> Bytes {
+    let end = match coding {
+        Coding::Plain => "\r\n",
+        Coding::Chunked => "transfer-encoding: chunked\r\n\r\n",
+    };
+    (head(response, Manner::default(), now_ms) + end).into()
 }
 
 fn head(response: &Response, manner: Manner, now_ms: u64) -> String {

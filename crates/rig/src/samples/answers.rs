@@ -34,6 +34,8 @@ pub(super) fn frame_bytes(wire: Wire, input: &[u8]) -> Option<usize> {
             let head = String::from_utf8_lossy(&input[..head_bytes]);
             match head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok()) {
                 Some(body_bytes) => head_bytes + body_bytes,
+                // A stream of events has no end, so its head counts as the answer.
+                None if head.contains("text/event-stream") => head_bytes,
                 None if head.contains("chunked") => input.ends_with(b"\r\n0\r\n\r\n").then_some(input.len())?,
                 None => head_bytes,
             }

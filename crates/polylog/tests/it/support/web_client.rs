@@ -72,7 +72,7 @@ impl<S: Read + Write> WebClient<S> {
     /// Reads a response, or the head of a stream.
     pub fn hear(&mut self) -> Answer {
         let status = self.line().split(' ').nth(1).map_or(0, |status| status.parse().unwrap());
-        let headers = self.fields();
+        let headers = fields(std::iter::repeat_with(|| self.line()));
         let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
         self.stream.read_exact(&mut body).unwrap();
         Answer { status, headers, body: String::from_utf8(body).unwrap() }
@@ -93,7 +93,8 @@ impl<S: Read + Write> WebClient<S> {
 
     /// The next block of a stream. The id is empty once the broker has closed the connection.
     pub fn block(&mut self) -> Sent {
-        let mut fields = self.fields();
+        // A chunk holds whole lines, and only the lines of its frame end with CR LF.
+        let mut fields = fields(std::iter::repeat_with(|| self.line()).filter(|line| !line.ends_with("\r\n")));
         let data = fields.get("data").map_or(Value::Null, |data| data.parse().unwrap());
         Sent { kind: fields.remove("event").unwrap_or_default(), id: fields.remove("id").unwrap_or_default(), data }
     }
@@ -106,13 +107,14 @@ impl<S: Read + Write> WebClient<S> {
     fn line(&mut self) -> String {
         let mut line = String::new();
         self.stream.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
+        line
     }
+}
 
-    fn fields(&mut self) -> BTreeMap<String, String> {
-        let field = |line: String| line.split_once(':').map(|(name, value)| (name.to_owned(), value.trim().to_owned()));
-        std::iter::repeat_with(|| self.line()).map_while(field).collect()
-    }
+/// Reads up to the first line without a colon.
+fn fields(lines: impl Iterator<Item = String>) -> BTreeMap<String, String> {
+    let field = |line: String| line.split_once(':').map(|(name, value)| (name.to_owned(), value.trim().to_owned()));
+    lines.map_while(field).collect()
 }
 
 impl Answer {
