@@ -37,6 +37,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+/// Polyfills of `EventSource` add this parameter when they reconnect, in place of the header.
+const POLYFILL_ID: &str = "lastEventId";
 const READ_BYTES_MAX: u32 = 256 * 1024;
 /// The stream sends its text at this size, and waits until the driver has taken the text.
 const PIECE_BYTES: usize = 32 * 1024;
@@ -78,9 +80,10 @@ impl EventStream {
         request: &Request,
         credentials: Credentials,
     ) -> Result<EventStream, Refusal> {
-        let query = Query::of(request, &["from", "subject", "partitions", "last_event_id", ACCESS_TOKEN])?;
+        let query = Query::of(request, &["from", "subject", "partitions", "last_event_id", POLYFILL_ID, ACCESS_TOKEN])?;
         let (from, subject) = (start(&query)?, subject_filter(&query)?);
-        let last_id = request.header("last-event-id").or(query.text("last_event_id")).filter(|id| !id.is_empty());
+        let last_ids = [request.header("last-event-id"), query.text(POLYFILL_ID), query.text("last_event_id")];
+        let last_id = last_ids.into_iter().flatten().find(|id| !id.is_empty());
         let malformed = || Kind::Malformed.because("the last event id does not come from this broker");
         let resumed = last_id.map(|id| Position::read(id).ok_or_else(malformed)).transpose()?;
         if !request.body.is_empty() {

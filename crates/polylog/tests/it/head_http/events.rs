@@ -64,6 +64,8 @@ fn a_stream_shows_only_committed_records_and_names_every_gap() {
     let (one, two) = (stream.event(), stream.event());
     assert_eq!([&one.data["body"], &two.data["body"]], ["one", "two\n\ndata: forged"]);
     assert_eq!(resume(&node, &one.id, target).event().data, two.data, "an id can point into a batch");
+    let by_polyfill = format!("{target}&last_event_id={first_id}&lastEventId={}", one.id);
+    assert_eq!(follow(WebClient::connect(&node), &by_polyfill).event().data, two.data);
     let mut from_time = follow(WebClient::connect(&node), "t/events?from=2999-01-01T00:00:00+01:00");
     WebClient::connect(&node).ok("POST /topics/t three");
     assert_eq!(from_time.event().data["body"], "three");
