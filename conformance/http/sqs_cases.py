@@ -305,6 +305,8 @@ def dead_letters(fixture):
     queue, other, fifo = create(sqs, name), create(sqs, f"{name}-other"), create(sqs, f"{name}.fifo")
     allowed = json.dumps({"redrivePermission": "byQueue", "sourceQueueArns": [queue.arn]})
     dead, absent = create(sqs, f"{name}-dead", RedriveAllowPolicy=allowed), Queue(sqs, f"/{name}-absent")
+    closed = json.dumps({"redrivePermission": "denyAll", "sourceQueueArns": None})
+    equal(create(sqs, f"{name}-closed", RedriveAllowPolicy=closed).attributes()["RedriveAllowPolicy"], closed, "null")
     wrong = (other, dead, 1), (queue, fifo, 1), (queue, absent, 1), (queue, queue, 1), (queue, dead, 0)
     for source, target, count in wrong:
         fails(INVALID, source.set_queue_attributes, Attributes={"RedrivePolicy": redrive_to(target, count)})

@@ -316,7 +316,9 @@ fn read_redrive_policy(text: &str) -> Result<(String, u32), &'static str> {
 /// Returns the names of the allowed queues, or `None` if every queue is allowed.
 fn read_allowed_sources(text: &str) -> Result<Option<Vec<String>>, &'static str> {
     let document = read_document(text)?;
-    match (document.get("redrivePermission").and_then(Value::as_str), document.get("sourceQueueArns")) {
+    // Terraform's `jsonencode` writes an unset list as `null`.
+    let arns = document.get("sourceQueueArns").filter(|arns| !arns.is_null());
+    match (document.get("redrivePermission").and_then(Value::as_str), arns) {
         (Some("allowAll"), None) => Ok(None),
         (Some("denyAll"), None) => Ok(Some(Vec::new())),
         (Some("byQueue"), Some(Value::Array(arns))) if (1..=ALLOWED_SOURCES_MAX).contains(&arns.len()) => {
