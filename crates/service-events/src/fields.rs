@@ -40,6 +40,16 @@ pub(crate) enum Unreadable {
 
 impl<'a> Field<'a> {
     pub(crate) fn parse(json: &'a [u8]) -> Result<Field<'a>, Unreadable> {
+        match Field::parse_strictly(json) {
+            Err(Unreadable::NotJson) => {
+                let mended = without_lone_surrogates(json).ok_or(Unreadable::NotJson)?;
+                Field::parse_strictly(&mended).map(Field::into_owned)
+            }
+            parsed => parsed,
+        }
+    }
+
+    fn parse_strictly(json: &'a [u8]) -> Result<Field<'a>, Unreadable> {
         let (values_left, mut parser) = (Cell::new(Some(VALUES_MAX)), serde_json::Deserializer::from_slice(json));
         let parsed = Reader { values_left: &values_left, nesting: 0, depth: 1 }.deserialize(&mut parser);
         let fault = |_| if values_left.get().is_none() { Unreadable::TooComplex } else { Unreadable::NotJson };
@@ -119,6 +129,36 @@ impl<'a> Field<'a> {
             _ => None,
         }
     }
+}
+
+/// The content of a JSON string. `None` for any other value.
+pub(crate) fn string(json: &str) -> Option<Cow<'_, str>> {
+    let mended = || serde_json::from_slice::<String>(&without_lone_surrogates(json.as_bytes())?).ok();
+    serde_json::from_str(json).map(|Name(text)| text).ok().or_else(|| mended().map(Cow::from))
+}
+
+/// Replaces each escaped half of a surrogate pair that stands alone with U+FFFD. `None` if the JSON has no such half.
+///
+/// JavaScript writes such a half after cutting a text inside an emoji. JSON allows the half, but the parser does not.
+fn without_lone_surrogates(json: &[u8]) -> Option<Vec<u8>> {
+    const ESCAPE_BYTES: usize = 6;
+    let unit_at = |at: usize| {
+        let digits = json.get(at..at + ESCAPE_BYTES)?.strip_prefix(br"\u")?;
+        u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let (mut mended, mut at) = (None, 0);
+    while let Some(distance) = json.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\\')) {
+        at += distance;
+        at += match (unit_at(at), unit_at(at + ESCAPE_BYTES)) {
+            (Some(0xD800..0xDC00), Some(0xDC00..0xE000)) => 2 * ESCAPE_BYTES,
+            (Some(0xD800..0xE000), _) => {
+                mended.get_or_insert_with(|| json.to_vec())[at..at + ESCAPE_BYTES].copy_from_slice(br"\ufffd");
+                ESCAPE_BYTES
+            }
+            _ => 2,
+        };
+    }
+    mended
 }
 
 fn first_name(name: &str, splits: bool) -> &str {

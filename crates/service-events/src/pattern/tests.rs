@@ -50,6 +50,12 @@ fn each_comparison_accepts_and_refuses() {
 }
 
 #[test]
+fn half_an_emoji_hides_no_field() {
+    let data = r#"{"kind":"post","text":"\udc00 \\ud83d \ud83d\ude00 \ud83d"}"#;
+    assert_eq!(verdict(r#"{"data":{"kind":["post"],"text":["\ufffd \\ud83d 😀 \ufffd"]}}"#, data), Ok(true));
+}
+
+#[test]
 fn fields_combine_by_and_or_dots_and_elements() {
     let people = r#"{"people":[{"first":"Ann","last":"Lee"},{"first":"Bo","last":"Ek"}]}"#;
     for (pattern, data, expected) in [

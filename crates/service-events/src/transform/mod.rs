@@ -10,7 +10,7 @@ mod path;
 mod tests;
 
 use crate::event::Event;
-use crate::fields::Name;
+use crate::fields;
 use path::Path;
 use serde::de::IgnoredAny;
 use std::fmt;
@@ -159,7 +159,7 @@ impl Transform {
 
 impl Place {
     fn write(self, json: Option<&str>, body: &mut Vec<u8>) {
-        let text = || json.map_or("".into(), |json| serde_json::from_str(json).map_or(json.into(), |Name(text)| text));
+        let text = || json.map_or("".into(), |json| fields::string(json).unwrap_or(json.into()));
         match self {
             Place::Json => body.extend_from_slice(json.unwrap_or("null").as_bytes()),
             Place::JsonString => {

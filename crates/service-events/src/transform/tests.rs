@@ -34,6 +34,7 @@ fn a_transform_keeps_the_text_of_values() {
     ] {
         assert_eq!(apply(transform, DATA).unwrap(), expected);
     }
+    assert_eq!(apply(template("Hello <name>"), r#"{"name":"A\ud83d"}"#).unwrap(), "Hello A\u{FFFD}");
     let whole: Value = serde_json::from_str(&apply(template("[<aws.events.event.json>]"), "7").unwrap()).unwrap();
     assert_eq!((&whole[0]["type"], &whole[0]["data"]), (&json!("t"), &json!(7)));
 }
