@@ -96,7 +96,8 @@ impl Transform {
 
     /// Replaces each `<name>` with the value at that name's path. `paths` holds pairs of a name and a path.
     ///
-    /// A template that begins with `{`, `[` or `"` yields JSON. Any other template yields text.
+    /// A template that begins with `{`, `[` or `"` yields JSON. Several quoted lines, and any other template,
+    /// yield text.
     ///
     /// # Errors
     /// A text is too long, a name or a path is wrong, or the template begins like JSON but is none.
@@ -115,6 +116,7 @@ impl Transform {
         parsed.extend(WHOLE_EVENT.map(|_| Path::ROOT));
         let is_json = template.trim_start().starts_with(['{', '[', '"']);
         let pieces = pieces(template, &names, if is_json { Place::Json } else { Place::Text })?;
+        let mut content_type = if is_json { JSON } else { TEXT };
         if is_json {
             // No other token touches `[]` or takes it as a name, and no escape accepts `-`.
             let sample = pieces.iter().map(|piece| match piece {
@@ -122,9 +124,14 @@ impl Transform {
                 Piece::Value(_, Place::Json) => "[]",
                 Piece::Value(..) => "-",
             });
-            check_json(&sample.collect::<String>())?;
+            let sample: String = sample.collect();
+            if is_quoted_lines(&sample) {
+                content_type = TEXT;
+            } else {
+                check_json(&sample)?;
+            }
         }
-        Ok(Transform { paths: parsed, pieces, content_type: if is_json { JSON } else { TEXT } })
+        Ok(Transform { paths: parsed, pieces, content_type })
     }
 
     /// Makes the data for a target. Paths start at the event in structured mode.
@@ -192,6 +199,12 @@ fn pieces(template: &str, names: &[&str], mut place: Place) -> Result<Vec<Piece>
     }
     pieces.push(Piece::Literal(template[start..].to_owned()));
     Ok(pieces)
+}
+
+/// EventBridge's form of a text with several lines: each line is a JSON string.
+fn is_quoted_lines(text: &str) -> bool {
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    lines.clone().count() > 1 && lines.all(|line| line.starts_with('"') && check_json(line).is_ok())
 }
 
 fn is_name(text: &str) -> bool {

@@ -30,6 +30,7 @@ fn a_transform_keeps_the_text_of_values() {
         (Transform::path("$.type[0]"), "null"),
         (template(r#"{"a":<name>,"b":<item>,"c":<none>}"#), r#"{"a":"A \"B\"","b":{"n":2},"c":null}"#),
         (template(r#"["\"<name> <item><none> < 5>"]"#), r#"["\"A \"B\" {\"n\":2} < 5>"]"#),
+        (template("\"Hello\"\n\"to <name>\"\n"), "\"Hello\"\n\"to A \\\"B\\\"\"\n"),
         (template("Hello <name><none>"), r#"Hello A "B""#),
     ] {
         assert_eq!(apply(transform, DATA).unwrap(), expected);
