@@ -153,7 +153,7 @@ class Clients(contextlib.ExitStack):
 
     def read_http_stream(self, topic, count):
         with self.web.get(f"{self.broker.url}/topics/{topic}/events?from=start", stream=True, timeout=WAIT_S) as answer:
-            lines = (line.removeprefix(b"data:") for line in iter(answer.raw.readline, b"") if line.startswith(b"data:"))
+            lines = (line.removeprefix(b"data:") for line in answer.iter_lines() if line.startswith(b"data:"))
             messages = [json.loads(line) for line in itertools.islice(lines, count)]
         return [described(JSONFormat().read(None, json.dumps(one["event"]))) for one in messages]
 
