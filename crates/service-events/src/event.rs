@@ -145,6 +145,7 @@ impl<'a> Event<'a> {
 fn data_field(data: &[u8], may_be_json: bool) -> Result<Option<Field<'_>>, Undecided> {
     match if may_be_json { Field::parse(data) } else { Err(Unreadable::NotJson) } {
         Ok(field) => Ok(Some(field)),
+        Err(Unreadable::BadValue) => Err(Undecided::BadValue),
         Err(Unreadable::TooComplex) => Err(Undecided::TooComplex),
         Err(Unreadable::NotJson) => {
             Ok(str::from_utf8(data).ok().filter(|text| !text.is_empty()).map(|text| Field::Text(text.into())))

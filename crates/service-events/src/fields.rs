@@ -32,18 +32,21 @@ pub(crate) enum Field<'a> {
     Object(Vec<Member<'a>>),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Unreadable {
     NotJson,
+    /// A number exceeds 64-bit floats, or a text is no UTF-8.
+    BadValue,
     TooComplex,
 }
 
 impl<'a> Field<'a> {
     pub(crate) fn parse(json: &'a [u8]) -> Result<Field<'a>, Unreadable> {
         match Field::parse_strictly(json) {
-            Err(Unreadable::NotJson) => {
-                let mended = without_lone_surrogates(json).ok_or(Unreadable::NotJson)?;
-                Field::parse_strictly(&mended).map(Field::into_owned)
+            // The text has the form of JSON, but a value does not decode. Such an event must not pass as plain text.
+            Err(Unreadable::NotJson) if serde_json::from_slice::<de::IgnoredAny>(json).is_ok() => {
+                let mended = without_lone_surrogates(json).ok_or(Unreadable::BadValue)?;
+                Field::parse_strictly(&mended).map(Field::into_owned).map_err(|why| why.max(Unreadable::BadValue))
             }
             parsed => parsed,
         }

@@ -47,6 +47,7 @@ struct Node {
 /// The reason why a pattern could not be compared with an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undecided {
+    BadValue,
     TooComplex,
     TooCostly,
 }
@@ -74,7 +75,7 @@ impl Pattern {
     /// Compares the pattern with an event.
     ///
     /// # Errors
-    /// The pattern names data that is too complex, or the match needs more than [`STEPS_MAX`] steps.
+    /// The pattern names data that is unreadable, or the match needs more than [`STEPS_MAX`] steps.
     pub fn matches(&self, event: &Event<'_>) -> Result<bool, Undecided> {
         self.0.matches_members(Scope::Event(event), &mut Steps::default())
     }
@@ -146,7 +147,7 @@ fn any<T>(
     for item in items {
         match test(item) {
             Ok(false) => {}
-            Err(Undecided::TooComplex) => outcome = Err(Undecided::TooComplex),
+            unreadable @ Err(Undecided::BadValue | Undecided::TooComplex) => outcome = unreadable,
             last @ (Ok(true) | Err(Undecided::TooCostly)) => return last,
         }
     }
@@ -171,6 +172,7 @@ impl Steps {
 impl fmt::Display for Undecided {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Undecided::BadValue => f.write_str("the event's data has a number beyond 1e308, or text that is no UTF-8"),
             Undecided::TooComplex => {
                 write!(f, "the event's data has more than {VALUES_MAX} values, or more than {NESTING_MAX} levels")
             }

@@ -108,6 +108,7 @@ fn hostile_events_and_patterns_end_undecided_and_spare_other_patterns() {
         assert_eq!(verdict(r#"{"data":[1],"type":["u"]}"#), Ok(false));
         assert_eq!(verdict(r#"{"$or":[{"data":[1]},{"type":["polylog.message"]}]}"#), Ok(true));
     }
+    assert_eq!(verdict(r#"{"data":{"a":[1]}}"#, r#"{"a":1,"b":1e999}"#), Err(Undecided::BadValue));
     let wildcards = format!(r#"{{"data":[{}]}}"#, [r#"{"wildcard":"*a*b*"}"#; 100].join(","));
     assert_eq!(verdict(&wildcards, &format!("{:?}", "a".repeat(200_000))), Err(Undecided::TooCostly));
     assert_eq!(verdict(r#"{"data.a":[1]}"#, &format!(r#"{{"{}":1}}"#, "a.".repeat(100_000))), Ok(false));

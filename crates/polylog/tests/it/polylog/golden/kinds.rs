@@ -49,6 +49,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Events 1",
     "logged note Events 2",
     "checkpointed note Events 2",
+    "logged note DelayCounts 0",
+    "checkpointed note DelayCounts 0",
     "logged note Sqs 0",
     "checkpointed note Sqs 0",
     "entry 26",
@@ -78,10 +80,10 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 14] = {
+pub const COORDINATORS: [CoordinatorNumber; 15] = {
     use CoordinatorNumber::{
-        Access, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls, RocketMq, Schemas,
-        SqlJobs, Sqs, Writers,
+        Access, DelayCounts, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls,
+        RocketMq, Schemas, SqlJobs, Sqs, Writers,
     };
     [
         KafkaGroups,
@@ -98,6 +100,7 @@ pub const COORDINATORS: [CoordinatorNumber; 14] = {
         SqlJobs,
         Sqs,
         Events,
+        DelayCounts,
     ]
 };
 
