@@ -12,6 +12,7 @@ mod pipe;
 mod server;
 
 use bytes::{Bytes, BytesMut};
+use contract::arguments::QueueArguments;
 use contract::grpc::Service;
 use contract::login::Question;
 use contract::settings::Values;
@@ -67,6 +68,10 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
 
     fn purge() -> Option<Command> {
         H::purge()
+    }
+
+    fn queue_arguments() -> Option<Arc<dyn QueueArguments>> {
+        H::queue_arguments()
     }
 
     fn advertise(&mut self, listener: &str, host: &str, port: u16) {
