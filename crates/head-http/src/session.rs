@@ -386,6 +386,9 @@ impl contract::Session for Session {
         if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.phase != Phase::Streaming) {
             let may_wait = matches!(&submission.command, Command::Acquire(acquire) if acquire.wait_ms > 0);
             exchange.phase = if may_wait { Phase::Polling } else { Phase::Working };
+            if may_wait {
+                self.tasks.shrink();
+            }
         }
         Some(submission)
     }

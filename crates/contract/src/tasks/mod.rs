@@ -303,6 +303,17 @@ impl<T> Tasks<T> {
     pub fn count(&self) -> usize {
         self.running.len()
     }
+
+    /// Frees about 3 KB of empty queues before a long wait. The next commands allocate them again.
+    pub fn shrink(&mut self) {
+        let state = &mut *self.state.lock();
+        state.commands.shrink_to_fit();
+        state.waiting_reads.shrink_to_fit();
+        state.questions.shrink_to_fit();
+        if state.verdicts.is_empty() {
+            state.verdicts = BTreeMap::new();
+        }
+    }
 }
 
 impl Task {
