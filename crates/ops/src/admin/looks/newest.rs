@@ -24,17 +24,18 @@ pub(in crate::admin) async fn visit_newest(
     let Source::Topic(topic) = &source else { return Ok(()) };
     let spans = source.spans(scope, None, None).await?;
     let deadline_us = scope.host.now().mono_us + VISIT_US_MAX;
+    let has_time = || scope.host.now().mono_us < deadline_us;
     for span in spans {
         let mut from = span.from.max(span.end.saturating_sub(count));
         while from < span.end
-            && scope.host.now().mono_us < deadline_us
+            && has_time()
             && let Ok(read) = read(scope, topic, span.partition, from, READ_BYTES_MAX).await?
             && read.next.0 > from
         {
             for (header, bytes) in read.pieces.into_iter().flat_map(batches) {
                 let Ok(inflated) = batch::inflate(&bytes, &header) else { continue };
                 let wanted = records(&inflated, &header).filter(|(offset, _)| (from..span.end).contains(offset));
-                wanted.for_each(|(offset, record)| visit(span.partition, offset, &record));
+                wanted.take_while(|_| has_time()).for_each(|(offset, record)| visit(span.partition, offset, &record));
             }
             from = read.next.0;
         }
