@@ -20,8 +20,16 @@ use std::fmt::Debug;
 use std::io;
 
 /// One fingerprint for each version, from version 1.
-const FINGERPRINTS: [u32; VERSION as usize] =
-    [2_879_349_661, 1_937_326_387, 4_069_784_927, 970_422_715, 1_166_597_061, 3_775_481_281, 3_586_939_673, 0];
+const FINGERPRINTS: [u32; VERSION as usize] = [
+    2_879_349_661,
+    1_937_326_387,
+    4_069_784_927,
+    970_422_715,
+    1_166_597_061,
+    3_775_481_281,
+    3_586_939_673,
+    4_011_307_068,
+];
 const SAMPLES: usize = 2000;
 /// No enum has this many variants.
 const TAGS: u64 = 48;
