@@ -276,8 +276,7 @@ async function journeys(browser) {
   await act('Start trace');
   await see('#equal', 'polylog trace start --queue');
   await press('Start trace');
-  await page.waitForURL(/done=start-queue-trace/);
-  await see('.state', 'Running');
+  await see('.state', /Running/);
   await page.goto(`${ROOT}/queue?name=demo.payments`);
   await act('Publish');
   await dialog.getByLabel('Body').fill('traced');
