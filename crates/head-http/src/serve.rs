@@ -12,15 +12,15 @@ pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
         Ok(credentials) => credentials,
         Err(flaw) => return Answer::Whole(flawed(&call, &request, flaw).named("login")),
     };
-    match credentials.check(&call).await {
+    // With a box for each step, a waiting receiver holds the memory of only its own step.
+    match Box::pin(credentials.check(&call)).await {
         Ok(ctx) => call.task.ctx = ctx,
         Err(why) => return Answer::Whole(refusal(&request, &why).named("login")),
     }
     if sqs::is_sqs(&request) {
-        // The box keeps the tasks of the plain API small.
         Answer::Whole(Box::pin(sqs::serve(call, request)).await)
     } else {
-        api::serve(&call, request, credentials).await
+        Box::pin(api::serve(&call, request, credentials)).await
     }
 }
 
