@@ -35,7 +35,14 @@ pub fn is_binary(properties: Properties<'_>) -> bool {
 /// The properties of a payload from MQTT 3. Every other binding knows structured mode only by its content type.
 #[inline]
 pub fn implied_properties(payload: &[u8]) -> Properties<'static> {
-    if contract::cloud_event::is_structured(payload) { STRUCTURED } else { Properties::default() }
+    let may_be_json = payload.first().is_some_and(|first| *first == b'{' || first.is_ascii_whitespace());
+    if may_be_json && is_structured(payload) { STRUCTURED } else { Properties::default() }
+}
+
+/// Inlined, the search would make every publish set up its large stack frame.
+#[inline(never)]
+fn is_structured(payload: &[u8]) -> bool {
+    contract::cloud_event::is_structured(payload)
 }
 
 /// The payload for MQTT 3, if the record is an event in binary mode.

@@ -26,6 +26,7 @@ pub struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
+    #[inline]
     pub fn new(publish: &Publish<'a>, version: Version, publisher: u64, since_ms: u64) -> Message<'a> {
         let Publish { qos, retain, topic, properties, payload, .. } = *publish;
         let properties = if version == Version::V5 { properties } else { events::implied_properties(payload) };
