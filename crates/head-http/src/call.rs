@@ -10,6 +10,7 @@ use bytes::Bytes;
 use contract::NodeInfo;
 use contract::memory::ClientMemory;
 use contract::tasks::{OWN_WATCH_MIN, Shared, Task};
+use kernel::lease::{Acquired, LeaseError};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -32,6 +33,14 @@ pub struct Call {
 }
 
 impl Call {
+    /// Makes a poll empty whose shard changed its owner during the wait. A lease of the old owner ends by itself.
+    pub fn empty_after_take_over(&self, polled: Result<Acquired, LeaseError>) -> Result<Acquired, LeaseError> {
+        match polled {
+            Err(LeaseError::LogFailed) if self.catalog().nodes().is_cluster() => Ok(Acquired::default()),
+            polled => polled,
+        }
+    }
+
     /// Sends a piece of a streamed body. Returns once the driver has taken the piece, so a slow client slows the task.
     pub(crate) async fn send(&self, piece: impl Into<Bytes>) {
         let drained = self.watch(DRAINED_WATCH);

@@ -157,11 +157,7 @@ async fn poll(call: &Call, topic: Option<&Topic>, acquire: Acquire) -> Result<Ac
             call.poll(acquire, partitions, std::future::pending()).await
         }
     };
-    match acquired {
-        // The shard has changed its owner during the wait. Any lease that the old owner took ends by itself.
-        Err(LeaseError::LogFailed) if call.catalog().nodes().is_cluster() => Ok(Acquired::default()),
-        acquired => Ok(acquired?),
-    }
+    Ok(call.empty_after_take_over(acquired)?)
 }
 
 fn to_json(leased: &Leased, is_topic: bool) -> Option<String> {

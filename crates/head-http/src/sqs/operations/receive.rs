@@ -12,7 +12,7 @@ use crate::sqs::queue::Use;
 use crate::sqs::record::{self, BODY_ENCODING, Incoming, Own, TRACE_HEADER};
 use crate::sqs::wire::{BATCH_ENTRIES_MAX, Message, Output, ReceiveMessage, Texts, is_text};
 use bytes::Bytes;
-use kernel::lease::{Acquire, LeaseError, Leased, Receipt, Resolution};
+use kernel::lease::{Acquire, Leased, Receipt, Resolution};
 use kernel::{Command, Reply};
 use model::batch::Record;
 use sha2::{Digest, Sha256};
@@ -47,11 +47,7 @@ impl Service {
         let Reply::Acquired(acquired) = task.ask(task.cell(), Command::Acquire(Box::new(acquire))).await else {
             return Err(errors::wrong_reply());
         };
-        let records = match acquired {
-            // The shard has changed its owner during the wait. Any lease that the old owner took ends by itself.
-            Err(LeaseError::LogFailed) if task.catalog().nodes().is_cluster() => Vec::new(),
-            acquired => acquired.map_err(errors::of)?.records,
-        };
+        let records = task.empty_after_take_over(acquired).map_err(errors::of)?.records;
         // The user may have lost the right during the wait.
         let renewed = contract::login::renew(&task.ctx, &task.catalog().access).map_err(errors::of)?;
         require(&renewed, &name, Use::Receive)?;
