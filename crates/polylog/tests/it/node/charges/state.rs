@@ -208,6 +208,22 @@ fn without_quotas_one_user_leaves_room_for_logins_commits_and_other_users() {
 }
 
 #[test]
+fn triggers_and_webhooks_count_against_their_owner() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    populate(&node);
+    let text = "x".repeat(4000);
+    let trigger = json!({ "topic": "t", "pattern": { "id": [text] }, "targets": [{ "queue": "q" }] });
+    let webhook = json!({ "url": format!("https://1.2.3.4/{text}") });
+    for (kind, body, quota_bytes) in [("triggers", trigger, 500_000), ("webhooks", webhook, 1_000_000)] {
+        set_quota(&node, ("user", "guest"), "declared_bytes_max", Some(quota_bytes));
+        let save = |number: u32| super::http(&node, &format!("PUT /v1/{kind}/n{number}"), &body);
+        save(0).unwrap();
+        assert!((1..100).any(|number| save(number).is_err()), "{kind} have no limit");
+    }
+}
+
+#[test]
 fn aborted_transactions_count_against_their_user() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
