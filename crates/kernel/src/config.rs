@@ -3,6 +3,7 @@
 
 use crate::check::Validator;
 use model::ShardId;
+use model::format::FormatGate;
 use model::limits::BLOCK_BYTES;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +26,8 @@ pub const QUEUE_CACHE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub struct ShardConfig {
     pub shard: ShardId,
     pub shard_count: u32,
+    /// The newest format that the shard may write. An operator can raise the value while the shard runs.
+    pub format: FormatGate,
     /// The blobs are in an object store, where round trips are slow and no write is ever torn.
     pub is_in_bucket: bool,
     /// Size limit of the memory tail, the unspilled WAL. A spill starts at half of the limit, and pacing at three
@@ -73,6 +76,7 @@ impl Default for ShardConfig {
         ShardConfig {
             shard: ShardId::META,
             shard_count: 1,
+            format: FormatGate::default(),
             is_in_bucket: false,
             tail_bytes_max: 256 * 1024 * 1024,
             lent_batch_bytes_min: BLOCK_BYTES as u64,

@@ -30,6 +30,7 @@ use arc_swap::ArcSwap;
 use kernel::refusal::Requester;
 use kernel::{Catalog, Shard};
 use model::ShardId;
+use model::format::FormatGate;
 use ops::{Health, Metrics};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -38,6 +39,8 @@ use std::sync::{Arc, OnceLock, Weak};
 pub struct Node {
     pub heads: Heads,
     pub settings: Effective,
+    /// The newest stored format that the operator has allowed.
+    pub format: FormatGate,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -94,7 +97,7 @@ pub struct Parts {
 
 impl Node {
     /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
-    pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
+    pub fn new(parts: Parts, format: FormatGate, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         let questions = Arc::new(Questions::new(parts.metrics.clone()));
         Arc::new_cyclic(|node| Node {
@@ -113,7 +116,8 @@ impl Node {
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),
-            catalog: ArcSwap::from_pointee(Catalog::default()),
+            catalog: ArcSwap::from_pointee(Catalog::default().with_format(format.clone())),
+            format,
             shards: shards
                 .into_iter()
                 .enumerate()

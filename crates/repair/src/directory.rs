@@ -65,7 +65,7 @@ impl Directory {
             directory.findings.push(Finding::damage(MASTER_KEY_FILE, None, why, consequence));
         }
         let why = match identity::read(&mut disk) {
-            Ok(Some(Identity { cluster_id, shard_count, made })) => {
+            Ok(Some(Identity { cluster_id, shard_count, made, .. })) => {
                 (directory.cluster_id, directory.shard_count, directory.made) = (cluster_id, shard_count, made);
                 return Ok(directory);
             }

@@ -118,7 +118,9 @@ fn infer_identity(store: &Store) -> Result<Identity, CannotRun> {
     let mut identity = None;
     for shard in 0..SHARDS_MAX {
         let Some(claim) = objects::newest_claim(store, ShardId(shard))? else { continue };
-        identity = Some(Identity { cluster_id: claim.cluster_id, shard_count: shard + 1, made: true });
+        // Nothing tells the allowed format any more, and the newest format keeps older versions out.
+        let format = model::format::Format::NEWEST;
+        identity = Some(Identity { cluster_id: claim.cluster_id, shard_count: shard + 1, made: true, format });
     }
     identity.ok_or_else(|| CannotRun(format!("cannot use {store}: the prefix holds no Polylog data. Check the prefix")))
 }

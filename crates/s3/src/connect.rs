@@ -5,6 +5,7 @@
 //! Invariant: a tiered node writes nothing under another cluster's prefix, and no cluster starts in a broken store.
 
 use crate::handle::Store;
+use model::format::Format;
 use model::{ShardId, base64};
 use secrets::{keys, random};
 use std::fmt;
@@ -113,7 +114,8 @@ impl Store {
                  another store, or storage = \"tiered\""
             )));
         }
-        let identity = self.identity(Some(Identity { cluster_id: random::bytes(), shard_count, made: true }))?;
+        let proposal = Identity { cluster_id: random::bytes(), shard_count, made: true, format: Format::NEWEST };
+        let identity = self.identity(Some(proposal))?;
         let own = self.cluster_name();
         match self.agree(Some(ClusterName(own.to_owned())))? {
             Some(ClusterName(found)) if found != own => Err(self.refused(&format!(

@@ -16,14 +16,11 @@ use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
 use bytes::Bytes;
 use model::Corrupt;
 use model::crc::crc32c;
+use model::format::Format;
 use model::storage::StorageError;
 use std::fmt;
 
 const MAGIC: [u8; 4] = *b"PLID";
-/// The format of the whole directory: its file names and the meaning of their contents.
-const FORMAT: u16 = 3;
-/// The oldest format that this version reads. Format 1 was never released.
-const FORMAT_MIN: u16 = 2;
 const FEATURES_KNOWN: u32 = 0;
 const BYTES: usize = 64;
 const CRC_AT: usize = 60;
@@ -36,6 +33,8 @@ pub struct Identity {
     pub shard_count: u32,
     /// The directory's logs exist. Until then they may be created ([`crate::local::wal::WalOptions::may_create`]).
     pub made: bool,
+    /// The newest format that any file may have. Only an operator raises the value.
+    pub format: Format,
 }
 
 /// Why the directory cannot be used.
@@ -63,8 +62,10 @@ impl fmt::Display for IdentityError {
             }
             IdentityError::Older { format } => write!(
                 f,
-                "the directory has the older format {format}, and this version reads formats {FORMAT_MIN} to {FORMAT}. \
-                 Use the version that wrote the directory, or start with an empty directory"
+                "the directory has the older format {format}, and this version reads formats {} to {}. Use the version \
+                 that wrote the directory, or start with an empty directory",
+                Format::OLDEST_READ,
+                Format::NEWEST
             ),
             IdentityError::Storage(error) => error.fmt(f),
         }
@@ -81,7 +82,7 @@ pub fn open(disk: &mut dyn Disk, random: [u8; 16], shard_count: u32) -> Result<I
         synced.map_err(|error| IdentityError::Storage(error.on(FileName::Identity)))?;
         return Ok(identity);
     }
-    let identity = Identity { cluster_id: random, shard_count, made: false };
+    let identity = Identity { cluster_id: random, shard_count, made: false, format: Format::NEWEST };
     write(disk, identity)?;
     Ok(identity)
 }
@@ -95,7 +96,8 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// Records that the directory's WALs exist, and raises an older format. Call this after recovery and before serving.
+/// Records that the directory's WALs exist, and raises a format that this version no longer writes.
+/// Call this after recovery and before serving.
 pub fn finish(disk: &mut dyn Disk, identity: Identity) -> Result<Identity, IdentityError> {
     let is_current = |bytes: Vec<u8>| bytes == encode(identity);
     if identity.made && read_all(disk, FileName::Identity, 0, BYTES as u64).is_ok_and(is_current) {
@@ -104,6 +106,13 @@ pub fn finish(disk: &mut dyn Disk, identity: Identity) -> Result<Identity, Ident
     let made = Identity { made: true, ..identity };
     write(disk, made)?;
     Ok(made)
+}
+
+/// Allows a newer format in the directory. Older versions refuse the directory afterwards.
+pub fn raise_format(disk: &mut dyn Disk, format: Format) -> Result<(), IdentityError> {
+    let missing = || IdentityError::Storage(DiskError::Missing.on(FileName::Identity));
+    let identity = read(disk)?.ok_or_else(missing)?;
+    write(disk, Identity { format: identity.format.max(format), ..identity })
 }
 
 fn write(disk: &mut dyn Disk, identity: Identity) -> Result<(), IdentityError> {
@@ -127,7 +136,7 @@ fn write(disk: &mut dyn Disk, identity: Identity) -> Result<(), IdentityError> {
 pub fn encode(identity: Identity) -> Bytes {
     let mut bytes = vec![0; BYTES];
     bytes[0..4].copy_from_slice(&MAGIC);
-    bytes[4..6].copy_from_slice(&FORMAT.to_le_bytes());
+    bytes[4..6].copy_from_slice(&identity.format.0.to_le_bytes());
     bytes[16..32].copy_from_slice(&identity.cluster_id);
     bytes[32..36].copy_from_slice(&identity.shard_count.to_le_bytes());
     bytes[36..40].copy_from_slice(&u32::from(identity.made).to_le_bytes());
@@ -154,10 +163,10 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         return Err(corrupt(CRC_AT, format!("the checksum is {computed:08x}, expected {:08x}", word(CRC_AT))));
     }
     let format = u16::from_le_bytes([head[4], head[5]]);
-    if format < FORMAT_MIN {
+    if format < Format::OLDEST_READ.0 {
         return Err(IdentityError::Older { format });
     }
-    if format > FORMAT {
+    if format > Format::NEWEST.0 {
         return Err(newer(format!("identity format {format}")));
     }
     let unknown = word(8) & !FEATURES_KNOWN;
@@ -174,7 +183,7 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
     }
     let mut cluster_id = [0; 16];
     cluster_id.copy_from_slice(&head[16..32]);
-    Ok(Identity { cluster_id, shard_count: word(32), made })
+    Ok(Identity { cluster_id, shard_count: word(32), made, format: Format(format).max(Format::V3) })
 }
 
 #[cfg(test)]
@@ -186,7 +195,7 @@ mod tests {
     fn the_first_open_makes_what_later_ones_read() {
         let store = TestDisk::new();
         let made = open(&mut store.clone(), [1; 16], 2).unwrap();
-        assert_eq!(made, Identity { cluster_id: [1; 16], shard_count: 2, made: false });
+        assert_eq!(made, Identity { cluster_id: [1; 16], shard_count: 2, made: false, format: Format::NEWEST });
         assert_eq!(open(&mut store.clone(), [9; 16], 7).unwrap(), made, "the first one rules");
         let finished = finish(&mut store.clone(), made).unwrap();
         assert!(finished.made);
@@ -196,9 +205,10 @@ mod tests {
 
     #[test]
     fn an_older_format_is_read_and_raised_only_at_the_end_of_a_start() {
-        let (mut disk, identity) = (TestDisk::new(), Identity { cluster_id: [3; 16], shard_count: 1, made: true });
+        let mut disk = TestDisk::new();
+        let identity = Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V3 };
         let mut older = encode(identity).to_vec();
-        older[4] = FORMAT_MIN as u8;
+        older[4] = Format::OLDEST_READ.0 as u8;
         let crc = crc32c(&older[..CRC_AT]);
         older[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         let file = FileName::Identity;
@@ -207,19 +217,21 @@ mod tests {
         assert_eq!(open(&mut disk, [9; 16], 7), Ok(identity));
         assert_eq!(read_all(&mut disk, file, 0, 99).unwrap(), older);
         finish(&mut disk, identity).unwrap();
-        assert_eq!(read_all(&mut disk, file, 0, 99).unwrap(), encode(identity));
+        assert_eq!(read_all(&mut disk, file, 0, 99).unwrap(), encode(identity), "only an operator allows format 4");
+        raise_format(&mut disk, Format::V4).unwrap();
+        assert_eq!(read(&mut disk), Ok(Some(Identity { format: Format::V4, ..identity })));
     }
 
     #[test]
     fn errors_name_the_damaged_position_or_the_newer_feature() {
-        let good = encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true }).to_vec();
+        let good = encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V4 }).to_vec();
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             assert!(matches!(decode(&bad), Err(IdentityError::Corrupt(_))), "bit {bit}");
         }
         assert!(matches!(decode(&good[..63]), Err(IdentityError::Corrupt(Corrupt { at: 63, .. }))));
-        for (at, value, name) in [(4, 4, "identity format 4"), (8, 2, "directory feature bit 1")] {
+        for (at, value, name) in [(4, 5, "identity format 5"), (8, 2, "directory feature bit 1")] {
             let mut newer = good.clone();
             newer[at] = value;
             let crc = crc32c(&newer[..CRC_AT]);

@@ -17,6 +17,7 @@ use crate::command::{Ctx, TopicSettings};
 use crate::system;
 use crate::trail::Trail;
 use borsh::{BorshDeserialize, BorshSerialize};
+use model::format::FormatGate;
 use model::nodes::NodeTable;
 use model::{LeaderEpoch, NamespaceId, PartitionId, ShardEpoch, ShardId, TopicId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
@@ -52,6 +53,8 @@ pub struct Catalog {
     shard_epochs: Arc<[ShardEpoch]>,
     /// Only [`Catalog::with_nodes`] fills this table.
     nodes: Arc<NodeTable>,
+    /// Only [`Catalog::with_format`] sets this gate.
+    format: FormatGate,
     /// Namespaces, users and permissions.
     pub access: Arc<Access>,
 }
@@ -111,7 +114,19 @@ impl Catalog {
             ShardId::META => (published, self.other_cells.clone()),
             shard => (self, self.other_cells.insert(shard, Arc::new(published.clone()))),
         };
-        Catalog { edition: Edition::default(), other_cells, nodes: self.nodes.clone(), ..meta.clone() }
+        let (nodes, format) = (self.nodes.clone(), self.format.clone());
+        Catalog { edition: Edition::default(), other_cells, nodes, format, ..meta.clone() }
+    }
+
+    /// Returns the heads' view with the node's gate. [`Catalog::merged`] keeps the gate.
+    #[must_use]
+    pub fn with_format(self, format: FormatGate) -> Catalog {
+        Catalog { format, ..self }
+    }
+
+    /// The newest format that the operator has allowed. Inside a shard, ask [`crate::shard::ShardConfig::format`].
+    pub fn format(&self) -> &FormatGate {
+        &self.format
     }
 
     /// Returns the heads' view after the cluster's nodes or owners have changed. [`Catalog::merged`] keeps the table.

@@ -643,7 +643,12 @@ pub mod tests {
         };
         let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[], &[])));
         settings.storage = crate::settings::StorageMode::Memory;
-        let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![Some(shard)]);
+        let node = Node::new(
+            parts,
+            Default::default(),
+            crate::access::logins::Logins::open(&settings).unwrap(),
+            vec![Some(shard)],
+        );
         node.health.ready();
         Rig { runtime, node }
     }

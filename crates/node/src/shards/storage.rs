@@ -25,6 +25,7 @@ use kernel::shard::{
     ShardConfig, check_known,
 };
 use model::base64;
+use model::format::FormatGate;
 use model::limits::BLOCK_BYTES;
 use model::storage::{BlobKind, Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
@@ -100,6 +101,7 @@ enum BackEnd {
 pub struct Storage {
     /// 22 characters.
     pub cluster_id: String,
+    pub format: FormatGate,
     settings: StorageSettings,
     shard_count: u32,
     back_end: BackEnd,
@@ -177,6 +179,7 @@ impl Storage {
         if settings.mode == StorageMode::Memory {
             return Ok(Storage {
                 cluster_id: base64::write_id(&random::bytes::<16>()),
+                format: FormatGate::default(),
                 settings: settings.clone(),
                 shard_count: settings.shards.unwrap_or(SHARDS_DEFAULT),
                 back_end: BackEnd::Memory(MemoryStorage::new()),
@@ -192,6 +195,7 @@ impl Storage {
         check_shard_count(settings, &identity, &format!("data directory {dir}"))?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
+            format: FormatGate::new(identity.format),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             back_end: BackEnd::Local { identity, disk, _lock: lock },
@@ -216,6 +220,7 @@ impl Storage {
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
+            format: FormatGate::new(identity.format),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             back_end: BackEnd::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },
@@ -231,7 +236,7 @@ impl Storage {
     /// The store and the bucket's identity, if the log is in a bucket.
     pub fn cluster(&self) -> Option<(&Store, Identity)> {
         let (store, cluster_id, _) = self.bucket()?;
-        Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true }))
+        Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true, format: self.format.get() }))
     }
 
     /// The directory's identity and a disk handle, if segments move to a bucket.
@@ -290,6 +295,7 @@ impl Storage {
             storage_bytes,
             declared: declared.clone(),
             shard_count: self.shard_count,
+            format: self.format.clone(),
             is_in_bucket: self.bucket().is_some(),
             tail_bytes_max: self.shard_tail_bytes_max(),
             read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),

@@ -156,6 +156,11 @@ impl Admin {
         self.key_dialects().iter().map(|dialect| &**dialect).find(|dialect| dialect.owns_queue(name))
     }
 
+    /// Refuses a feature until the operator has allowed its format. `feature` is the subject of the message.
+    pub fn require_format(&self, format: model::format::Format, feature: &str) -> Result<()> {
+        self.host.catalog().format().require(format, feature).map_err(AdminError::conflict)
+    }
+
     fn is_operator(&self) -> bool {
         self.skips_permissions && self.user.is_empty()
     }

@@ -90,7 +90,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let tiering = tiering::Plan::of(settings, &storage)?;
     let (logins, constants) = open_logins(settings, &storage)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
-    let node = Node::new(parts, logins, recovered.shards);
+    let node = Node::new(parts, storage.format.clone(), logins, recovered.shards);
     if let Some(plan) = tiering {
         runtime.block_on(Tiering::start(&node, plan))?;
     }

@@ -85,6 +85,7 @@ impl Options {
 
     pub fn config(&self, epochs: Vec<ShardEpoch>, seed: u64) -> TierConfig {
         TierConfig {
+            format: Default::default(),
             cluster_id: crate::process::CLUSTER_ID,
             epochs,
             local_bytes_max: self.local_bytes_max,

@@ -262,7 +262,7 @@ mod tests {
     use model::random::Random;
 
     fn cluster(number: u8) -> Identity {
-        Identity { cluster_id: [number; 16], shard_count: 4, made: true }
+        Identity { cluster_id: [number; 16], shard_count: 4, made: true, format: model::format::Format::NEWEST }
     }
 
     fn agree<T: Shared>(proposal: Option<T>, store: impl FnMut(Request) -> Outcome) -> Result<T, SetupError> {

@@ -16,6 +16,7 @@ use super::io::Fetched;
 use super::{Event, Refusal, Shared, handover};
 use crate::bucket::identity::is_intact;
 use crate::bucket::names::{self, Name};
+use crate::bucket::store::Request;
 use crate::disk::FileName;
 use crate::identity::{self, Identity};
 use bytes::Bytes;
@@ -88,13 +89,20 @@ impl Shared {
 
     pub(super) fn identity(&self) -> Bytes {
         let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
-        identity::encode(Identity { cluster_id, shard_count, made: true })
+        identity::encode(Identity { cluster_id, shard_count, made: true, format: self.config.format.get() })
     }
 
     /// Returns whether the bucket has an identity yet.
     async fn check_identity(&self) -> Result<bool, Refusal> {
         match self.io.fetch(names::IDENTITY, |bytes| identity::decode(&bytes).ok()).await {
-            Fetched::Found(found) if found.cluster_id == self.config.cluster_id => Ok(true),
+            Fetched::Found(found) if found.cluster_id == self.config.cluster_id => {
+                // The directory may have got a newer format while its storage was local.
+                if found.format < self.config.format.get() {
+                    let parts = vec![identity::encode(Identity { format: self.config.format.get(), ..found })];
+                    self.io.store(Request::Overwrite { key: names::IDENTITY.to_owned(), parts }).await;
+                }
+                Ok(true)
+            }
             Fetched::Found(_) => Err(Refusal::OtherCluster),
             Fetched::Missing => Ok(false),
             Fetched::Damaged => {

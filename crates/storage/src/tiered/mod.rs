@@ -36,6 +36,7 @@ use budget::Budget;
 use formats::Claim;
 use inventory::Inventory;
 use io::{Io, Tasks};
+use model::format::FormatGate;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, ShardImage, StorageError};
 use model::{Corrupt, ShardEpoch, ShardId};
 use std::cell::{RefCell, RefMut};
@@ -47,6 +48,7 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub struct TierConfig {
     pub cluster_id: [u8; 16],
+    pub format: FormatGate,
     /// The epoch of each shard.
     pub epochs: Vec<ShardEpoch>,
     /// The disk budget for segments, stubs and checkpoints.

@@ -18,6 +18,7 @@ use crate::disk::{DirName, Disk, DiskOp, FileName};
 use crate::identity;
 use crate::local::wal::{LocalWal, WalOptions, frame};
 use bytes::Bytes;
+use model::format::Format;
 use model::storage::{BlobKind, BlobName, ShardImage, StorageError, Wal, WalDone, WalOp};
 use model::{Lsn, ShardId};
 use std::cell::Cell;
@@ -112,7 +113,11 @@ async fn restore(io: &Io, options: RestoreOptions, backup: Option<Backup>) -> Re
         io.with_disk(|disk| write_wal(disk, options, image))?;
     }
     let shard_count = images.len() as u32;
-    let identity = identity::Identity { cluster_id: claim.cluster_id, shard_count, made: true };
+    let format = match io.fetch(names::IDENTITY, |bytes| identity::decode(&bytes).ok()).await {
+        Fetched::Found(found) => found.format,
+        Fetched::Missing | Fetched::Damaged => Format::NEWEST,
+    };
+    let identity = identity::Identity { cluster_id: claim.cluster_id, shard_count, made: true, format };
     io.write(FileName::IdentityTmp, FileName::Identity, vec![identity::encode(identity)]).await?;
     if options.is_detached {
         let file = FileName::Tier;

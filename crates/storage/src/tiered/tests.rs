@@ -65,6 +65,7 @@ impl Rig {
 
     fn open_with(disk: TestDisk, bucket: Bucket, epoch: u32, image: ShardImage, change: fn(&mut TierConfig)) -> Rig {
         let mut config = TierConfig {
+            format: Default::default(),
             cluster_id: CLUSTER_ID,
             epochs: vec![ShardEpoch(epoch)],
             local_bytes_max: BUDGET_BYTES,

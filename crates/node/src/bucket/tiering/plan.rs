@@ -49,6 +49,7 @@ impl Plan {
         let master_key = owns_key.then(|| keep_master_key(&settings.data_dir, &store, is_new)).transpose()?;
         let config = TierConfig {
             cluster_id: identity.cluster_id,
+            format: storage.format.clone(),
             epochs: Vec::new(),
             local_bytes_max: blob_bytes_max(settings, storage, identity, spare_bytes)?,
             copy_age_us_max: settings.tier_copy_age_ms_max * 1_000,
