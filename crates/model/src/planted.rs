@@ -267,6 +267,12 @@ pub enum Bug {
     CheckpointCopiedBeforeSegments,
     /// A cloned data directory uses the bucket although another directory has claimed its epoch.
     EpochOfCloneAccepted,
+    /// The shards of a cluster go on acknowledging while a backup takes their images.
+    CutWithoutHold,
+    /// A backup accepts the images of a node whose hold has ended by itself.
+    LapsedHoldCounted,
+    /// An owner deletes a blob that a running backup has yet to copy.
+    PinnedBlobDeleted,
     /// An unconfirmed placement is not sent again to a shard's next owner.
     PendingPlaceForgotten,
     /// The producers' dedupe windows do not reach a shard's next owner.
@@ -275,7 +281,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 131] = [
+    pub const ALL: [Bug; 134] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -405,6 +411,9 @@ impl Bug {
         Bug::EvictedBeforeCopied,
         Bug::CheckpointCopiedBeforeSegments,
         Bug::EpochOfCloneAccepted,
+        Bug::CutWithoutHold,
+        Bug::LapsedHoldCounted,
+        Bug::PinnedBlobDeleted,
         Bug::PendingPlaceForgotten,
         Bug::DedupeLostInHandOver,
     ];
@@ -492,6 +501,9 @@ impl Bug {
             | Bug::LeaseDeadLetterTwice
             | Bug::LeaseOutlivesHolder
             | Bug::ShareReleaseAccepts
+            | Bug::CutWithoutHold
+            | Bug::LapsedHoldCounted
+            | Bug::PinnedBlobDeleted
             | Bug::FedLater
             | Bug::TransferSentEarly
             | Bug::TransferConfirmedEarly

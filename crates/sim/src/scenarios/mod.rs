@@ -165,6 +165,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::SleeperDelivers
         | Bug::SuccessorAnswersEarly
         | Bug::ReleasedWithPutsUnderWay => "bucket",
+        Bug::CutWithoutHold | Bug::LapsedHoldCounted | Bug::PinnedBlobDeleted => "cluster",
         Bug::EvictedBeforeCopied | Bug::CheckpointCopiedBeforeSegments | Bug::EpochOfCloneAccepted => "tiered",
         Bug::PendingPlaceForgotten | Bug::DedupeLostInHandOver => "cluster",
         _ => "kernel",
