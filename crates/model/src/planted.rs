@@ -273,6 +273,14 @@ pub enum Bug {
     LapsedHoldCounted,
     /// An owner deletes a blob that a running backup has yet to copy.
     PinnedBlobDeleted,
+    /// The balancer moves a shard that an operator has pinned.
+    PinIgnored,
+    /// A shard stays on a node of another pool after its own pool has a node again.
+    StrayShardKept,
+    /// A shard's new owner measures the traffic from zero.
+    WeightLostInMove,
+    /// The planner forgets past traffic, and so follows every swing.
+    OscillationChased,
     /// An unconfirmed placement is not sent again to a shard's next owner.
     PendingPlaceForgotten,
     /// The producers' dedupe windows do not reach a shard's next owner.
@@ -281,7 +289,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 134] = [
+    pub const ALL: [Bug; 138] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -411,6 +419,10 @@ impl Bug {
         Bug::EvictedBeforeCopied,
         Bug::CheckpointCopiedBeforeSegments,
         Bug::EpochOfCloneAccepted,
+        Bug::PinIgnored,
+        Bug::StrayShardKept,
+        Bug::WeightLostInMove,
+        Bug::OscillationChased,
         Bug::CutWithoutHold,
         Bug::LapsedHoldCounted,
         Bug::PinnedBlobDeleted,
@@ -490,6 +502,10 @@ impl Bug {
             Bug::TombstoneDroppedEarly
             | Bug::SupersededKept
             | Bug::TombstonesKept
+            | Bug::PinIgnored
+            | Bug::StrayShardKept
+            | Bug::WeightLostInMove
+            | Bug::OscillationChased
             | Bug::RetentionNeverDue
             | Bug::GrantForgotten
             | Bug::LeasedBeforeDurable
