@@ -39,6 +39,8 @@ tests:
       - { series: 'polylog_reserve_in_use{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_reserve_in_use{instance="b"}', values: 0+0x30 }
       - { series: 'polylog_bucket_failing{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_log_store_up{instance="a", store="1"}', values: 0+0x30 }
+      - { series: 'polylog_log_store_up{instance="b", store="1"}', values: 1+0x30 }
       - { series: 'polylog_tier_backup_age_seconds{instance="a"}', values: 0+60x30 }
       - { series: 'polylog_tier_backup_age_seconds{instance="b"}', values: 300+0x30 }
       - { series: 'polylog_certificate_left_days{instance="a"}', values: 13+0x30 }
@@ -139,6 +141,11 @@ tests:
         exp_alerts:
           - exp_labels: { rule: bucket-failing, severity: critical, instance: a }
             exp_annotations: { summary: "a cannot use the bucket" }
+      - alertname: PolylogLogStoreFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: log-store-failing, severity: warning, instance: a }
+            exp_annotations: { summary: "a cannot use a log store" }
       - alertname: PolylogBackupStale
         eval_time: 20m
         exp_alerts:

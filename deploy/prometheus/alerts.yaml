@@ -118,6 +118,12 @@ groups:
         labels: { rule: bucket-failing, severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot use the bucket"
+      - alert: PolylogLogStoreFailing
+        expr: sum by (job, instance) (1 - polylog_log_store_up) > 0
+        for: 30s
+        labels: { rule: log-store-failing, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a log store"
       - alert: PolylogBackupStale
         expr: polylog_tier_backup_age_seconds > 900
         for: 0s

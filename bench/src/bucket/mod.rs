@@ -5,6 +5,7 @@
 
 mod costs;
 mod history;
+mod shard;
 mod speed;
 
 use rig::bucket::Suite;
@@ -15,6 +16,7 @@ pub const SUITE: Suite = Suite {
     parts: &[
         ("history", history::run),
         ("latency", speed::latency),
+        ("shard", shard::run),
         ("throughput", speed::throughput),
         ("costs", costs::run),
     ],

@@ -53,6 +53,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             disk_free_bytes: disk.map(|disk| disk.disk_free_bytes),
             disk_full: figures.values().any(|figures| figures.storage_full),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
+            log_stores: pages.metrics.log_stores.seen.lock().clone(),
             shards: figures.iter().map(|(number, figures)| shard(pages, *number, figures)).collect(),
         },
         memory: MemoryShape {
@@ -128,7 +129,8 @@ pub fn setup(pages: &Pages) -> Setup {
     let mut plaintext: Vec<_> =
         listeners.filter_map(|listener| Some((listener.protocol.clone(), listener.address.parse().ok()?))).collect();
     plaintext.extend(pages.plain_http.lock().iter().map(|address| ("http".to_owned(), *address)));
-    Setup { plaintext, storage: pages.about.storage.name(), has_bucket: pages.about.storage.uses_bucket() }
+    let log_stores = pages.metrics.log_stores.seen.lock().clone();
+    Setup { log_stores, plaintext, storage: pages.about.storage.name(), has_bucket: pages.about.storage.uses_bucket() }
 }
 
 /// Bytes of batches in all shard mailboxes.

@@ -23,6 +23,10 @@ pub fn readyz(pages: &Pages) -> Response {
             _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
         };
     }
+    let log_stores = pages.metrics.log_stores.seen.lock().clone();
+    if let Some(trouble) = log_stores.trouble().filter(|_| phase == Phase::Ready && log_stores.is_failing()) {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response();
+    }
     if phase == Phase::Ready
         && let Some(reason) = pages.node.get().and_then(|node| node.unfitness())
     {

@@ -50,6 +50,11 @@ impl Histogram {
         Counts(std::array::from_fn(|at| self.counts[at].load(Ordering::Relaxed)))
     }
 
+    /// The number of durations, and their sum.
+    pub fn total_us(&self) -> (u64, u64) {
+        (self.counts().0.iter().sum(), self.sum_us.load(Ordering::Relaxed))
+    }
+
     /// Adds one duration.
     pub fn add_us(&self, us: u64) {
         self.add_many_us(us, 1);

@@ -24,6 +24,7 @@ pub mod api;
 pub mod health;
 pub mod histogram;
 pub mod history;
+pub mod log_stores;
 pub mod metrics;
 pub mod text;
 

@@ -8,6 +8,7 @@
 //!   balancer or of a deleted bucket must not count.
 
 use crate::location::Location;
+use crate::log_address::LogAddress;
 use crate::transport::Transport;
 use crate::xml::{self, Rejection};
 use bytes::Bytes;
@@ -25,10 +26,10 @@ use storage::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadS
 /// Outside a cloud, the address of the instance metadata often swallows requests.
 const CREDENTIALS_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The `AWS_` variables. An empty variable counts as unset.
-pub fn environment() -> AmazonS3Builder {
+/// The variables that begin with `prefix`, which is or ends in `AWS_`. An empty variable counts as unset.
+pub fn environment(prefix: &str) -> AmazonS3Builder {
     let variables = std::env::vars_os().filter_map(|(name, value)| {
-        let key: Key = name.to_str().filter(|name| name.starts_with("AWS_"))?.to_ascii_lowercase().parse().ok()?;
+        let key: Key = format!("aws_{}", name.to_str()?.strip_prefix(prefix)?.to_ascii_lowercase()).parse().ok()?;
         Some((key, value.into_string().ok().filter(|value| !value.is_empty())?))
     });
     variables.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
@@ -52,8 +53,11 @@ impl Account {
         let inherited = [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| environment.get_config_value(key));
         let location = Location::parse(url, if endpoint.is_empty() { inherited } else { Some(endpoint.to_owned()) })?;
         let mut builder = environment.with_bucket_name(&location.bucket).with_allow_http(location.is_plaintext());
-        if let Some(endpoint) = &location.endpoint {
-            builder = builder.with_config(Key::S3Endpoint, endpoint);
+        match &location.endpoint {
+            Some(endpoint) => builder = builder.with_config(Key::S3Endpoint, endpoint),
+            // The library derives the zone's endpoint from the name, and renews the sessions that S3 Express demands.
+            None if location.is_directory_bucket() => builder = builder.with_s3_express(true),
+            None => {}
         }
         if !region.is_empty() {
             builder = builder.with_region(region);
@@ -67,9 +71,27 @@ impl Account {
         Ok(Account { location, builder: builder.with_credentials(credentials) })
     }
 
+    /// The account of a log store beside this account's bucket.
+    ///
+    /// A directory bucket has an endpoint of its own, so it inherits none.
+    pub fn for_log(&self, address: &LogAddress) -> Result<Account, String> {
+        let LogAddress { url, endpoint, region, credentials } = address;
+        let inherits_endpoint = endpoint.is_empty() && !Location::parse(url, None)?.is_directory_bucket();
+        let mut builder = match credentials.as_str() {
+            "" => AmazonS3Builder::new().with_credentials(build(self.builder.clone(), 1)?.credentials().clone()),
+            _ => own_keys(&address.variable_prefix())?,
+        };
+        if let Some(region) = self.builder.get_config_value(&Key::Region) {
+            builder = builder.with_config(Key::DefaultRegion, region);
+        }
+        let endpoint = self.location.endpoint.as_ref().filter(|_| inherits_endpoint).unwrap_or(endpoint);
+        Account::new(builder, url, endpoint, region).map_err(|why| address.reword(&why))
+    }
+
     pub fn client(&self, transport: Transport) -> Result<Client, String> {
         let s3 = build(self.builder.clone().with_http_connector(transport.clone()), 0)?;
-        Ok(Client { s3, transport, prefix: self.location.prefix.clone() })
+        let (prefix, is_directory_bucket) = (self.location.prefix.clone(), self.location.is_directory_bucket());
+        Ok(Client { s3, transport, prefix, is_directory_bucket })
     }
 }
 
@@ -78,6 +100,7 @@ pub struct Client {
     pub transport: Transport,
     s3: AmazonS3,
     prefix: String,
+    is_directory_bucket: bool,
 }
 
 impl Client {
@@ -103,6 +126,12 @@ impl Client {
         let request = http::Request::get(url.as_str()).body(HttpRequestBody::empty()).ok()?;
         let response = self.transport.exchange(request).await.ok()?;
         xml::harmful_rules(&String::from_utf8_lossy(response.body()), &self.prefix)
+    }
+
+    /// The time of an object's last put by the store's clock, in Unix milliseconds. `None` without an answer.
+    pub async fn modified_ms(&self, key: &str) -> Option<i64> {
+        let found = self.s3.get_opts(&self.path(key), GetOptions { head: true, ..GetOptions::default() }).await.ok()?;
+        Some(found.meta.last_modified.timestamp_millis())
     }
 
     /// Fills the library's cache, so that a lack of credentials gets its own message.
@@ -148,7 +177,7 @@ impl Client {
     }
 
     async fn list(&self, prefix: &Path, after: Option<&str>) -> object_store::Result<Answer> {
-        let mut objects = match after {
+        let mut objects = match after.filter(|_| !self.is_directory_bucket) {
             Some(after) => self.s3.list_with_offset(Some(prefix), &self.path(after)),
             None => self.s3.list(Some(prefix)),
         };
@@ -156,7 +185,8 @@ impl Client {
         while let Some(object) = objects.try_next().await? {
             keys.extend(object.location.as_ref().strip_prefix(&self.prefix).map(|key| (key.to_owned(), object.size)));
         }
-        // Directory buckets list in any order.
+        // Directory buckets list everything, in any order.
+        keys.retain(|(key, _): &(String, u64)| Some(key.as_str()) > after);
         keys.sort();
         Ok(Answer::Listed(keys))
     }
@@ -181,6 +211,15 @@ impl Client {
             }
             UploadStep::Abort { upload } => self.s3.abort_multipart(path, upload).await.map(|()| Answer::Done),
         }
+    }
+}
+
+/// Without this check, a misspelled name would fall back on the machine's role, and fail much later.
+fn own_keys(prefix: &str) -> Result<AmazonS3Builder, String> {
+    let builder = environment(prefix);
+    match builder.get_config_value(&Key::AccessKeyId).and(builder.get_config_value(&Key::SecretAccessKey)) {
+        Some(_) => Ok(builder),
+        None => Err(format!("set {prefix}ACCESS_KEY_ID and {prefix}SECRET_ACCESS_KEY, which bucket.log_url selects")),
     }
 }
 

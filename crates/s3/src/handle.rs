@@ -6,7 +6,7 @@
 
 use crate::client::{self, Account, Client};
 use crate::lanes::Lane;
-use crate::location::Location;
+use crate::log_address::LogAddress;
 use crate::transport::Transport;
 use object_store::aws::AmazonS3Builder;
 use ops::Metrics;
@@ -22,6 +22,8 @@ use tokio::sync::Semaphore;
 const CLOUD_PUT_RATE_MAX: u32 = 10;
 /// A request fails after waiting this long for its lane, so that no backlog grows while the store is silent.
 const LANE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The list prices of S3 Express One Zone, without its charge for bytes.
+const EXPRESS_PRICES: Prices = Prices { million_puts_cents: 113, million_gets_cents: 3, tib_month_cents: 11_264 };
 const CLUSTER_NAME_BYTES_MAX: usize = 255;
 
 /// The settings of a [`Store`]. Errors call each field by the name of its setting, such as `bucket.url`.
@@ -47,7 +49,10 @@ pub struct Options {
 pub struct Store(Arc<Shared>);
 
 struct Shared {
-    location: Location,
+    account: Account,
+    /// `None` for the main bucket.
+    log_address: Option<LogAddress>,
+    prices: Prices,
     cluster_name: String,
     put_rate_max: Option<u32>,
     metrics: Arc<BucketMetrics>,
@@ -69,7 +74,7 @@ impl Store {
     /// # Errors
     /// The text names the wrong setting or variable.
     pub fn open(options: &Options) -> Result<Store, String> {
-        Store::open_in(client::environment(), options)
+        Store::open_in(client::environment("AWS_"), options)
     }
 
     pub(crate) fn open_in(environment: AmazonS3Builder, options: &Options) -> Result<Store, String> {
@@ -77,23 +82,63 @@ impl Store {
             return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
         }
         let account = Account::new(environment, &options.url, &options.endpoint, &options.region)?;
+        Store::start(account, None, options)
+    }
+
+    /// Opens a log store with threads, connections and lanes of its own, so no other store can delay its puts.
+    ///
+    /// Sends no request. The main bucket's added latency and pace do not apply.
+    ///
+    /// # Errors
+    /// The text names the missing variables.
+    pub fn open_log(&self, address: &LogAddress) -> Result<Store, String> {
+        let account = self.0.account.for_log(address)?;
+        let prices = match &account.location {
+            location if !location.charges_for_requests() => Prices::default(),
+            location if location.is_directory_bucket() => EXPRESS_PRICES,
+            _ => self.0.prices,
+        };
+        Store::start(account, Some(address.clone()), &Options { prices, put_rate_max: Some(0), ..Options::default() })
+    }
+
+    fn start(account: Account, log_address: Option<LogAddress>, options: &Options) -> Result<Store, String> {
         let metrics = Arc::new(BucketMetrics::new(account.location.to_string(), options.prices, Instant::now()));
         let latency = Duration::from_millis(options.added_latency_ms);
         let client = || account.client(Transport::new(metrics.clone(), latency));
         let urgent = Workers::start("bucket-log", 1, client()?)?;
-        let bulk = Workers::start("bucket-bulk", 2, client()?)?;
+        let bulk = Workers::start("bucket-bulk", if log_address.is_some() { 1 } else { 2 }, client()?)?;
         let put_rate_max = match options.put_rate_max {
             Some(rate) => (rate > 0).then_some(rate as u32),
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
         let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
-        let (location, cluster_name) = (account.location, options.cluster_name.clone());
-        Ok(Store(Arc::new(Shared { location, cluster_name, put_rate_max, metrics, lanes, urgent, bulk })))
+        let (prices, cluster_name) = (options.prices, options.cluster_name.clone());
+        Ok(Store(Arc::new(Shared {
+            account,
+            log_address,
+            prices,
+            cluster_name,
+            put_rate_max,
+            metrics,
+            lanes,
+            urgent,
+            bulk,
+        })))
     }
 
     /// Shows this store's requests, cost and trouble on `/metrics`, `/v1/node` and `/readyz`.
     pub fn report_to(&self, metrics: &Metrics) {
         metrics.bucket.get_or_init(|| self.0.metrics.clone());
+    }
+
+    /// The requests to this store.
+    pub fn metrics(&self) -> &Arc<BucketMetrics> {
+        &self.0.metrics
+    }
+
+    /// The time of an object's last put by the store's clock, in Unix milliseconds. `None` without an answer. Blocks.
+    pub fn modified_ms(&self, key: &str) -> Option<i64> {
+        self.0.bulk.handle.block_on(self.0.bulk.client.modified_ms(key))
     }
 
     /// Log puts a second for each shard. `None` means no limit.
@@ -112,7 +157,7 @@ impl Store {
 
     /// The endpoint, with the name that the store gives itself.
     pub(crate) fn server(&self) -> String {
-        let endpoint = self.0.location.endpoint.as_deref().unwrap_or("Amazon S3");
+        let endpoint = self.0.account.location.endpoint.as_deref().unwrap_or("Amazon S3");
         match [&self.0.urgent, &self.0.bulk].iter().find_map(|workers| workers.client.transport.server()) {
             Some(server) => format!("{endpoint} ({server})"),
             None => endpoint.to_owned(),
@@ -133,6 +178,10 @@ impl Store {
         let outcome = match tokio::time::timeout(LANE_WAIT_MAX, self.0.lanes[lane as usize].acquire()).await {
             Ok(_permit) => self.workers(lane).client.execute(&request).await,
             Err(_) => Err(StoreError::Unavailable("the store is too slow for the node's requests".to_owned())),
+        };
+        let outcome = match (outcome, &self.0.log_address) {
+            (Err(StoreError::Refused(why)), Some(address)) => Err(StoreError::Refused(address.reword(&why))),
+            (outcome, _) => outcome,
         };
         self.record(&request, &outcome);
         outcome
@@ -166,7 +215,10 @@ impl Store {
 
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.location.fmt(f)
+        match &self.0.log_address {
+            Some(address) => address.fmt(f),
+            None => self.0.account.location.fmt(f),
+        }
     }
 }
 

@@ -12,6 +12,8 @@ mod driver;
 mod handle;
 mod lanes;
 mod location;
+mod log_address;
+mod log_store;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -21,3 +23,5 @@ pub use connect::Purpose;
 pub use driver::{Driver, StoreBlobs, now_us};
 pub use handle::{Options, Store};
 pub use location::is_url;
+pub use log_address::LogAddress;
+pub use log_store::LogStoreError;

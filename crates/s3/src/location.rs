@@ -53,6 +53,11 @@ impl Location {
         host.is_none_or(|host| CLOUDS.iter().any(|cloud| host.ends_with(cloud)))
     }
 
+    /// A bucket of S3 Express, which lists in any order and knows no `start-after`.
+    pub fn is_directory_bucket(&self) -> bool {
+        self.bucket.ends_with("--x-s3")
+    }
+
     pub fn is_plaintext(&self) -> bool {
         self.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"))
     }

@@ -6,7 +6,7 @@
 mod servers;
 
 use crate::lanes::Lane;
-use crate::{Options, Purpose, Store};
+use crate::{LogStoreError, Options, Purpose, Store};
 use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{ShardEpoch, ShardId};
@@ -95,6 +95,21 @@ fn half_a_list_is_no_list() {
 }
 
 #[test]
+fn a_directory_bucket_gets_no_start_after_and_its_list_is_sorted() {
+    let address = wire::serve(|request| {
+        let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+        let keys = [3, 1, 2].map(|key| format!("<Contents><Key>a/{key}</Key><Size>1</Size>{time}</Contents>")).concat();
+        Some(match request.head.contains("start-after") {
+            true => Message::error(501, "NotImplemented"),
+            false => Message::response(200, &format!("<ListBucketResult>{keys}</ListBucketResult>")),
+        })
+    });
+    let address = format!("s3://log--use1-az4--x-s3?endpoint=http://{address}").parse().unwrap();
+    let store = scripted(|_| None).open_log(&address).unwrap();
+    assert_eq!(once(&store, list("a/", Some("a/1"))), Ok(Answer::Listed(vec![("a/2".into(), 1), ("a/3".into(), 1)])));
+}
+
+#[test]
 fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
     let ((arrived, arrivals), gate) = (mpsc::channel(), Arc::new(OnceLock::new()));
     let closed = gate.clone();
@@ -147,6 +162,27 @@ fn a_real_store_answers_like_the_store_of_the_simulator() {
         let outcome = once(&store, request.clone()).or_else(|_| once(&store, request.clone()));
         assert_eq!(outcome, Ok(model.apply(request.clone())), "{request:?}");
     }
+}
+
+#[test]
+fn a_log_store_keeps_its_id_until_a_wipe_and_a_foreign_prefix_gets_no_write() {
+    const PATIENCE_US: u64 = 60_000_000;
+    let (Some(bucket), Some(log)) = (Bucket::new(), Bucket::new()) else { return };
+    let (main, address) = (open(bucket.url(), bucket.endpoint()), log.url().parse().unwrap());
+    let store = main.open_log(&address).unwrap();
+    assert_eq!(store.log_id([1; 16], PATIENCE_US), Ok(None));
+    let id = store.adopt_log(&main, [1; 16], PATIENCE_US).unwrap();
+    assert_eq!(store.adopt_log(&main, [1; 16], PATIENCE_US), Ok(id));
+    assert_eq!(main.log_address(id, PATIENCE_US), Ok(Some(address)));
+    assert!(matches!(store.adopt_log(&main, [2; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+
+    log.delete(names::LOG_STORE);
+    assert_ne!(store.adopt_log(&main, [1; 16], PATIENCE_US).unwrap(), id);
+
+    log.delete(names::LOG_STORE);
+    log.put(names::IDENTITY, b"a stranger's");
+    assert!(matches!(store.adopt_log(&main, [1; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+    assert_eq!(log.keys(""), [names::IDENTITY]);
 }
 
 #[test]

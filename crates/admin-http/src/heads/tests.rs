@@ -21,6 +21,10 @@ const END: &str = "<!-- end of figures -->";
 fn full() -> String {
     let metrics = Arc::new(Metrics::default());
     metrics.bucket.set(Arc::new(BucketMetrics::new(String::new(), Prices::default(), Instant::now()))).unwrap();
+    metrics.log_stores.requests.set(metrics.bucket.get().into_iter().cloned().collect()).unwrap();
+    let store =
+        serde_json::json!({"url": "", "state": "well", "shard_count": 0, "failures": 0, "monthly_request_cents": 0});
+    metrics.log_stores.seen.lock().stores.push(serde_json::from_value(store).unwrap());
     metrics.protocol("kafka").count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
     let levels = Levels {
         alerts: ops::alerts::AlertLevels::example(),

@@ -47,6 +47,7 @@ use ops::advisor::Advice;
 use ops::alerts::{Alert, AlertRule, AlertSilence};
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
+use ops::log_stores::LogStores;
 use sql_api::job::{Assignments, Definition, Heartbeat, Object};
 use sql_api::worker::{Grant, Login};
 
@@ -92,6 +93,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Describes every node: disk, memory and load.
     cluster: GET "/v1/cluster", Monitor, [] -> ClusterFigures = call.admin()?.cluster_figures().await;
+    /// Describes the log stores, as all nodes see them.
+    log_stores: GET "/v1/log-stores", Monitor, [] -> LogStores = call.admin()?.log_stores().await;
     /// Moves all shards off a node, and answers when other nodes serve the shards.
     drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
     /// Ends the drain of a node, and answers when the node is active.

@@ -16,6 +16,7 @@ mod events;
 mod exchange;
 mod flags;
 mod group;
+mod log_store;
 mod message;
 mod mosquitto_acl;
 mod mqtt;
@@ -127,6 +128,9 @@ pub enum Command {
     /// List shards and move them between nodes
     #[command(subcommand)]
     Shard(nodes::ShardCommand),
+    /// Show the fast stores that hold a cluster's log
+    #[command(subcommand)]
+    LogStore(log_store::LogStoreCommand),
     /// Manage users with their passwords, keys and tokens
     #[command(subcommand)]
     User(user::UserCommand),
@@ -156,6 +160,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
+    Row::new(Task::Operation, &["log-store"], "See the fast stores that hold the log"),
     Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
     Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
@@ -195,6 +200,7 @@ impl Command {
             Command::Audit(command) => command.run(),
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),
+            Command::LogStore(command) => command.run(),
             Command::User(command) => command.run(),
             Command::Vhost(command) => command.run(),
             Command::Permission(command) => command.run(),

@@ -88,6 +88,7 @@ impl Report {
                 self.warnings.push(format!("the bucket fails for node {node_id}: {why}"));
             }
         }
+        self.warnings.extend(self.cluster.iter().flat_map(|cluster| cluster.log_stores().findings));
         for id in self.cluster.iter().flat_map(|cluster| &cluster.missing_nodes) {
             if self.nodes.iter().flatten().any(|node| node.id == *id && node.is_running() && node.reachable) {
                 self.warnings.push(format!("node {id} did not answer"));
@@ -166,6 +167,9 @@ fn node_lines(node: &NodeAnswer) -> Vec<(&'static str, String)> {
     stored.extend(storage.disk_free_bytes.map(|free| format!("{} free", bytes(free))));
     lines.push(("storage", stored.join(", ")));
     lines.extend(storage.bucket.as_ref().map(|bucket| ("bucket", bucket.url.clone())));
+    for (at, store) in storage.log_stores.stores.iter().enumerate() {
+        lines.push((if at == 0 { "log" } else { "" }, format!("{}, {}", store.url, ops::advisor::word(&store.state))));
+    }
     lines.extend(node.memory.resident_bytes.map(|resident| ("memory", bytes(resident))));
     lines.push(("clients", counted(node.connections, "connection")));
     lines

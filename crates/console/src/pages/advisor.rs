@@ -157,6 +157,10 @@ fn words(code: Code) -> (Words, &'static str) {
             ("Public listener without TLS", "对外监听器未启用 TLS"),
             "在配置文件中为监听器配置证书，或将其绑定到 127.0.0.1，然后重启。",
         ),
+        Code::WeakLog => (
+            ("The log has too few copies", "日志副本不足"),
+            "恢复出故障的存储，或在 bucket.log_url 中配置三个可用的存储。空的存储会自动加入。",
+        ),
         Code::GuestExists => {
             (("The user guest exists", "guest 用户仍然存在"), "先创建自己的管理员和用户，再删除该用户。")
         }
@@ -217,6 +221,8 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
             format!("分区 {partition} 约有 {} 未读，而保留上限只有 {}。", size("unread_bytes"), size("retention_bytes"))
         }
         Code::PlaintextListener => "其他机器无需 TLS 即可连接，密码和消息以明文经过网络。".to_owned(),
+        Code::WeakLog if figure("failing") == 0 => "最新的消息只在一个日志存储中保存了一份。".to_owned(),
+        Code::WeakLog => format!("{} 个日志存储中，本节点有 {} 个无法使用。", n("stores"), n("failing")),
         Code::GuestExists => "新服务器的默认用户仍然存在，本机的任何程序都能使用它。".to_owned(),
         Code::NoBackup => "消息、用户和位点只在这台机器上保存了一份。".to_owned(),
         Code::NodeSkew => {

@@ -10,6 +10,7 @@ mod clients;
 mod dead_letters;
 mod finder;
 mod groups;
+mod log_stores;
 pub mod login;
 pub mod message;
 mod messages;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The nodes and shards of the cluster, each node's resources, and the verdict on their health.
 
+use super::log_stores;
 use crate::actions::button;
 use crate::parts::chart::{self, series, tile};
 use crate::parts::frame::Screen;
@@ -13,6 +14,7 @@ use ops::admin::cluster::{ClusterFigures, ClusterNode, ClusterShard, NodeWord, S
 use ops::admin::history::History;
 use ops::admin::{AdminError, Result};
 use ops::api::shapes::{BucketShape, NodeAnswer, PhaseWord};
+use ops::log_stores::LogStores;
 
 /// Less free space is a warning, as in `polylog status`.
 const DISK_FREE_PERCENT_MIN: u64 = 5;
@@ -23,12 +25,15 @@ pub struct Facts {
     figures: Vec<NodeAnswer>,
     nodes: Vec<ClusterNode>,
     shards: Vec<ClusterShard>,
+    log_stores: LogStores,
 }
 
 impl Facts {
     pub async fn ask(view: &View<'_>) -> Result<Facts> {
+        let cluster: ClusterFigures = view.ask("cluster").get().await?;
         Ok(Facts {
-            figures: view.ask("cluster").get::<ClusterFigures>().await?.nodes,
+            log_stores: cluster.log_stores(),
+            figures: cluster.nodes,
             nodes: view.ask("nodes").with("limit", ROWS_MAX).rows().await?,
             shards: view.ask("shards").with("limit", ROWS_MAX).rows().await?,
         })
@@ -56,6 +61,7 @@ impl Facts {
             let word = view.t(word);
             found.push((tone, say!(view, "Shard {id}: {word}", "分片 {id}：{word}")));
         }
+        found.extend(log_stores::verdict(&self.log_stores).map(|(tone, words)| (tone, view.t(words).to_owned())));
         found.retain(|(tone, _)| matches!(tone, Tone::Bad | Tone::Warn));
         found.sort_by_key(|(tone, _)| *tone);
         found
@@ -144,6 +150,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))
+        @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))

@@ -53,6 +53,7 @@ pub(super) enum Order {
 /// Everything that opening a shard needs.
 pub struct Resources {
     pub store: Store,
+    pub log_stores: Arc<super::log_stores::LogStores>,
     pub reads: BucketReads,
     /// Holds the scratch files.
     pub disk: RealDisk,

@@ -5,6 +5,7 @@ pub mod affiliation;
 pub mod constants;
 pub mod host;
 mod inventory;
+pub mod log_stores;
 pub mod reads;
 mod shard_io;
 mod shard_task;

@@ -64,11 +64,14 @@ contract::declare_settings! {
         "Address of an S3-compatible store. Empty = AWS_ENDPOINT_URL, or else Amazon S3.";
     bucket_region: String = "bucket.region", Kind::Text, "", None,
         "The bucket's region. Empty = AWS_REGION, or else us-east-1.";
+    bucket_log_url: String = "bucket.log_url", Kind::Text, "", Some(("log-url", "URLS")),
+        "One or three fast stores for the log of a cluster, with commas between them. Each is s3://NAME/PREFIX, \
+         optionally with ?endpoint=URL&region=NAME&credentials=NAME. This version only checks the stores.";
     bucket_put_rate_max: Option<u64> = "bucket.put_rate_max", Kind::CountOrAuto { min: 0, max: 10_000 }, "auto", None,
         "Log puts a second for each shard. A lower rate costs less and acknowledges later. 0 = no limit. auto = 10 \
          in a public cloud, otherwise no limit.";
     bucket_added_latency_ms: u64 = "bucket.added_latency_ms", Kind::Time { min_ms: 0, max_ms: SECOND }, "0", None,
-        "Delay added to each request, to measure against a nearby store as against a distant one.";
+        "Delay added to each request to bucket.url, to measure against a nearby store as against a distant one.";
     bucket_price_puts_cents: u64 = "bucket.price_puts_cents", Kind::Count { min: 0, max: 1_000_000_000 }, "500", None,
         "Price of a million puts or lists, for the cost estimate. The default prices are those of S3 Standard.";
     bucket_price_gets_cents: u64 = "bucket.price_gets_cents", Kind::Count { min: 0, max: 1_000_000_000 }, "40", None,

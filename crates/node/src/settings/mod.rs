@@ -8,6 +8,7 @@
 pub mod central;
 pub mod file;
 mod list;
+mod log_stores;
 mod mode;
 pub mod show;
 mod tables;
@@ -179,6 +180,8 @@ pub struct Loaded {
     pub egress_allow: Vec<Network>,
     /// The setting `tables.url` as `file:///…` or `s3://…`, without a final slash.
     pub tables_url: String,
+    /// The entries of `bucket.log_url`: none, one or three.
+    pub log_addresses: Vec<s3::LogAddress>,
     /// The address and the files of HTTPS.
     pub https: Option<(SocketAddr, TlsFiles)>,
     /// The values of the node's and the heads' settings.
@@ -261,6 +264,8 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
         .map_err(|why| SettingsError { place: "egress.allow".to_owned(), why })?
         .networks;
     let tables_url = tables::url(&settings).map_err(|why| SettingsError { place: "tables.url".to_owned(), why })?;
+    let log_addresses =
+        log_stores::addresses(&settings).map_err(|why| SettingsError { place: "bucket.log_url".to_owned(), why })?;
     let https = https(&settings)?;
     check_public_url(&settings.http_public_url)?;
     read_clusters(&settings.console_clusters)
@@ -272,6 +277,7 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
         http_proxies,
         egress_allow,
         tables_url,
+        log_addresses,
         https,
         values,
         sources,

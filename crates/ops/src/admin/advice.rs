@@ -14,7 +14,7 @@ use crate::advisor::exposure::{self, Setup};
 use crate::advisor::groups::{RETENTION_PERCENT_MAX, Unread, idle_members, lag_near_retention, repeated_rebalances};
 use crate::advisor::load::{self, NodeLoad};
 use crate::advisor::usage::{UNUSED_MS, Usage, unused};
-use crate::advisor::{Advice, Code, Gap, Object, ObjectKind, Report, clients};
+use crate::advisor::{Advice, Code, Gap, Object, ObjectKind, Report, clients, log_stores};
 use crate::history::{Key, Kind, STEP_MS};
 use contract::users::GUEST;
 use kernel::catalog::Topic;
@@ -128,9 +128,11 @@ impl Checkup<'_> {
             false => report.lacks(Gap::Right, &[Code::GuestExists]),
         }
         if !admin.has(Right::Monitor) {
+            report.lacks(Gap::Right, if setup.log_stores.stores.is_empty() { &[] } else { &[Code::WeakLog] });
             return report.lacks(Gap::Right, &[Code::PlaintextListener, Code::NoBackup, Code::NodeSkew]);
         }
         report.add(exposure::plaintext_listeners(setup).chain(exposure::no_backup(setup)));
+        report.add(log_stores::weak_log(&setup.log_stores));
         let mut nodes = admin.host.cluster().nodes;
         nodes.retain(|node| node.state == NodeWord::Active);
         let Some(rates) = admin.host.history().lock().watch.shard_rates() else {

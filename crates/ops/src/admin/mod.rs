@@ -39,6 +39,7 @@ pub mod labels;
 mod lag_cause;
 pub mod limits;
 pub mod listing;
+mod log_stores;
 pub mod logouts;
 pub mod looks;
 mod markers;

@@ -13,6 +13,7 @@ pub struct Setup {
     /// The name of the storage mode.
     pub storage: &'static str,
     pub has_bucket: bool,
+    pub log_stores: crate::log_stores::NodeLogStores,
 }
 
 /// Finds the user whose password everybody knows.

@@ -9,6 +9,7 @@
 //! | [`lag_cause`] | the reason why one group lags |
 //! | [`clients`] | the habits of clients |
 //! | [`exposure`] | the default user, listeners without TLS, a missing backup |
+//! | [`log_stores`] | a failing log store, and a log with one copy |
 //!
 //! Owns: the thresholds, the shapes and the order of findings. Must not know: rights, shards, clocks.
 //! Invariant: a finding repeats only names from its facts, and its sentences hold no name at all.
@@ -19,6 +20,7 @@ pub mod exposure;
 pub mod groups;
 pub mod lag_cause;
 pub mod load;
+pub mod log_stores;
 pub mod usage;
 
 use schemars::JsonSchema;
@@ -71,6 +73,8 @@ pub enum Code {
     LagNearRetention,
     /// A listener on a public address serves without TLS.
     PlaintextListener,
+    /// A log store fails, or the log has only one store.
+    WeakLog,
     /// The user `guest` exists.
     GuestExists,
     /// No bucket holds a copy of the data.

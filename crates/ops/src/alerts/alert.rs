@@ -115,6 +115,7 @@ impl State {
             DiskHoursLeft => format!("will fill its disk in {value} hours"),
             DiskFull => "has a full disk, and refuses publishes".to_owned(),
             BucketFailing => "cannot use the bucket".to_owned(),
+            LogStoresFailing => format!("cannot use {value} of its log stores"),
             BackupAge => format!("has no backup of the last {value} s"),
             CertificateDaysLeft => format!("has a certificate with {value} days left"),
             ShardZeroUnreachable => "cannot reach shard 0".to_owned(),

@@ -77,8 +77,10 @@ series! {
     DiskHoursLeft "disk_hours_left" true,
     /// 1 while a node refuses publishes for lack of space.
     DiskFull "disk_full" true,
-    /// 1 while a node's requests to the bucket keep failing.
+    /// 1 while a node's requests to the bucket, or to most of its log stores, keep failing.
     BucketFailing "bucket_failing" true,
+    /// The log stores that a node cannot use.
+    LogStoresFailing "log_stores_failing" true,
     /// The age of a tiered node's newest backup.
     BackupAge "backup_age_seconds" true,
     /// The time until the first certificate of a node's listeners expires.
@@ -210,6 +212,7 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("disk-filling", DiskHoursLeft, 6.0, 600, Warning),
         ("disk-full", DiskFull, 0.0, 0, Critical),
         ("bucket-failing", BucketFailing, 0.0, 30, Critical),
+        ("log-store-failing", LogStoresFailing, 0.0, 30, Warning),
         ("backup-stale", BackupAge, 900.0, 0, Warning),
         ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),
     ];

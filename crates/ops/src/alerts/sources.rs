@@ -42,6 +42,7 @@ pub struct NodeFacts {
     pub disk_bytes: Option<(u64, u64)>,
     pub is_disk_full: bool,
     pub is_bucket_failing: bool,
+    pub failing_log_stores: Option<u64>,
     pub backup_age_s: Option<u64>,
     /// The earliest expiry among the listeners' certificates, in Unix milliseconds.
     pub certificate_expiry_ms: Option<u64>,
@@ -79,6 +80,9 @@ pub(super) fn read_node(
     }
     observe(Series::DiskFull, &node, flag(facts.is_disk_full));
     observe(Series::BucketFailing, &node, flag(facts.is_bucket_failing));
+    if let Some(failing) = facts.failing_log_stores {
+        observe(Series::LogStoresFailing, &node, count(failing));
+    }
     if let Some(age_s) = facts.backup_age_s {
         observe(Series::BackupAge, &node, count(age_s));
     }

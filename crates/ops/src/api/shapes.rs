@@ -116,6 +116,9 @@ pub struct StorageShape {
     pub disk_full: bool,
     /// The object store; null without a bucket.
     pub bucket: Option<BucketShape>,
+    /// The fast stores that hold the log in place of the bucket.
+    #[serde(default)]
+    pub log_stores: crate::log_stores::NodeLogStores,
     /// The shards, each with its own write-ahead log.
     pub shards: Vec<ShardShape>,
 }

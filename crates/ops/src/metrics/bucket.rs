@@ -122,13 +122,16 @@ impl BucketMetrics {
         ((u128::from(stored_bytes) * u128::from(self.prices.tib_month_cents)) >> 40) as u64
     }
 
+    /// The attempts of all kinds without a definite answer.
+    pub fn failure_count(&self) -> u64 {
+        self.kinds.iter().map(|kind| kind.failures.get()).sum()
+    }
+
     /// The store's words while puts or gets keep failing. A node can serve without lists and deletes.
     pub fn trouble(&self, now: Instant) -> Option<String> {
-        [RequestKind::Put, RequestKind::Get].into_iter().find_map(|kind| {
-            let streak = lock(&self.of(kind).streak);
-            let streak = streak.as_ref().filter(|streak| streak.is_trouble && now - streak.last <= FAILURE_AGE_MAX)?;
-            Some(format!("{}s to the bucket fail: {}", kind.word(), streak.why))
-        })
+        [RequestKind::Put, RequestKind::Get]
+            .into_iter()
+            .find_map(|kind| Some(format!("{}s to the bucket fail: {}", kind.word(), self.of(kind).trouble(now)?)))
     }
 
     /// The bucket's part of `/v1/node`.
@@ -137,7 +140,7 @@ impl BucketMetrics {
             url: self.url.clone(),
             trouble: self.trouble(now),
             requests: RequestKind::ALL.map(|kind| (kind.word().to_owned(), self.of(kind).requests.get())).into(),
-            failures: self.kinds.iter().map(|kind| kind.failures.get()).sum(),
+            failures: self.failure_count(),
             sent_bytes: self.sent.get(),
             received_bytes: self.received.get(),
             monthly_request_cents: self.monthly_request_cents(now),
@@ -147,6 +150,13 @@ impl BucketMetrics {
 }
 
 impl KindMetrics {
+    /// The store's words while these requests keep failing.
+    pub fn trouble(&self, now: Instant) -> Option<String> {
+        let streak = lock(&self.streak);
+        let streak = streak.as_ref().filter(|streak| streak.is_trouble && now - streak.last <= FAILURE_AGE_MAX)?;
+        Some(streak.why.clone())
+    }
+
     /// Records a definite answer. Returns whether the answer ends trouble.
     pub fn succeeded(&self) -> bool {
         lock(&self.streak).take().is_some_and(|streak| streak.is_trouble)

@@ -9,6 +9,7 @@
 
 pub mod bucket;
 pub mod departures;
+pub mod log_stores;
 pub mod page;
 mod protocol;
 pub mod sql;
@@ -231,6 +232,7 @@ pub struct Metrics {
     pub job_messages: parking_lot::Mutex<BTreeMap<&'static str, u64>>,
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
+    pub log_stores: log_stores::LogStoreMetrics,
     scrapes: Counter,
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }

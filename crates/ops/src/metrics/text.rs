@@ -42,6 +42,7 @@ impl Scrape {
         self.memory(page)?;
         self.log(page)?;
         self.bucket(page)?;
+        self.metrics.log_stores.write(page)?;
         self.background(page)?;
         self.tier(page)?;
         self.metrics.sql.write(page)?;

@@ -80,7 +80,8 @@ pub fn share(
     let proxies = loaded.listeners.iter().map(|listener| &listener.proxies).chain([&loaded.http_proxies; 3]);
     let proxied_count = proxies.filter(|proxies| !proxies.networks.is_empty()).count();
     // A flood of clients must not take the sockets that the log needs.
-    let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };
+    let store_count = u64::from(!settings.bucket_url.is_empty()) + loaded.log_addresses.len() as u64;
+    let other_files = OTHER_FILES + store_count * Store::connections_max();
     let spare_files = (admission::SPARE_COUNT + linger::SOCKETS_MAX + proxied_count * proxy::WAITING_MAX) as u64;
     let egress_files = (open_files_max / 16).min(node::egress::SOCKETS_MAX as u64);
     let sockets_max = open_files_max.saturating_sub(other_files + spare_files + egress_files).max(16);

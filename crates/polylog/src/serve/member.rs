@@ -14,6 +14,7 @@ use node::Node;
 use node::access::first_users;
 use node::bucket::constants::Constants;
 use node::bucket::host::{Host, Resources};
+use node::bucket::log_stores::LogStores;
 use node::bucket::reads::{self, BucketReads};
 use node::peers::Peers;
 use node::settings::{Loaded, Settings};
@@ -58,6 +59,7 @@ impl Member {
         store.report_to(&node.metrics);
         let resources = Resources {
             store: store.clone(),
+            log_stores: LogStores::start(node, store, cluster_id, &loaded.log_addresses).await?,
             reads: BucketReads::start(
                 &node.runtime,
                 store,

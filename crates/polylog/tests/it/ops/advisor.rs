@@ -56,7 +56,12 @@ fn brief() -> Manner {
 }
 
 fn setup(address: &str, has_bucket: bool) -> Setup {
-    Setup { plaintext: vec![("kafka".into(), address.parse().unwrap())], storage: "local", has_bucket }
+    Setup {
+        plaintext: vec![("kafka".into(), address.parse().unwrap())],
+        storage: "local",
+        has_bucket,
+        ..Setup::default()
+    }
 }
 
 #[test]
