@@ -253,6 +253,14 @@ pub enum Bug {
     TimeoutTakenForFailure,
     /// A new epoch continues the segment and checkpoint numbers of its predecessor.
     NameUsedAgain,
+    /// A log object is acknowledged after the answer of one log store of three.
+    AckedWithOneCopy,
+    /// A take-over ends an epoch with a fence in one log store of three.
+    OneFenceEndsEpoch,
+    /// A take-over counts the fence of a log store that has lost its label.
+    WipedStoreCounted,
+    /// A trim deletes one object too many from the log stores.
+    LogStoreSweptTooFar,
     /// An owner counts its lease from the store's answer instead of the request.
     LeaseFromAnswer,
     /// An owner keeps answering after its lease has expired.
@@ -289,7 +297,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 138] = [
+    pub const ALL: [Bug; 142] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -412,6 +420,10 @@ impl Bug {
         Bug::ConflictTakenForTaken,
         Bug::TimeoutTakenForFailure,
         Bug::NameUsedAgain,
+        Bug::AckedWithOneCopy,
+        Bug::OneFenceEndsEpoch,
+        Bug::WipedStoreCounted,
+        Bug::LogStoreSweptTooFar,
         Bug::LeaseFromAnswer,
         Bug::SleeperDelivers,
         Bug::SuccessorAnswersEarly,
@@ -447,6 +459,10 @@ impl Bug {
             | Bug::CheckpointListedBeforeClaim
             | Bug::OtherBytesOnRetry
             | Bug::NameUsedAgain
+            | Bug::AckedWithOneCopy
+            | Bug::OneFenceEndsEpoch
+            | Bug::WipedStoreCounted
+            | Bug::LogStoreSweptTooFar
             | Bug::ReleasedWithPutsUnderWay
             | Bug::EvictedBeforeCopied
             | Bug::CheckpointCopiedBeforeSegments

@@ -79,8 +79,15 @@ pub(super) fn rehearse(
     let known_end = objects::known_end(store, shard, identity.shard_count)?;
     let (cluster_id, mut after) = (identity.cluster_id, ShardEpoch(0));
     loop {
-        let config =
-            OwnerConfig { shard, cluster_id, node: 0, nonce: random::seed(), after, tuning: Tuning::default() };
+        let config = OwnerConfig {
+            shard,
+            cluster_id,
+            node: 0,
+            nonce: random::seed(),
+            after,
+            log_store_count: 0,
+            tuning: Tuning::default(),
+        };
         let ended = store.run(&mut Rehearsal::new(config, resume, known_end), |rehearsal| match rehearsal.trouble() {
             Some((since_us, why)) if now_us() > since_us + PATIENCE_US => Some(Err(CannotRun(why.to_string()))),
             _ => rehearsal.poll_done().map(Ok),

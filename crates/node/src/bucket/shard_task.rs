@@ -48,6 +48,7 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         node: claimant.node_id.0,
         nonce: random::seed(),
         after: claimant.after,
+        log_store_count: 0,
         tuning: Tuning { put_rate_max: resources.store.put_rate_max().unwrap_or(0), ..Tuning::default() },
     })
     .with_known_end(claimant.log_end);
@@ -137,6 +138,7 @@ impl ShardTask<'_> {
         let is_written = |shard: &Shard| shard.idle() || shard.figures().checkpoints >= count;
         self.begin_check();
         self.owner.mend_claim();
+        self.owner.bypass_log_stores(true);
         self.mailbox.send(self.node, Mail::Base);
         self.serve_until(deadline_us, |task| !task.inventory.is_running() && task.has_reached(is_written)).await?;
         if self.is_mending {

@@ -161,6 +161,10 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::ConflictTakenForTaken
         | Bug::TimeoutTakenForFailure
         | Bug::NameUsedAgain
+        | Bug::AckedWithOneCopy
+        | Bug::OneFenceEndsEpoch
+        | Bug::WipedStoreCounted
+        | Bug::LogStoreSweptTooFar
         | Bug::LeaseFromAnswer
         | Bug::SleeperDelivers
         | Bug::SuccessorAnswersEarly

@@ -267,11 +267,11 @@ impl<T: Shared> StoreClient for Agreement<T> {
     }
 }
 
-fn seal(value: &[u8]) -> Bytes {
+pub(super) fn seal(value: &[u8]) -> Bytes {
     [value, &crc32c(value).to_le_bytes()].concat().into()
 }
 
-fn unseal(bytes: &[u8]) -> Result<&[u8], String> {
+pub(super) fn unseal(bytes: &[u8]) -> Result<&[u8], String> {
     let sealed = bytes.split_last_chunk().filter(|(value, crc)| crc32c(value) == u32::from_le_bytes(**crc));
     sealed.map(|(value, _)| value).ok_or_else(|| "the checksum is wrong".to_owned())
 }

@@ -6,6 +6,7 @@
 pub mod blobs;
 pub mod cache;
 pub mod identity;
+pub mod log_store;
 pub mod memory;
 pub mod names;
 pub mod objects;

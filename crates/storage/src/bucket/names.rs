@@ -15,6 +15,8 @@
 //! <shard>/ckpt/<epoch>-<count>  a checkpoint
 //! <shard>/seg/<epoch>-<count>   a segment
 //! ```
+//! A log store holds log objects under the same keys, and its `.label`.
+//!
 //! Must not know: the contents of objects.
 //! Invariant: numbers are hexadecimal and have a fixed width, so keys sort like their numbers.
 //! The shard comes first because S3 limits the request rate of each prefix.
@@ -28,6 +30,8 @@ pub const KEY_PRINT: &str = "master.fingerprint";
 pub const CLUSTER_NAME: &str = "name";
 /// The id of a log store, in that store.
 pub const LOG_STORE: &str = "log-store";
+/// The label of a log store. The key sorts first, so a recursive delete removes the label before any log object.
+pub const LABEL: &str = ".label";
 /// The prefix of all heartbeats.
 pub const NODES: &str = "node/";
 

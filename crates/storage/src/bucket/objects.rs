@@ -14,11 +14,14 @@
 //!   40  node u32          first frame u64
 //!   44  tiered epoch u32
 //!   48                    frame count u32, CRC of the frames u32
+//!   56                    print of the log stores u32
 //!   60  CRC of 0..60      CRC of 0..60
 //!   64                    each frame: length u32, body
 //! ```
 //! Numbers are little-endian, unused bytes are zero, and checksums are CRC-32C.
+//! An open object that names log stores has the kind 5, and three ids of u32 at byte 48.
 
+use super::log_store::StoreSet;
 use bytes::{Buf, BufMut, Bytes};
 use model::crc::{crc32c, crc32c_of};
 use model::{Lsn, ShardEpoch, ShardId};
@@ -29,6 +32,8 @@ const CRC_AT: usize = HEAD_BYTES - 4;
 const CLAIM_MAGIC: &[u8; 4] = b"PLCL";
 const LOG_MAGIC: &[u8; 4] = b"PLLO";
 const FORMAT: u16 = 1;
+/// A version without log stores refuses this kind, instead of ending the log there.
+const OPEN_WITH_STORES: u8 = 5;
 
 /// The object that gives an epoch to one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +51,7 @@ pub struct Claim {
 /// The role of a log object. All kinds but `Frames` are markers, which hold no frames and stay for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The owner's first object. All earlier epochs have ended.
+    /// The owner's first object, after all earlier epochs have ended. A later open object changes the log stores.
     Open = 1,
     Frames = 2,
     /// A successor has ended the epoch. Later objects of the epoch do not count.
@@ -70,6 +75,10 @@ pub struct Head {
     pub first: Lsn,
     pub frame_count: u32,
     frames_crc: u32,
+    /// Only in an open object: the log stores that take the following frames.
+    pub stores: StoreSet,
+    /// Only with frames: [`StoreSet::print`] of the stores that the last open object named.
+    pub stores_print: u32,
 }
 
 impl Claim {
@@ -107,7 +116,20 @@ impl Claim {
 impl Head {
     /// An object without frames. A tiered node that does not know its next frame passes 0.
     pub fn marker(kind: Kind, cluster_id: [u8; 16], shard: ShardId, epoch: ShardEpoch, seq: u64, next: Lsn) -> Head {
-        Head { kind, cluster_id, shard, epoch, seq, in_flight: 0, first: next, frame_count: 0, frames_crc: 0 }
+        let (in_flight, frame_count, frames_crc, stores, stores_print) = Default::default();
+        Head {
+            kind,
+            cluster_id,
+            shard,
+            epoch,
+            seq,
+            in_flight,
+            first: next,
+            frame_count,
+            frames_crc,
+            stores,
+            stores_print,
+        }
     }
 
     /// Whether this marker stops every take-over that lacks the checkpoint of a salvage (`repair`).
@@ -132,14 +154,17 @@ impl Head {
 
     pub fn encode(&self) -> Bytes {
         let mut out = begin(LOG_MAGIC);
-        out.put_slice(&[self.kind as u8, self.in_flight]);
+        let (code, words) = match self.stores.is_empty() {
+            true => (self.kind as u8, [self.frame_count, self.frames_crc, self.stores_print]),
+            false => (OPEN_WITH_STORES, self.stores.words()),
+        };
+        out.put_slice(&[code, self.in_flight]);
         out.put_slice(&self.cluster_id);
         out.put_u32_le(self.shard.0);
         out.put_u32_le(self.epoch.0);
         out.put_u64_le(self.seq);
         out.put_u64_le(self.first.0);
-        out.put_u32_le(self.frame_count);
-        out.put_u32_le(self.frames_crc);
+        words.into_iter().for_each(|word| out.put_u32_le(word));
         seal(out)
     }
 
@@ -147,10 +172,9 @@ impl Head {
     pub fn decode(bytes: &[u8]) -> Option<Head> {
         let mut fields = unseal(bytes, LOG_MAGIC)?;
         let code = fields.get_u8();
-        Some(Head {
-            kind: [Kind::Open, Kind::Frames, Kind::Fence, Kind::Release]
-                .into_iter()
-                .find(|kind| *kind as u8 == code)?,
+        let mut kinds = [Kind::Open, Kind::Frames, Kind::Fence, Kind::Release].into_iter();
+        let mut head = Head {
+            kind: if code == OPEN_WITH_STORES { Kind::Open } else { kinds.find(|kind| *kind as u8 == code)? },
             in_flight: fields.get_u8(),
             cluster_id: fields.get_u128().to_be_bytes(),
             shard: ShardId(fields.get_u32_le()),
@@ -159,7 +183,14 @@ impl Head {
             first: Lsn(fields.get_u64_le()),
             frame_count: fields.get_u32_le(),
             frames_crc: fields.get_u32_le(),
-        })
+            stores: StoreSet::default(),
+            stores_print: fields.get_u32_le(),
+        };
+        if code == OPEN_WITH_STORES {
+            let words = [&mut head.frame_count, &mut head.frames_crc, &mut head.stores_print].map(std::mem::take);
+            head.stores = StoreSet::from_words(words);
+        }
+        Some(head)
     }
 
     /// Slices the frames from the whole object. Returns `None` if the frames do not match this head.
@@ -220,6 +251,15 @@ mod tests {
         assert_eq!(&object()[HEAD_BYTES..], b"\x03\0\0\0one\0\0\0\0");
         assert_eq!(Head::decode(&object()).unwrap().encode(), object()[..HEAD_BYTES]);
         assert_eq!(frames(object()).unwrap(), ["one", ""]);
+    }
+
+    #[test]
+    fn an_open_object_names_its_log_stores_within_64_bytes() {
+        let marker = Head::marker(Kind::Open, CLUSTER, ShardId(3), ShardEpoch(4), 5, Lsn(6));
+        let head = Head { stores: StoreSet::from_words([9, 7, 8]), ..marker };
+        let object = head.encode();
+        assert_eq!((object[6], &object[48..CRC_AT]), (5, &b"\x07\0\0\0\x08\0\0\0\x09\0\0\0"[..]));
+        assert_eq!((Head::decode(&object), frames(object)), (Some(head), Some(Vec::new())));
     }
 
     #[test]

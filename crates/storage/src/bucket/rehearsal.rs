@@ -19,7 +19,9 @@ pub struct Rehearsal {
 impl Rehearsal {
     /// `resume` holds the newest checkpoint's epoch and the first frame that the checkpoint lacks.
     /// `known_end` is as in [`Owner::with_known_end`].
-    pub fn new(config: OwnerConfig, resume: (ShardEpoch, Lsn), known_end: Lsn) -> Rehearsal {
+    pub fn new(mut config: OwnerConfig, resume: (ShardEpoch, Lsn), known_end: Lsn) -> Rehearsal {
+        // No fence reaches a log store, so no fence has to wait for a lease.
+        config.tuning.successor_wait_us = 0;
         Rehearsal { owner: Owner::claim(config).with_known_end(known_end), resume, done: None }
     }
 
@@ -64,5 +66,9 @@ impl StoreClient for Rehearsal {
 
     fn poll_timeout(&self) -> Option<u64> {
         self.owner.poll_timeout()
+    }
+
+    fn log_store_of(&self, id: RequestId) -> Option<usize> {
+        self.owner.log_store_of(id)
     }
 }

@@ -20,6 +20,10 @@ pub trait StoreClient {
     fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome);
     /// The time at which the driver must poll for requests again, even without an outcome.
     fn poll_timeout(&self) -> Option<u64>;
+    /// The index of the log store that a request goes to, or `None` for the bucket.
+    fn log_store_of(&self, _id: RequestId) -> Option<usize> {
+        None
+    }
 }
 
 /// One machine's number for one attempt.

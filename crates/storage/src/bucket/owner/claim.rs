@@ -56,7 +56,7 @@ impl Claiming {
             (_, Found::Damaged(why)) => return Err(End::Damaged(why)),
             (Job::ReadClaim(epoch), _) if self.checks_left > 0 => return Err(self.missing(epoch)),
             // Some stores answer a race with "taken" although neither put has landed.
-            (_, Found::Missing | Found::Object(..)) => self.put(requests),
+            (_, Found::Missing | Found::Object(..) | Found::Label(_)) => self.put(requests),
         }
         Ok(None)
     }

@@ -3,7 +3,7 @@
 //!
 //! Owns: the order of the phases, and the time in which the shard may answer.
 //! Must not know: other nodes, or what frames and blobs hold.
-//! Source: rules R1 to R8 of `docs/internals/bucket.md`, which `specs/` checks.
+//! Source: rules R1 to R8 of `docs/internals/bucket.md` and L1 to L5 of `log-stores.md`, which `specs/` checks.
 //!
 //! ```text
 //! claiming --Claimed--> taking over --Opened--> writing --release()--> Ended(Released)
@@ -18,15 +18,18 @@ mod canary;
 mod claim;
 mod lease;
 mod requests;
+mod stores;
+mod survey;
 mod take_over;
 mod terms;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use terms::{End, Event, OwnerConfig, Tuning};
+pub use terms::{End, Event, LogStoreHealth, OwnerConfig, Tuning};
 
 use super::blobs::BucketBlobs;
+use super::log_store::StoreSet;
 use super::names;
 use super::objects::Claim;
 use super::retry::FOREVER;
@@ -37,11 +40,13 @@ use lease::Lease;
 use model::planted::{Bug, planted};
 use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp};
 use model::{Lsn, ShardEpoch};
-use requests::{Job, Place, Reply, Requests};
+use requests::{Job, Reply, Requests};
 use std::collections::VecDeque;
 use std::ops::Range;
-use take_over::{Resume, TakeOver};
-use writer::Writer;
+use stores::LogStores;
+use survey::Survey;
+use take_over::{Awaited, Resume, TakeOver};
+use writer::{Obsolete, Writer};
 
 /// Marks the ids of blob requests.
 const BLOB_BIT: u64 = 1 << 63;
@@ -57,6 +62,8 @@ pub struct Owner {
     config: OwnerConfig,
     phase: Phase,
     requests: Requests,
+    stores: LogStores,
+    is_bypassing_stores: bool,
     blobs: BucketBlobs,
     lease: Lease<Guarded>,
     canary: Canary,
@@ -86,7 +93,7 @@ enum Phase {
 
 /// An action that only the newest claimant may take.
 enum Guarded {
-    DeleteLog(Vec<Place>),
+    DeleteLog(Obsolete),
     DeleteBlob(BlobTag, BlobName),
     ReportDamage(String),
 }
@@ -99,6 +106,8 @@ impl Owner {
             config,
             phase: Phase::Claiming(Claiming::begin(&config, &mut requests)),
             requests,
+            stores: LogStores::new(config),
+            is_bypassing_stores: false,
             blobs: BucketBlobs::new(!config.nonce, FOREVER).with_part_bytes(config.tuning.part_bytes),
             lease: Lease::new(&config),
             canary: Canary::default(),
@@ -118,7 +127,7 @@ impl Owner {
         Owner { known_end, ..self }
     }
 
-    /// The keys that a successor would need now, besides the blobs. Empty unless the log is open.
+    /// The bucket's keys that a successor would need now, besides the blobs. Empty unless the log is open.
     pub fn inventory(&self) -> Vec<String> {
         let (Phase::Writing(writer), epoch) = (&self.phase, self.epoch()) else { return Vec::new() };
         let log = writer.stored().chain(writer.is_open().then_some((epoch, 1))).map(|place| self.requests.key(place));
@@ -139,6 +148,18 @@ impl Owner {
         if let (Phase::Writing(writer), false) = (&mut self.phase, self.is_releasing) {
             writer.put_anchor(now_us, &mut self.requests);
         }
+    }
+
+    /// While `true`, new frames go to the bucket, and the bucket gets no marker that names log stores.
+    ///
+    /// A hand-over begins with this call and a checkpoint, so that the successor needs no log store.
+    pub fn bypass_log_stores(&mut self, is_bypassing: bool) {
+        self.is_bypassing_stores = is_bypassing;
+    }
+
+    /// The state of each log store, in the order of the indexes.
+    pub fn log_stores(&self) -> Vec<LogStoreHealth> {
+        self.stores.health(if let Phase::Writing(writer) = &self.phase { writer.stores } else { StoreSet::default() })
     }
 
     /// The epoch that this owner claims.
@@ -191,8 +212,10 @@ impl Owner {
     }
 
     /// The start and the last error of the longest failure among the requests for claims and log objects.
+    /// A log store counts only while a take-over waits for that store.
     pub fn trouble(&self) -> Option<&(u64, StoreError)> {
-        self.canary.trouble.as_ref().or(self.requests.trouble())
+        let in_stores = || self.stores.trouble().filter(|_| self.awaits(Awaited::LogStores));
+        self.canary.trouble.as_ref().or(self.requests.trouble()).or_else(in_stores)
     }
 
     pub fn poll_event(&mut self) -> Option<Event> {
@@ -207,6 +230,14 @@ impl Owner {
         if !self.has_ended() {
             self.events.extend(std::iter::from_fn(|| self.blobs.poll_done()).map(|(tag, done)| Event::Blob(tag, done)));
         }
+    }
+
+    fn awaits(&self, awaited: Awaited) -> bool {
+        matches!(&self.phase, Phase::TakingOver(take_over) if take_over.awaited == Some(awaited))
+    }
+
+    fn wanted_stores(&self) -> StoreSet {
+        if self.is_bypassing_stores { StoreSet::default() } else { self.stores.fit() }
     }
 
     fn has_ended(&self) -> bool {
@@ -226,13 +257,19 @@ impl Owner {
 
     /// Queues the requests that are due.
     fn step(&mut self, now_us: u64) -> Result<(), End> {
+        self.stores.step(now_us);
+        let wanted_stores = self.wanted_stores();
         match &mut self.phase {
             // A release waits for the claim's outcome, so that the driver knows which epoch is current.
             Phase::Claiming(_) | Phase::Ended => return Ok(()),
             Phase::TakingOver(_) if self.is_releasing => return Err(End::Released),
             Phase::TakingOver(_) => self.take_over(now_us).unwrap_or_else(|why| self.doubt(why)),
             Phase::Writing(writer) => {
-                writer.step(now_us, &mut self.requests);
+                writer.count_copies(now_us, now_us < self.lease.until_us(), &mut self.requests)?;
+                if !self.is_releasing {
+                    writer.change_stores(now_us, wanted_stores, &mut self.requests);
+                }
+                writer.step(now_us, &mut self.requests, &mut self.stores);
                 self.canary.step(now_us, writer.newest, &mut self.requests);
                 // A release also vouches for the leases of all earlier owners.
                 if self.is_releasing && now_us >= self.answers_from_us {
@@ -243,7 +280,11 @@ impl Owner {
         }
         while let Some(action) = self.lease.poll_permitted() {
             match action {
-                Guarded::DeleteLog(places) => self.requests.delete(&places),
+                Guarded::DeleteLog(Obsolete { in_bucket, floor }) => {
+                    self.requests.delete(&in_bucket);
+                    self.stores.sweep(floor);
+                    self.stores.step(now_us);
+                }
                 Guarded::DeleteBlob(tag, name) => self.blobs.submit(tag, BlobOp::Delete { name }),
                 Guarded::ReportDamage(why) => return Err(End::Damaged(why)),
             }
@@ -264,13 +305,17 @@ impl Owner {
     }
 
     fn take_over(&mut self, now_us: u64) -> Result<(), String> {
-        if let Phase::TakingOver(take_over) = &mut self.phase
-            && let Some(log) = take_over.step(self.resume.clone().transpose()?, &mut self.requests)?
-        {
+        let Phase::TakingOver(take_over) = &mut self.phase else { return Ok(()) };
+        if now_us >= self.answers_from_us {
+            take_over.end_wait();
+        }
+        if let Some(log) = take_over.step(self.resume.clone().transpose()?, &mut self.requests, &mut self.stores)? {
+            Survey::cancel(&mut self.stores);
             if !log.may_have_lease || planted(Bug::SuccessorAnswersEarly) {
                 self.answers_from_us = 0;
             }
-            let writer = Writer::open(now_us, self.config, log, self.claim_took_us, &mut self.requests);
+            let stores = self.wanted_stores();
+            let writer = Writer::open(now_us, self.config, log, self.claim_took_us, stores, &mut self.requests);
             self.phase = Phase::Writing(Box::new(writer));
         }
         Ok(())
@@ -310,12 +355,20 @@ impl StoreClient for Owner {
             return None;
         }
         let blob = || self.blobs.poll_request(now_us).map(|(id, request)| (RequestId(id.0 | BLOB_BIT), request));
-        self.requests.poll_request(now_us).or_else(blob)
+        self.stores.poll_request(now_us).or_else(|| self.requests.poll_request(now_us)).or_else(blob)
     }
 
     fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
         if id.0 & BLOB_BIT != 0 {
             self.blobs.handle_outcome(now_us, RequestId(id.0 & !BLOB_BIT), outcome);
+        } else if let Some(index) = self.log_store_of(id) {
+            match (&mut self.phase, self.stores.handle_outcome(now_us, index, id, outcome)) {
+                (Phase::TakingOver(take_over), Some(reply)) => {
+                    take_over.handle_log_store(index, reply, &mut self.stores)
+                }
+                (Phase::Writing(writer), Some(reply)) => writer.handle_copy(reply),
+                _ => {}
+            }
         } else if let Some(reply) = self.requests.handle_outcome(now_us, id, outcome) {
             self.handle(now_us, reply).unwrap_or_else(|end| self.end(end));
         }
@@ -328,10 +381,16 @@ impl StoreClient for Owner {
             _ if !self.events.is_empty() => return Some(0),
             Phase::Ended => return None,
             Phase::Claiming(_) => [None, None],
+            Phase::TakingOver(_) if self.awaits(Awaited::EndOfLease) => [look_us, Some(self.answers_from_us)],
             Phase::TakingOver(_) | Phase::Doubting => [look_us, None],
             Phase::Writing(writer) if self.is_releasing && writer.is_flushed() => [look_us, Some(self.answers_from_us)],
             Phase::Writing(writer) => [look_us, writer.due_us()],
         };
-        own.into_iter().chain([self.requests.poll_timeout(), self.blobs.poll_timeout()]).flatten().min()
+        let parts = [self.requests.poll_timeout(), self.stores.poll_timeout(), self.blobs.poll_timeout()];
+        own.into_iter().chain(parts).flatten().min()
+    }
+
+    fn log_store_of(&self, id: RequestId) -> Option<usize> {
+        stores::index_of(id)
     }
 }

@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! An owner's requests for claims and log objects, repeated until their answers are definite and verified.
 //!
+//! The bucket and each log store have their own `Requests`.
+//!
 //! Owns: keys, retries, hedges and rereads. Must not know: what follows from an answer.
 //! Invariant (R5): every attempt of a job has the same key and the same bytes.
 
 use super::terms::OwnerConfig;
+use crate::bucket::identity::{Shared, read_request};
+use crate::bucket::log_store::{Label, StoreId};
 use crate::bucket::names;
 use crate::bucket::objects::{Claim, HEAD_BYTES, Head, newer_format};
 use crate::bucket::retry::{Retrier, Settled, backoff_us};
@@ -43,6 +47,19 @@ pub(super) enum Job {
     Put(Place),
     /// Deletes log objects, starting with this object.
     Delete(Place),
+    /// Puts frames into a log store. A failed attempt is not repeated.
+    Copy(Place),
+    /// Reads a log store's label for the store's health.
+    CheckLabel,
+    /// Reads a log store's label for a take-over.
+    ReadLabel,
+    /// Lists a log store for its obsolete objects.
+    Sweep,
+}
+
+impl Job {
+    /// The failures of all copies count as failures of this job, which no attempt has.
+    pub const ANY_COPY: Job = Job::Copy((ShardEpoch(0), 0));
 }
 
 /// A verified answer.
@@ -54,6 +71,8 @@ pub(super) enum Found {
     Missing,
     Listed(Vec<(String, u64)>),
     Claim(Claim),
+    /// A log store belongs to this cluster.
+    Label(StoreId),
     /// `ReadHead` and `ReadMark` bring no frames.
     Object(Head, Vec<Bytes>),
     Damaged(String),
@@ -107,6 +126,14 @@ impl Requests {
         self.send(job, Request::Get { key: names::claim(self.config.shard, epoch), span: Span::Whole });
     }
 
+    pub fn read_label(&mut self, job: Job) {
+        self.send(job, read_request(Label::KEY));
+    }
+
+    pub fn list_log(&mut self, job: Job) {
+        self.send(job, Request::List { prefix: names::wals(self.config.shard), after: None });
+    }
+
     pub fn read(&mut self, place: Place) {
         self.send(Job::Read(place), Request::Get { key: self.key(place), span: Span::Whole });
     }
@@ -133,13 +160,24 @@ impl Requests {
     }
 
     pub fn is_tidying(&self) -> bool {
-        self.attempts.tags().any(|attempt| matches!(attempt.job, Job::Delete(_) | Job::MendClaim | Job::PutMark))
+        let mut jobs = self.attempts.tags().map(|attempt| attempt.job);
+        jobs.any(|job| matches!(job, Job::Delete(_) | Job::Sweep | Job::MendClaim | Job::PutMark))
     }
 
     /// Ends all attempts of a job. An attempt in flight may still take effect.
     pub fn forget(&mut self, job: Job) {
         self.attempts.retain(|attempt| attempt.job != job);
         self.failing.remove(&family(job));
+    }
+
+    pub fn forget_all_but(&mut self, job: Job) {
+        self.attempts.retain(|attempt| attempt.job == job);
+        self.failing.retain(|failed, _| *failed == job);
+    }
+
+    /// The start and the last error of a job's unbroken row of failures.
+    pub fn failure(&self, job: Job) -> Option<&(u64, StoreError)> {
+        self.failing.get(&family(job))
     }
 
     /// The failure that has lasted longest.
@@ -167,7 +205,7 @@ impl Requests {
             Found::Unknown(error) => {
                 let since_us = self.failing.get(&family(job)).map_or(now_us, |(since_us, _)| *since_us);
                 self.failing.insert(family(job), (since_us, error.clone()));
-                if !matches!(job, Job::Look(_) | Job::Canary) {
+                if !matches!(job, Job::Look(_) | Job::Canary | Job::Copy(_)) {
                     let failures = failures.saturating_add(1);
                     let due_us = now_us + backoff_us(failures, error, &mut self.random);
                     self.attempts.send_at(due_us, Attempt { failures, ..tag }, request);
@@ -202,6 +240,9 @@ impl Requests {
         let head = |place| any_head().filter(|head| (head.epoch, head.seq) == place);
         match job {
             Job::Canary => self.decode(Job::ReadClaim(FIRST_EPOCH), bytes),
+            Job::CheckLabel | Job::ReadLabel => {
+                Label::decode(bytes).ok().filter(|label| label.cluster_id == home.0).map(|label| Found::Label(label.id))
+            }
             Job::ReadMark => Some(Found::Object(any_head()?, Vec::new())),
             Job::ReadClaim(epoch) => Claim::decode(bytes)
                 .filter(|claim| (claim.cluster_id, claim.shard) == home && claim.epoch == epoch)
@@ -214,7 +255,11 @@ impl Requests {
 }
 
 fn family(job: Job) -> Job {
-    if matches!(job, Job::Look(_)) { Job::Look(0) } else { job }
+    match job {
+        Job::Look(_) => Job::Look(0),
+        Job::Copy(_) => Job::ANY_COPY,
+        job => job,
+    }
 }
 
 /// The report for an object that must exist.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The settings that a driver gives an owner, and the events that the driver gets back.
 
+use crate::bucket::log_store::StoreId;
 use model::storage::{BlobDone, BlobTag, WalDone, WalOpened};
 use model::{ShardEpoch, ShardId};
 
@@ -14,6 +15,9 @@ pub struct OwnerConfig {
     pub nonce: u64,
     /// The epoch that the claimant believes current, or 0. The claimant takes the next epoch or none.
     pub after: ShardEpoch,
+    /// The number of log stores that the driver reaches: 0, 1 or 3. `StoreClient::log_store_of` gives an index below
+    /// this number. The owner reads each store's label, and never creates a label.
+    pub log_store_count: usize,
     pub tuning: Tuning,
 }
 
@@ -32,8 +36,11 @@ pub struct Tuning {
     pub puts_max: usize,
     /// The most log objects that a take-over reads at once.
     pub reads_max: usize,
-    /// The log asks for a spill at this many objects, which bounds the reads of a take-over.
+    /// The log asks for a spill at this many objects, which bounds the reads of a take-over. Log stores answer
+    /// sooner and get more puts, so eight of their objects count as one.
     pub spill_objects: usize,
+    /// The log asks for a spill once only log stores have held a frame for this long.
+    pub log_age_us_max: u64,
     /// A log object takes no further frame at this size.
     pub object_bytes_max: usize,
     /// The size of each part of a multipart upload.
@@ -51,6 +58,7 @@ impl Default for Tuning {
             puts_max: 4,
             reads_max: 128,
             spill_objects: 512,
+            log_age_us_max: 10_000_000,
             object_bytes_max: 8 << 20,
             part_bytes: 8 << 20,
             lease_us: 2_000_000,
@@ -58,6 +66,21 @@ impl Default for Tuning {
             successor_wait_us: 2_250_000,
         }
     }
+}
+
+/// One owner's knowledge of one log store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogStoreHealth {
+    /// The id in the store's label. `None` before the first answer, and for a store without this cluster's label.
+    pub id: Option<StoreId>,
+    /// The owner's latest open object names the store. If no store is in use, the bucket takes the log.
+    pub is_in_use: bool,
+    /// The time since which the owner avoids the store, and the reason.
+    pub trouble: Option<(u64, String)>,
+    /// The size of the puts that the store has not answered.
+    pub backlog_bytes: u64,
+    /// The number of objects in this epoch that the store never got, because its backlog was full.
+    pub copies_skipped: u64,
 }
 
 /// An owner's report to its driver.

@@ -18,7 +18,8 @@ const CLUSTER: [u8; 16] = [7; 16];
 const TRIP_US: u64 = 50_000;
 
 fn config(node: u32, after: u32, tuning: Tuning) -> OwnerConfig {
-    OwnerConfig { shard: SHARD, cluster_id: CLUSTER, node, nonce: node.into(), after: ShardEpoch(after), tuning }
+    let (nonce, after) = (node.into(), ShardEpoch(after));
+    OwnerConfig { shard: SHARD, cluster_id: CLUSTER, node, nonce, after, log_store_count: 0, tuning }
 }
 
 fn key(epoch: u32, seq: u64) -> String {
