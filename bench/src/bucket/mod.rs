@@ -5,6 +5,7 @@
 
 mod costs;
 mod history;
+mod log_stores;
 mod shard;
 mod speed;
 
@@ -16,6 +17,7 @@ pub const SUITE: Suite = Suite {
     parts: &[
         ("history", history::run),
         ("latency", speed::latency),
+        ("log-stores", log_stores::latency),
         ("shard", shard::run),
         ("throughput", speed::throughput),
         ("costs", costs::run),

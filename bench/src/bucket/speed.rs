@@ -12,7 +12,7 @@ use rig::bucket::publisher::Publisher;
 use rig::bucket::trial::{Trial, beside, lasting};
 use std::time::{Duration, Instant};
 
-fn timed(times: &mut Histogram<u64>, work: impl FnOnce() -> Outcome) -> Outcome {
+pub fn timed(times: &mut Histogram<u64>, work: impl FnOnce() -> Outcome) -> Outcome {
     let began = Instant::now();
     work()?;
     Ok(times.record(began.elapsed().as_micros() as u64)?)

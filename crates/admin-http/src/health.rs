@@ -23,10 +23,6 @@ pub fn readyz(pages: &Pages) -> Response {
             _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
         };
     }
-    let log_stores = pages.metrics.log_stores.seen.lock().clone();
-    if let Some(trouble) = log_stores.trouble().filter(|_| phase == Phase::Ready && log_stores.is_failing()) {
-        return (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response();
-    }
     if phase == Phase::Ready
         && let Some(reason) = pages.node.get().and_then(|node| node.unfitness())
     {
@@ -36,6 +32,11 @@ pub fn readyz(pages: &Pages) -> Response {
         && let Some(trouble) = pages.node.get().and_then(|node| node.trouble().or_else(|| node.peers.get()?.trouble()))
     {
         // The node still serves the other shards.
+        return format!("degraded: {trouble}\n").into_response();
+    }
+    let log_stores = pages.metrics.log_stores.seen.lock().clone();
+    if let Some(trouble) = log_stores.trouble().filter(|_| phase == Phase::Ready && log_stores.is_failing()) {
+        // The bucket takes the log meanwhile.
         return format!("degraded: {trouble}\n").into_response();
     }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -33,9 +33,9 @@ pub enum LogStoresWord {
     Well,
     /// The nodes' settings differ, or a shard does not use its node's stores yet.
     Changing,
-    /// One of three stores fails. Acknowledgements go on, but the next failure stops them.
+    /// One of three stores fails. Acknowledgements go on, but the next failure slows them.
     Degraded,
-    /// A node reaches too few stores to acknowledge.
+    /// A node reaches too few stores, so the bucket takes its log, and a take-over may wait.
     Failing,
 }
 
@@ -153,7 +153,7 @@ impl LogStores {
             (!ids.is_empty()).then(|| format!("{noun} {}", ids.join(", ")))
         };
         if let Some(ids) = ids(&NodeLogStores::is_failing) {
-            all.note(LogStoresWord::Failing, format!("too few log stores answer {ids} for an acknowledgement"));
+            all.note(LogStoresWord::Failing, format!("too few log stores answer {ids}, so the bucket takes the log"));
         }
         let in_use = nodes.iter().filter(|(_, node)| node.obstacle.is_none()).flat_map(|(_, node)| &node.stores);
         let (mut failing, mut urls) = (in_use.filter(|store| !store.state.is_usable()), BTreeSet::new());

@@ -85,7 +85,7 @@ pub(super) fn rehearse(
             node: 0,
             nonce: random::seed(),
             after,
-            log_store_count: 0,
+            log_store_count: store.logs().len(),
             tuning: Tuning::default(),
         };
         let ended = store.run(&mut Rehearsal::new(config, resume, known_end), |rehearsal| match rehearsal.trouble() {

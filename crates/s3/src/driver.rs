@@ -59,7 +59,8 @@ impl Driver {
         has_moved |= machine.poll_timeout().is_some_and(|due_us| due_us <= now_us);
         while let Some((id, request)) = machine.poll_request(now_us) {
             let lane = Lane::of(&request);
-            let task = self.running.spawn_on(self.execute(lane, request), self.store.threads(lane));
+            let store = machine.log_store_of(id).map_or(&self.store, |index| &self.store.logs()[index]);
+            let task = self.running.spawn_on(self.execute(store, lane, request), store.threads(lane));
             self.ids.insert(task.id(), id);
             has_moved = true;
         }
@@ -80,8 +81,8 @@ impl Driver {
         self.pump(machine);
     }
 
-    fn execute(&self, lane: Lane, request: Request) -> impl Future<Output = Outcome> + use<> {
-        let (store, started_us) = (self.store.clone(), now_us());
+    fn execute(&self, store: &Store, lane: Lane, request: Request) -> impl Future<Output = Outcome> + use<> {
+        let (store, started_us) = (store.clone(), now_us());
         let metrics = self.log_metrics.clone().filter(|_| lane == Lane::Log);
         async move {
             let outcome = store.execute(lane, request).await;

@@ -12,7 +12,7 @@ use object_store::aws::AmazonS3Builder;
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use storage::bucket::store::{Outcome, Request, StoreError, UploadStep};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -42,6 +42,8 @@ pub struct Options {
     /// Delays each request, to try a distant store with a near one.
     pub added_latency_ms: u64,
     pub prices: Prices,
+    /// `bucket.log_url`: none, one or three log stores.
+    pub log_url: String,
 }
 
 /// A bucket and a prefix. Clones share connections, budget and counters, and work on any thread or runtime.
@@ -52,6 +54,7 @@ struct Shared {
     account: Account,
     /// `None` for the main bucket.
     log_address: Option<LogAddress>,
+    logs: OnceLock<Vec<Store>>,
     prices: Prices,
     cluster_name: String,
     put_rate_max: Option<u32>,
@@ -82,7 +85,13 @@ impl Store {
             return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
         }
         let account = Account::new(environment, &options.url, &options.endpoint, &options.region)?;
-        Store::start(account, None, options)
+        let addresses = LogAddress::parse_all(&options.log_url).map_err(|why| format!("bucket.log_url {why}"))?;
+        // The default pace would undo the speed for which an operator chose log stores.
+        let put_rate_max = options.put_rate_max.or((!addresses.is_empty()).then_some(0));
+        let store = Store::start(account, None, &Options { put_rate_max, ..options.clone() })?;
+        let logs = addresses.iter().map(|address| store.open_log(address)).collect::<Result<_, _>>()?;
+        store.0.logs.get_or_init(|| logs);
+        Ok(store)
     }
 
     /// Opens a log store with threads, connections and lanes of its own, so no other store can delay its puts.
@@ -91,7 +100,7 @@ impl Store {
     ///
     /// # Errors
     /// The text names the missing variables.
-    pub fn open_log(&self, address: &LogAddress) -> Result<Store, String> {
+    pub(crate) fn open_log(&self, address: &LogAddress) -> Result<Store, String> {
         let account = self.0.account.for_log(address)?;
         let prices = match &account.location {
             location if !location.charges_for_requests() => Prices::default(),
@@ -114,6 +123,7 @@ impl Store {
         let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
         let (prices, cluster_name) = (options.prices, options.cluster_name.clone());
         Ok(Store(Arc::new(Shared {
+            logs: OnceLock::new(),
             account,
             log_address,
             prices,
@@ -129,6 +139,11 @@ impl Store {
     /// Shows this store's requests, cost and trouble on `/metrics`, `/v1/node` and `/readyz`.
     pub fn report_to(&self, metrics: &Metrics) {
         metrics.bucket.get_or_init(|| self.0.metrics.clone());
+    }
+
+    /// The log stores, by the index that `StoreClient::log_store_of` gives.
+    pub fn logs(&self) -> &[Store] {
+        self.0.logs.get().map_or(&[], Vec::as_slice)
     }
 
     /// The requests to this store.

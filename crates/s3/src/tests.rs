@@ -171,17 +171,16 @@ fn a_log_store_keeps_its_id_until_a_wipe_and_a_foreign_prefix_gets_no_write() {
     let (main, address) = (open(bucket.url(), bucket.endpoint()), log.url().parse().unwrap());
     let store = main.open_log(&address).unwrap();
     assert_eq!(store.log_id([1; 16], PATIENCE_US), Ok(None));
-    let id = store.adopt_log(&main, [1; 16], PATIENCE_US).unwrap();
-    assert_eq!(store.adopt_log(&main, [1; 16], PATIENCE_US), Ok(id));
-    assert_eq!(main.log_address(id, PATIENCE_US), Ok(Some(address)));
-    assert!(matches!(store.adopt_log(&main, [2; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+    let id = store.adopt_log([1; 16], PATIENCE_US).unwrap();
+    assert_eq!(store.adopt_log([1; 16], PATIENCE_US), Ok(id));
+    assert!(matches!(store.adopt_log([2; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
 
-    log.delete(names::LOG_STORE);
-    assert_ne!(store.adopt_log(&main, [1; 16], PATIENCE_US).unwrap(), id);
+    log.delete(names::LABEL);
+    assert_ne!(store.adopt_log([1; 16], PATIENCE_US).unwrap(), id);
 
-    log.delete(names::LOG_STORE);
+    log.delete(names::LABEL);
     log.put(names::IDENTITY, b"a stranger's");
-    assert!(matches!(store.adopt_log(&main, [1; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
+    assert!(matches!(store.adopt_log([1; 16], PATIENCE_US), Err(LogStoreError::Foreign(_))));
     assert_eq!(log.keys(""), [names::IDENTITY]);
 }
 

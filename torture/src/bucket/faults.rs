@@ -12,8 +12,8 @@ use rig::bucket::trial::{Trial, beside, eventually, lasting};
 use std::time::{Duration, Instant};
 
 /// Makes spills, checkpoints and deletions frequent.
-const SMALL_TAIL: (&str, &str) = ("MEMORY_TAIL_BYTES_MAX", "8MiB");
-const VERIFIED: &str = "Kafka records acknowledged, and read back once and in order";
+pub const SMALL_TAIL: (&str, &str) = ("MEMORY_TAIL_BYTES_MAX", "8MiB");
+pub const VERIFIED: &str = "Kafka records acknowledged, and read back once and in order";
 
 /// A tiered node goes on without its bucket, beyond its disk budget, and catches up afterwards.
 pub fn outage(trial: &mut Trial) -> Outcome {

@@ -5,6 +5,7 @@
 
 mod cut;
 mod faults;
+mod log_stores;
 mod sessions;
 
 use rig::bucket::Suite;
@@ -12,7 +13,14 @@ use rig::bucket::Suite;
 pub const SUITE: Suite = Suite {
     package: "torture",
     page: "docs/reliability.md",
-    parts: &[("outage", faults::outage), ("standby", faults::standby), ("cluster", faults::cluster), ("cut", cut::cut)],
+    parts: &[
+        ("outage", faults::outage),
+        ("standby", faults::standby),
+        ("log-stores", log_stores::three),
+        ("log-store", log_stores::one),
+        ("cluster", faults::cluster),
+        ("cut", cut::cut),
+    ],
 };
 
 #[cfg(test)]

@@ -103,8 +103,6 @@ pub struct Members {
     stranger_due_us: u64,
     /// An input has arrived since the last step.
     has_news: bool,
-    /// Too few log stores answer this node.
-    lacks_log_stores: bool,
     has_ended: bool,
     request_count: u64,
     unsent: VecDeque<(Purpose, Request)>,
@@ -170,7 +168,6 @@ impl Members {
             list_due_us: now_us,
             stranger_due_us: now_us,
             has_news: true,
-            lacks_log_stores: false,
             has_ended: false,
             request_count: 0,
             unsent: VecDeque::new(),
@@ -252,12 +249,6 @@ impl Members {
     pub fn handle_durable(&mut self, shard: ShardId, through: Lsn) {
         let notes = &mut self.shards[shard.0 as usize];
         notes.durable = notes.durable.max(through);
-    }
-
-    /// While too few log stores answer, the node's puts count as failed. A node that alone lacks the stores then loses
-    /// its shards, and an outage for all nodes moves no shard.
-    pub fn handle_log_stores(&mut self, are_lacking: bool) {
-        self.lacks_log_stores = are_lacking;
     }
 
     /// The highest frame that any node, living or dead, has called durable. A shorter log has lost its end.
@@ -563,8 +554,8 @@ impl StoreClient for Members {
         self.has_news = true;
         match (purpose, outcome) {
             (Purpose::Put(Stage::Left), Ok(_)) => self.has_ended = true,
-            (Purpose::Put(_), Ok(_)) if !self.lacks_log_stores => self.pulse.put_succeeded(now_us, sent_us),
-            (Purpose::Put(_), _) => self.pulse.put_failed(now_us),
+            (Purpose::Put(_), Ok(_)) => self.pulse.put_succeeded(now_us, sent_us),
+            (Purpose::Put(_), Err(_)) => self.pulse.put_failed(now_us),
             (Purpose::Check, Ok(Answer::Object { bytes, .. })) => self.handle_check(&bytes),
             (Purpose::Read(node), Ok(Answer::Object { bytes, .. })) => {
                 self.roster.handle_read(now_us, sent_us, node, Some(&bytes));

@@ -64,6 +64,8 @@ pub struct Resources {
     pub values: Values,
     /// The pause between two checks of a shard's inventory.
     pub inventory_pause: Duration,
+    /// The setting `bucket.log_age_max_ms`.
+    pub log_age: Duration,
 }
 
 /// The shards of this node.

@@ -8,14 +8,17 @@
 //! - Two entries that lead to one store count as one store.
 
 use crate::node::Node;
-use model::base64;
+use model::ShardId;
 use model::format::Format;
 use ops::log_stores::{LogStoreWord, NodeLogStore, NodeLogStores};
 use ops::metrics::bucket::RequestKind;
 use parking_lot::Mutex;
-use s3::{LogAddress, LogStoreError, Store};
+use s3::{LogStoreError, Store};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use storage::bucket::log_store::StoreId;
+use storage::bucket::owner::LogStoreHealth;
 
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 /// A check repeats a failed request for this long.
@@ -29,13 +32,11 @@ const SLOW_PUT_US: u64 = 100_000;
 /// The mean time of puts covers at most this long.
 const PUT_WINDOW: Duration = Duration::from_secs(5);
 
-/// No shard's owner takes log stores, so a failing store must neither stop a start nor move a shard.
-const UNUSED: &str = "this version only checks the stores of bucket.log_url: the shards keep their log in bucket.url";
-
 /// The stores of this node's `bucket.log_url`.
 pub struct LogStores {
     node: Arc<Node>,
-    main: Store,
+    /// For each open shard, whether the shard writes to each store.
+    uses: Mutex<BTreeMap<ShardId, Vec<bool>>>,
     cluster_id: [u8; 16],
     watched: Vec<Watched>,
 }
@@ -48,7 +49,7 @@ struct Watched {
 #[derive(Clone)]
 struct Seen {
     /// The id that the store had when it last passed a check.
-    id: Option<[u8; 16]>,
+    id: Option<StoreId>,
     verdict: Result<(), LogStoreError>,
     /// The start of the unanswered read of the id.
     asked: Option<Instant>,
@@ -59,18 +60,13 @@ impl LogStores {
     /// Starts the checks, and waits until enough stores answer for an acknowledgement. One of three may be away.
     ///
     /// # Errors
-    /// Too few stores are usable. The text names a store and the remedy.
-    pub async fn start(
-        node: &Arc<Node>,
-        main: &Store,
-        cluster_id: [u8; 16],
-        addresses: &[LogAddress],
-    ) -> Result<Arc<LogStores>, String> {
+    /// Most stores refuse the node, or are foreign. The text names a store and the remedy.
+    pub async fn start(node: &Arc<Node>, main: &Store, cluster_id: [u8; 16]) -> Result<Arc<LogStores>, String> {
         let unknown = Err(LogStoreError::Away("no answer yet. Check the store, its endpoint and the network".into()));
         let unseen = Seen { id: None, verdict: unknown, asked: None, put_us: None };
-        let open = |address| Ok(Watched { store: main.open_log(address)?, seen: Mutex::new(unseen.clone()) });
-        let watched = addresses.iter().map(open).collect::<Result<Vec<_>, String>>()?;
-        let stores = Arc::new(LogStores { node: node.clone(), main: main.clone(), cluster_id, watched });
+        let watch_one = |store: &Store| Watched { store: store.clone(), seen: Mutex::new(unseen.clone()) };
+        let watched = main.logs().iter().map(watch_one).collect();
+        let stores = Arc::new(LogStores { node: node.clone(), uses: Mutex::default(), cluster_id, watched });
         if stores.watched.is_empty() {
             return Ok(stores);
         }
@@ -93,9 +89,12 @@ impl LogStores {
         Ok(stores)
     }
 
-    /// Each store with its id, in the order of the setting. A store that has never answered has no id.
-    pub fn current(&self) -> Vec<(Option<[u8; 16]>, Store)> {
-        self.watched.iter().map(|it| (it.seen.lock().id, it.store.clone())).collect()
+    /// Takes an owner's view of the stores. An empty view ends the shard's reports.
+    pub fn note_shard(&self, shard: ShardId, health: &[LogStoreHealth]) {
+        match health {
+            [] => self.uses.lock().remove(&shard),
+            _ => self.uses.lock().insert(shard, health.iter().map(|store| store.is_in_use).collect()),
+        };
     }
 
     async fn wait_for_enough(&self) -> Result<(), String> {
@@ -104,8 +103,12 @@ impl LogStores {
             let seen = self.report();
             let Some(trouble) = seen.trouble().filter(|_| seen.is_failing()) else { return Ok(()) };
             let refusing = seen.stores.iter().filter(|store| store.state > LogStoreWord::Unreachable).count();
-            if 2 * refusing > seen.stores.len() || began.elapsed() > START_WAIT_MAX {
+            if 2 * refusing > seen.stores.len() {
                 return Err(trouble);
+            }
+            if began.elapsed() > START_WAIT_MAX {
+                tracing::warn!(trouble, "starting without the log stores: the bucket takes the log meanwhile");
+                return Ok(());
             }
             self.node.health.starting("waiting for the log stores");
             tokio::time::sleep(REPORT_PAUSE / 10).await;
@@ -113,15 +116,18 @@ impl LogStores {
     }
 
     fn report(&self) -> NodeLogStores {
-        let obstacle = self.node.format.require(Format::V4, "bucket.log_url").err().or(Some(UNUSED.to_owned()));
-        let stores = self.watched.iter().map(Watched::describe).collect();
-        let seen = NodeLogStores { stores, waiting_shards: Vec::new(), obstacle };
+        let obstacle = self.node.format.require(Format::V4, "bucket.log_url").err();
+        let uses = self.uses.lock().clone();
+        let count = |at: usize| uses.values().filter(|used| used[at]).count() as u32;
+        let stores = self.watched.iter().enumerate().map(|(at, it)| it.describe(count(at))).collect();
+        let waiting_shards = uses.iter().filter(|(_, used)| used.contains(&false)).map(|(shard, _)| shard.0).collect();
+        let seen = NodeLogStores { stores, waiting_shards, obstacle };
         *self.node.metrics.log_stores.seen.lock() = seen.clone();
         seen
     }
 
     /// Returns the store's id, or `None` for an empty store that the format keeps empty.
-    fn check(&self, at: usize) -> Result<Option<[u8; 16]>, LogStoreError> {
+    fn check(&self, at: usize) -> Result<Option<StoreId>, LogStoreError> {
         let Watched { store, seen } = &self.watched[at];
         seen.lock().asked = Some(Instant::now());
         let found = store.log_id(self.cluster_id, PATIENCE_US)?;
@@ -132,14 +138,14 @@ impl LogStores {
         if !self.node.format.allows(Format::V4) || (found.is_some() && found == known && !do_puts_fail) {
             return Ok(found);
         }
-        let id = store.adopt_log(&self.main, self.cluster_id, PATIENCE_US)?;
+        let id = store.adopt_log(self.cluster_id, PATIENCE_US)?;
         if known.is_some_and(|known| known != id) {
             tracing::warn!(%store, "the log store has lost its objects, and joins again under a new id");
         }
         Ok(Some(id))
     }
 
-    fn note(&self, at: usize, outcome: Result<Option<[u8; 16]>, LogStoreError>) {
+    fn note(&self, at: usize, outcome: Result<Option<StoreId>, LogStoreError>) {
         // With all locks held, two entries never take one id at once.
         let mut all: Vec<_> = self.watched.iter().map(|it| it.seen.lock()).collect();
         let is_twin = |id| all.iter().enumerate().any(|(other, seen)| other != at && seen.id == Some(id));
@@ -174,7 +180,7 @@ fn watch(stores: &Weak<LogStores>, at: usize) {
 }
 
 impl Watched {
-    fn describe(&self) -> NodeLogStore {
+    fn describe(&self, shard_count: u32) -> NodeLogStore {
         let (Seen { id, verdict, asked, put_us }, metrics) = (self.seen.lock().clone(), self.store.metrics());
         let (state, trouble) = match verdict {
             Err(LogStoreError::Foreign(why)) => (LogStoreWord::Foreign, Some(why)),
@@ -188,10 +194,10 @@ impl Watched {
         };
         NodeLogStore {
             url: self.store.to_string(),
-            id: id.map(|id| base64::write_id(&id)),
+            id: id.map(|id| id.to_string()),
             state,
             trouble,
-            shard_count: 0,
+            shard_count,
             put_us,
             failures: metrics.failure_count(),
             monthly_request_cents: metrics.monthly_request_cents(Instant::now()),

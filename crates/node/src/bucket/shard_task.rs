@@ -48,8 +48,12 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         node: claimant.node_id.0,
         nonce: random::seed(),
         after: claimant.after,
-        log_store_count: 0,
-        tuning: Tuning { put_rate_max: resources.store.put_rate_max().unwrap_or(0), ..Tuning::default() },
+        log_store_count: resources.store.logs().len(),
+        tuning: Tuning {
+            put_rate_max: resources.store.put_rate_max().unwrap_or(0),
+            log_age_us_max: resources.log_age.as_micros() as u64,
+            ..Tuning::default()
+        },
     })
     .with_known_end(claimant.log_end);
     let (effect_sender, effects) = mpsc::unbounded_channel();
@@ -280,6 +284,7 @@ impl ShardTask<'_> {
         }
         if std::mem::replace(lease_end_us, window.end) != window.end {
             self.mailbox.set_lease(window.end);
+            self.host.resources.log_stores.note_shard(shard, &self.owner.log_stores());
             self.mailbox.drain(self.node);
         }
         let had_expired = std::mem::replace(has_expired, window.end <= now_us);
@@ -300,6 +305,7 @@ impl ShardTask<'_> {
 
     /// Vacates the mailbox, and frees the shard's memory, budget and scratch files.
     fn vacate(&mut self) {
+        self.host.resources.log_stores.note_shard(self.config.shard, &[]);
         self.stage = Stage::Empty;
         self.mailbox.is_served.send_replace(false);
         let Some(shard) = self.mailbox.vacate() else { return };

@@ -196,7 +196,6 @@ impl Task {
     async fn run(mut self, mut heard: mpsc::Receiver<Heard>, mut events: ShardEvents, mut calls: mpsc::Receiver<Call>) {
         loop {
             self.host.log_ends().for_each(|(shard, through)| self.members.handle_durable(shard, through));
-            self.members.handle_log_stores(self.node.metrics.log_stores.seen.lock().is_failing());
             self.driver.pump(&mut self.members);
             // Clients must see a shard's new state before the shard refuses their commands.
             self.publish();

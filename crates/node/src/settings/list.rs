@@ -66,10 +66,13 @@ contract::declare_settings! {
         "The bucket's region. Empty = AWS_REGION, or else us-east-1.";
     bucket_log_url: String = "bucket.log_url", Kind::Text, "", Some(("log-url", "URLS")),
         "One or three fast stores for the log of a cluster, with commas between them. Each is s3://NAME/PREFIX, \
-         optionally with ?endpoint=URL&region=NAME&credentials=NAME. This version only checks the stores.";
+         optionally with ?endpoint=URL&region=NAME&credentials=NAME. Empty = the log stays in bucket.url.";
+    bucket_log_age_max_ms: u64 = "bucket.log_age_max_ms", Kind::Time { min_ms: SECOND, max_ms: 3_600 * SECOND }, "10s",
+        None,
+        "A shard copies its log from the log stores to bucket.url at this age, which bounds what their loss can take.";
     bucket_put_rate_max: Option<u64> = "bucket.put_rate_max", Kind::CountOrAuto { min: 0, max: 10_000 }, "auto", None,
         "Log puts a second for each shard. A lower rate costs less and acknowledges later. 0 = no limit. auto = 10 \
-         in a public cloud, otherwise no limit.";
+         in a public cloud without log stores, otherwise no limit.";
     bucket_added_latency_ms: u64 = "bucket.added_latency_ms", Kind::Time { min_ms: 0, max_ms: SECOND }, "0", None,
         "Delay added to each request to bucket.url, to measure against a nearby store as against a distant one.";
     bucket_price_puts_cents: u64 = "bucket.price_puts_cents", Kind::Count { min: 0, max: 1_000_000_000 }, "500", None,
@@ -268,6 +271,7 @@ impl Settings {
     pub fn store_options(&self) -> s3::Options {
         s3::Options {
             url: self.bucket_url.clone(),
+            log_url: self.bucket_log_url.clone(),
             endpoint: self.bucket_endpoint.clone(),
             region: self.bucket_region.clone(),
             cluster_name: self.cluster_name.clone(),

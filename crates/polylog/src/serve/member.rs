@@ -59,7 +59,7 @@ impl Member {
         store.report_to(&node.metrics);
         let resources = Resources {
             store: store.clone(),
-            log_stores: LogStores::start(node, store, cluster_id, &loaded.log_addresses).await?,
+            log_stores: LogStores::start(node, store, cluster_id).await?,
             reads: BucketReads::start(
                 &node.runtime,
                 store,
@@ -70,6 +70,7 @@ impl Member {
             cluster_id,
             configs: storage.shard_configs(),
             values: loaded.values.clone(),
+            log_age: Duration::from_millis(loaded.settings.bucket_log_age_max_ms),
             inventory_pause: Duration::from_millis(loaded.settings.inventory_check_ms),
         };
         let endpoints = protocols.iter().flat_map(|listening| &listening.endpoints);

@@ -44,7 +44,7 @@ pub(super) fn read(
     let LogStart { shard, from, .. } = start;
     let heartbeat = objects::known_end(store, shard, identity.shard_count)?;
     let mark = objects::fetch(store, &names::mark(shard), |bytes| Head::decode(&bytes))?.intact();
-    let all = read_objects(store, identity, start)?;
+    let all = read_everywhere(store, identity, start)?;
     let markers = all.values().filter_map(|object| object.head).filter(|head| head.kind != Kind::Frames);
     // Every frame before this frame was durable.
     let mut proven = markers.chain(mark).map(|head| head.next()).fold(from.max(heartbeat.next()), Lsn::max);
@@ -87,6 +87,28 @@ pub(super) fn read(
     }
     found.frames = frames.into_iter().collect();
     Ok(BucketLog { found, fences })
+}
+
+/// Joins the objects of the bucket and of the log stores. One of three log stores may be away.
+///
+/// The bucket's object decides its place. Among the log stores, intact frames win, because they may be acknowledged.
+fn read_everywhere(
+    store: &Store,
+    identity: Identity,
+    start: LogStart<'_>,
+) -> Result<BTreeMap<(ShardEpoch, u64), Object>, CannotRun> {
+    let (mut all, mut spare_count) = (BTreeMap::new(), store.logs().len() / 2);
+    for log in store.logs() {
+        match read_objects(log, identity, start) {
+            Ok(objects) => {
+                let has_frames = |object: &Object| object.frames.as_ref().is_some_and(|frames| !frames.is_empty());
+                all.extend(objects.into_iter().filter(|(_, object)| has_frames(object)));
+            }
+            Err(error) => spare_count = spare_count.checked_sub(1).ok_or(error)?,
+        }
+    }
+    all.extend(read_objects(store, identity, start)?);
+    Ok(all)
 }
 
 fn read_objects(

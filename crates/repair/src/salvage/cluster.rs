@@ -17,7 +17,9 @@ use crate::fsck_bucket::{changed, rehearse, restate_for_bucket};
 use crate::objects::{self, PATIENCE_US, overwrite};
 use crate::shared_values::{KeyPlace, SharedValues};
 use crate::{CannotRun, Coordinators, Finding};
+use model::storage::BlobKind;
 use model::{Lsn, ShardEpoch, ShardId};
+use ops::text::moment::write_rfc3339;
 use s3::Store;
 use secrets::random;
 use std::collections::BTreeMap;
@@ -200,6 +202,20 @@ impl Cluster<'_> {
         Err(changed(shard))
     }
 
+    /// The time in which only log stores held the shard's log: from its last checkpoint to the last heartbeat.
+    fn endangered(&self, shard: ShardId) -> Result<String, CannotRun> {
+        if self.store.logs().is_empty() {
+            return Ok(String::new());
+        }
+        let newest = |prefix: &str| -> Result<Option<String>, CannotRun> {
+            let times = objects::list(self.store, prefix)?.into_iter().filter_map(|key| self.store.modified_ms(&key));
+            Ok(times.max().and_then(write_rfc3339))
+        };
+        let from = newest(&names::blobs(shard, BlobKind::Checkpoint))?.unwrap_or_else(|| "the start".to_owned());
+        let to = newest(names::NODES)?.unwrap_or_else(|| "now".to_owned());
+        Ok(format!(". A lost log store takes the shard's changes from shortly before {from} until about {to}"))
+    }
+
     fn put_marker(&self, head: Head) -> Result<bool, CannotRun> {
         objects::create(self.store, &names::wal(head.shard, head.epoch, head.seq), head.encode())
     }
@@ -239,7 +255,7 @@ impl Source for Cluster<'_> {
             Ok(log) => Salvaged { frames: log.frames, ..Salvaged::default() },
             Err(why) if why.contains("was written by a newer version") => return Err(CannotRun(why)),
             Err(why) => {
-                let consequence = "no node can open the shard without a repair";
+                let consequence = format!("no node can open the shard without a repair{}", self.endangered(shard)?);
                 self.verdicts.insert(shard, Finding::damage(names::shard(shard), None, why, consequence));
                 bucket_log::read(self.store, self.identity, start, ShardEpoch(highest.0 + 1))?.found
             }

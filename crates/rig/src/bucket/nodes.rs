@@ -109,6 +109,17 @@ impl Nodes {
         })
     }
 
+    /// Waits until every shard writes to all log stores, and every node reaches all of them.
+    pub fn wait_log_stores(&self) -> Outcome {
+        eventually(|| {
+            let page = http::fetch(Some(self.address("http")?), "GET /v1/log-stores", "")?;
+            match serde_json::from_str::<serde_json::Value>(&page)?["state"] == "well" {
+                true => Ok(()),
+                false => Err(format!("the log stores are not well: {page}").into()),
+            }
+        })
+    }
+
     /// Waits until the bucket has every segment.
     pub fn wait_copied(&self) -> Outcome {
         eventually(|| match self.metric("polylog_tier_backlog_bytes")? {

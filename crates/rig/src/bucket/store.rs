@@ -11,6 +11,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::sync::Barrier;
+use std::time::{Duration, Instant};
 
 pub const BUCKET: &str = "bench";
 /// Both the access key and its secret.
@@ -25,6 +27,7 @@ pub struct Store {
     command: Command,
     child: Child,
     address: SocketAddr,
+    folder: PathBuf,
 }
 
 impl Store {
@@ -41,7 +44,7 @@ impl Store {
         command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
         command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off"), ("MINIO_PROMETHEUS_AUTH_TYPE", "public")]);
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        let store = Store { command, child, address };
+        let store = Store { command, child, address, folder: folder.to_owned() };
         store.wait_ready()?;
         Ok(store)
     }
@@ -59,6 +62,37 @@ impl Store {
     pub fn restart(&mut self) -> Outcome {
         self.child = self.command.spawn()?;
         self.wait_ready()
+    }
+
+    /// Stops the process. Its connections stay open, and nothing answers.
+    pub fn pause(&self) -> Outcome {
+        self.signal("-STOP")
+    }
+
+    pub fn resume(&self) -> Outcome {
+        self.signal("-CONT")
+    }
+
+    /// Removes all objects at one instant, like the exchange of a disk. The store may be running.
+    pub fn wipe(&self) -> Outcome {
+        let lost = self.folder.with_extension("lost");
+        fs::create_dir_all(&lost)?;
+        for entry in fs::read_dir(self.folder.join(BUCKET))? {
+            let entry = entry?;
+            fs::rename(entry.path(), lost.join(entry.file_name()))?;
+        }
+        // A put that was under way may still add a file.
+        eventually(|| Ok(fs::remove_dir_all(&lost)?))
+    }
+
+    /// This store as an entry of `bucket.log_url`.
+    pub fn log_url(&self, prefix: &str) -> String {
+        format!("s3://{BUCKET}/{prefix}?endpoint=http://{}", self.address)
+    }
+
+    fn signal(&self, signal: &str) -> Outcome {
+        let status = Command::new("kill").args([signal, &self.child.id().to_string()]).status()?;
+        if status.success() { Ok(()) } else { Err(format!("kill {signal} ended with {status}").into()) }
     }
 
     fn wait_ready(&self) -> Outcome {
@@ -127,11 +161,43 @@ pub struct BareClient {
 impl BareClient {
     /// Creates one object with put-if-absent.
     pub fn put(&mut self, bytes: usize) -> Outcome {
+        let request = self.next_request(bytes);
+        self.stream.get_mut().write_all(request.as_bytes())?;
+        self.receive()
+    }
+
+    /// Creates one object in each store at once. Returns the times of the answers, the fastest first.
+    pub fn put_to_all(clients: &mut [BareClient], bytes: usize) -> Outcome<Vec<Duration>> {
+        let prepare = |client: &mut BareClient| Ok((client.stream.get_ref().try_clone()?, client.next_request(bytes)));
+        let mut requests = clients.iter_mut().map(prepare).collect::<Outcome<Vec<_>>>()?;
+        let ready = &Barrier::new(clients.len() + 1);
+        std::thread::scope(|scope| {
+            let listen = |client| {
+                scope.spawn(move || {
+                    ready.wait();
+                    BareClient::receive(client).map(|()| Instant::now())
+                })
+            };
+            let listeners: Vec<_> = clients.iter_mut().map(listen).collect();
+            // The start of a thread must not count as the store's time.
+            ready.wait();
+            let began = Instant::now();
+            requests.iter_mut().try_for_each(|(stream, request)| stream.write_all(request.as_bytes()))?;
+            let ends = listeners.into_iter().map(|thread| Ok(thread.join().map_err(|_| "a client panicked")?? - began));
+            let mut times = ends.collect::<Outcome<Vec<_>>>()?;
+            times.sort();
+            Ok(times)
+        })
+    }
+
+    fn next_request(&mut self, bytes: usize) -> String {
         self.count += 1;
         let (number, body) = (self.count, "x".repeat(bytes));
         let headers = format!("Host: localhost\r\nIf-None-Match: *\r\nContent-Length: {bytes}");
-        let request = format!("PUT /{BUCKET}/bare/{number} HTTP/1.1\r\n{headers}\r\n\r\n{body}");
-        self.stream.get_mut().write_all(request.as_bytes())?;
+        format!("PUT /{BUCKET}/bare/{number} HTTP/1.1\r\n{headers}\r\n\r\n{body}")
+    }
+
+    fn receive(&mut self) -> Outcome {
         let mut head = String::new();
         while self.stream.read_line(&mut head)? > "\r\n".len() {}
         if head.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(format!("a bare put failed: {head}").into()) }

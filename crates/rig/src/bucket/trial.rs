@@ -18,6 +18,7 @@ pub struct Trial {
     pub folder: PathBuf,
     pub store: Store,
     pub rng: Rng,
+    minio: PathBuf,
     percent: u64,
     group: String,
     figures: Vec<BoundFigure>,
@@ -34,10 +35,19 @@ impl Trial {
             folder: folder.to_owned(),
             store: Store::start(minio, &folder.join("store"))?,
             rng: Rng::new(options.seed),
+            minio: minio.to_owned(),
             percent: options.percent,
             group: String::new(),
             figures: Vec::new(),
         })
+    }
+
+    /// Starts further servers, each with its own process and folder. Returns the value of `bucket.log_url` too.
+    pub fn log_stores(&self, prefix: &str, count: usize) -> Outcome<(Vec<Store>, String)> {
+        let start = |number| Store::start(&self.minio, &self.folder.join(format!("{prefix}-log-{number}")));
+        let stores = (1..=count).map(start).collect::<Outcome<Vec<_>>>()?;
+        let urls: Vec<String> = stores.iter().map(|store| store.log_url(prefix)).collect();
+        Ok((stores, urls.join(",")))
     }
 
     /// Scales a count down to the run's percentage. The result is at least 1.

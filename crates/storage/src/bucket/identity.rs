@@ -109,29 +109,6 @@ impl Shared for KeyPrint {
     }
 }
 
-/// The object that makes a prefix one cluster's log store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogStoreIdentity {
-    pub cluster_id: [u8; 16],
-    pub id: [u8; 16],
-}
-
-impl Shared for LogStoreIdentity {
-    const KEY: &str = names::LOG_STORE;
-    const PRECEDES_CLAIMS: bool = false;
-
-    fn encode(self) -> Bytes {
-        seal(&[self.cluster_id, self.id].concat())
-    }
-
-    fn decode(bytes: &[u8]) -> Result<LogStoreIdentity, String> {
-        match unseal(bytes)?.as_chunks() {
-            (&[cluster_id, id], []) => Ok(LogStoreIdentity { cluster_id, id }),
-            _ => Err("the length is wrong".to_owned()),
-        }
-    }
-}
-
 /// A shared value as a running node knows it, and puts it back.
 #[derive(Clone)]
 pub struct Constant {

@@ -6,7 +6,6 @@
 //! master.key                    the key that protects access keys
 //! master.fingerprint            a hash of that key, wherever the key is kept
 //! name                          the operator's name for the cluster
-//! log-store/<id>                the address of a log store, which holds its id as `log-store`
 //! probe/<nonce>-<round>         short-lived objects of the start's probe
 //! node/<id>                     a member's heartbeat
 //! <shard>/claim/<epoch>         the owner of an epoch
@@ -28,8 +27,6 @@ pub const IDENTITY: &str = "identity";
 pub const MASTER_KEY: &str = "master.key";
 pub const KEY_PRINT: &str = "master.fingerprint";
 pub const CLUSTER_NAME: &str = "name";
-/// The id of a log store, in that store.
-pub const LOG_STORE: &str = "log-store";
 /// The label of a log store. The key sorts first, so a recursive delete removes the label before any log object.
 pub const LABEL: &str = ".label";
 /// The prefix of all heartbeats.
@@ -46,11 +43,6 @@ pub enum Name {
 
 pub fn probe(nonce: u64, round: u32) -> String {
     format!("probe/{nonce:016x}-{round:02x}")
-}
-
-/// The address of a log store, in the main bucket.
-pub fn log_address(id: [u8; 16]) -> String {
-    format!("{LOG_STORE}/{:032x}", u128::from_be_bytes(id))
 }
 
 pub fn node(id: u32) -> String {
