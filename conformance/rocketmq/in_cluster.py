@@ -6,12 +6,13 @@ Only the timeouts of requests are longer, for a busy machine.
 
 import concurrent.futures
 import subprocess
+import time
 
 import cluster
 import grpc_clients
 import grpc_features
 import remoting_clients
-from case import Case, equal, expect
+from case import Case, equal, expect, until
 from wire import Wire
 
 
@@ -28,6 +29,30 @@ def remoting(shared):
                 cluster.restart(broker, node)
             printed, _ = program.communicate(timeout=remoting_clients.RUN_S_MAX)
         expect("CASE rolling passed" in printed, printed)
+
+
+def death(shared):
+    """Kills the owner of the vhost. No send that begins after the take-over fails, though the client's route is old."""
+    command = remoting_clients.java(shared.program("java-5"), "Trial", "Cases5")
+    with shared.kind() as broker:
+        with Wire(broker.address) as wire:
+            wire.create_topic("outcomes", 4)
+        command += [";".join(broker.addresses), "", "outcomes"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+            expect("SENDING\n" in program.stdout, "the program ended before its first send")
+            dead = cluster.owners(broker.nodes[0])[0]
+            broker.nodes[dead].process.kill()
+            survivors = [node for number, node in enumerate(broker.nodes) if number != dead]
+            until(lambda: not any({dead, -1} & set(cluster.owners(node)) for node in survivors), 120, "the take-over")
+            served_ms, later = time.time() * 1000, []
+            for line in program.stdout:
+                words = line.split()
+                if words[:1] in (["SENT"], ["FAILED"]) and int(words[1]) > served_ms:
+                    later.append(line)
+                if len(later) == 36:
+                    break
+            program.communicate(timeout=remoting_clients.RUN_S_MAX)
+        equal([line.split()[0] for line in later], ["SENT"] * 36, f"the sends after the take-over: {later}")
 
 
 def grpc(shared):
@@ -51,7 +76,8 @@ def grpc(shared):
 
 def cases(shared):
     runs = {"java-5": remoting, "grpc-java": grpc} if cluster.IS_ON else {}
-    return [
+    deaths = [Case("rocketmq/cluster/death of a node/java-5", "java-5", "", "", lambda: death(shared))] if runs else []
+    return deaths + [
         Case(f"rocketmq/cluster/rolling restart/{name}", name, "", "", lambda run=run: run(shared))
         for name, run in runs.items()
     ]

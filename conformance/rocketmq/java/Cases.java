@@ -45,7 +45,8 @@ public class Cases extends Trial {
     public void creation() throws Exception {
         name += "-new";
         producer().send(message("first"));
-        until(() -> producer().fetchPublishMessageQueues(name).size() == 4, "the topic has four queues");
+        until(() -> producer().fetchPublishMessageQueues(name).stream().map(MessageQueue::getQueueId)
+            .distinct().count() == 4, "the topic has four queues");
         consumer().start();
         receives("first");
     }

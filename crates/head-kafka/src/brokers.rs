@@ -8,6 +8,7 @@
 //! Must not know: the layout of any response. Source: KIP-36 (racks), KIP-951 (leader hints).
 
 use crate::settings::{PROTOCOL_NAME, Settings};
+use crate::zones::ListedZones;
 use kernel::Catalog;
 use model::ShardId;
 use model::nodes::{NodeEntry, NodeTable};
@@ -72,6 +73,35 @@ impl<'a> Brokers<'a> {
         self.remote_owner(shard).unwrap_or_else(|| self.local())
     }
 
+    /// The broker through which the consumers of `zone` share their reads of a shard. `None` in the owner's own zone.
+    ///
+    /// Every node derives the same gateway. The gateway is in the owner's pool, so no flood reaches another pool.
+    pub fn gateway(self, zone: &str, shard: ShardId) -> Option<i32> {
+        let owner = self.table.owner(shard).filter(|owner| owner.zone.as_deref().is_some_and(|own| own != zone))?;
+        let fits =
+            |node: &&NodeEntry| node.zone.as_deref() == Some(zone) && node.pool == owner.pool && !node.is_leaving;
+        let candidates = || self.table.nodes.iter().filter(fits).filter_map(|node| self.broker(node));
+        let at = (shard.0 as usize).checked_rem(candidates().count())?;
+        candidates().nth(at).map(|broker| broker.id)
+    }
+
+    /// The leader's id, followed by the gateways of the listed zones.
+    pub fn replicas(self, shard: ShardId, listed: &ListedZones) -> Vec<i32> {
+        let leader = self.leader(shard).id;
+        let zones: BTreeSet<&str> = match listed {
+            ListedZones::None => return vec![leader],
+            ListedZones::One(zone) => [&**zone].into(),
+            ListedZones::All => self.table.nodes.iter().filter_map(|node| node.zone.as_deref()).collect(),
+        };
+        let gateways = zones.into_iter().filter_map(|zone| self.gateway(zone, shard));
+        [leader].into_iter().chain(gateways.filter(|gateway| *gateway != leader)).collect()
+    }
+
+    /// True if this node is the leader of `shard`.
+    pub fn leads(self, shard: ShardId) -> bool {
+        self.remote_owner(shard).is_none()
+    }
+
     /// True on exactly one broker. Clients ask all brokers for groups and log sizes, and add the answers up.
     pub fn reports(self, shard: ShardId) -> bool {
         let mut candidates = self.table.owner(shard).into_iter().chain(&self.table.nodes);
@@ -113,7 +143,7 @@ impl LedShards {
     pub fn observe(&mut self, brokers: Brokers<'_>) {
         if self.observed.as_ref().is_none_or(|observed| !Arc::ptr_eq(observed, brokers.table)) {
             let all = (0..brokers.table.shards.len() as u32).map(ShardId);
-            self.shards.extend(all.filter(|shard| brokers.remote_owner(*shard).is_none()));
+            self.shards.extend(all.filter(|shard| brokers.leads(*shard)));
             self.observed = Some(brokers.table.clone());
         }
     }

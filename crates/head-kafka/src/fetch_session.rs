@@ -13,6 +13,7 @@
 //! The node's session memory pays for both, and a fetch that finds no memory is refused.
 
 use crate::map::{IsolationLevel, TopicKey, Watermarks};
+use crate::zones::ClientZone;
 use contract::memory::{Charge, ClientMemory, Exhausted};
 use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
@@ -212,6 +213,7 @@ pub struct FetchState {
     pub unserved: Vec<PartitionId>,
     /// The limit that a quota puts on one response.
     pub answer_bytes_max: Option<u32>,
+    pub zone: ClientZone,
     charge: Charge,
 }
 
@@ -238,7 +240,7 @@ impl FetchState {
         let sessions = || self.session.iter().chain(running);
         // Every followed partition may catch up before the next fetch.
         let watch_count = self.caught_up.len().max(sessions().map(FetchSession::len).sum());
-        sessions().map(|session| session.bytes).sum::<usize>() + watch_count * WATCH_BYTES
+        sessions().map(|session| session.bytes).sum::<usize>() + watch_count * WATCH_BYTES + self.zone.held_bytes()
     }
 
     pub fn caught_up(&self, partition: PartitionId) -> Option<&CaughtUp> {

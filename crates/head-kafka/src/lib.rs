@@ -27,6 +27,7 @@ pub mod session;
 mod settings;
 mod share_session;
 mod verbs;
+mod zones;
 
 #[cfg(test)]
 mod tests;
@@ -35,3 +36,4 @@ pub use head::Kafka;
 pub use kafka_wire as wire;
 pub use metadata_cache::MetadataCache;
 pub use settings::Settings;
+pub use zones::ZoneReads;

@@ -8,6 +8,7 @@
 //! Bound: `ENTRIES_MAX` responses, one per distinct key. Connections share the cached bytes.
 
 use crate::wire::Format;
+use crate::zones::ListedZones;
 use bytes::Bytes;
 use kernel::auth::Principal;
 use kernel::catalog::Edition;
@@ -31,12 +32,19 @@ pub struct CacheKey {
     port: u16,
     /// Whether to include authorised operations for the cluster and for each topic.
     operations: [bool; 2],
+    zones: ListedZones,
 }
 
 impl CacheKey {
-    pub fn new(who: &Ctx, format: Format, (host, port): (&Arc<str>, u16), operations: [bool; 2]) -> CacheKey {
+    pub fn new(
+        who: &Ctx,
+        format: Format,
+        (host, port): (&Arc<str>, u16),
+        operations: [bool; 2],
+        zones: ListedZones,
+    ) -> CacheKey {
         let (principal, namespace) = (who.principal.clone(), who.namespace);
-        CacheKey { principal, namespace, format, host: host.clone(), port, operations }
+        CacheKey { principal, namespace, format, host: host.clone(), port, operations, zones }
     }
 }
 
@@ -79,8 +87,9 @@ mod tests {
     fn an_entry_matches_only_its_key_and_catalog_edition() {
         let who = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
         let host = Arc::from("here");
-        let key =
-            |version, port| CacheKey::new(&who, Format { version, flexible: false }, (&host, port), [false, false]);
+        let key = |version, port| {
+            CacheKey::new(&who, Format { version, flexible: false }, (&host, port), [false, false], ListedZones::None)
+        };
         let (catalog, cache) = (Catalog::new(Arc::from([])), MetadataCache::default());
         let answer = Bytes::from(vec![7; ENTRY_BYTES_MIN]);
         cache.keep(&catalog, key(5, 9092), &answer);

@@ -422,12 +422,14 @@ impl Session {
         };
         if !self.has_served {
             self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
+            self.fetches.zone.note_client_id(client_id.as_str());
         }
         match &request {
             Request::Produce(produce) => self.habits.acks = Some(produce.acks),
             Request::ApiVersions(Some(hello)) if version >= 3 => {
                 let (name, version) = (&hello.client_software_name, &hello.client_software_version);
                 self.software = view::software(name.as_str(), version.as_str());
+                self.fetches.zone.note_software(name.as_str());
             }
             _ => {}
         }

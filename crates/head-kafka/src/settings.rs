@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The `kafka.*` settings, and the values that sessions and coordinators derive from them.
 
-use crate::MetadataCache;
 use crate::coordinator::GroupSettings;
+use crate::{MetadataCache, ZoneReads};
 use contract::settings::{DAY, GIB, KIB, Kind, Values};
 use contract::{NodeInfo, Volume};
 use core::net::SocketAddr;
@@ -40,6 +40,13 @@ contract::declare_settings! {
     fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max",
         Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
         "Maximum partitions in a connection's fetch session. Above the limit, the client sends full fetches.";
+    #[scope(Restart)]
+    zone_reads: bool = "kafka.zone_reads", Kind::Switch, "true", None,
+        "Lead consumers of one zone that read the same records to a node of their zone, which gets the records once.";
+    #[scope(Restart)]
+    zone_replicas: bool = "kafka.zone_replicas", Kind::Switch, "false", None,
+        "List one node of each zone as a replica. Java consumers without zone=NAME in client.id need this for \
+         kafka.zone_reads, but their assignors then ignore racks.";
     #[scope(Restart)]
     inflight_requests_max: u64 = "kafka.inflight_requests_max", Kind::Count { min: 1, max: 10_000 }, "64", None,
         "Maximum unanswered requests per connection. Reading pauses at the limit.";
@@ -119,6 +126,12 @@ pub struct Settings {
     pub fetch_bytes_max: u32,
     /// Partitions that a connection tracks between fetches.
     pub fetch_session_partitions_max: usize,
+    /// Leads consumers to a gateway in their zone.
+    pub zone_reads_on: bool,
+    /// Metadata lists the gateways of all zones as replicas.
+    pub zone_replicas: bool,
+    /// The evidence that the consumers of a zone read the same records.
+    pub zone_reads: ZoneReads,
     /// Minimum arrival rate of a partly received request, after `request_grace_ms`.
     pub request_bytes_per_s_min: u32,
     pub request_grace_ms: u32,
@@ -155,6 +168,9 @@ impl Default for Settings {
             unsent_bytes_max: 1024 * 1024,
             fetch_bytes_max: 55 * 1024 * 1024,
             fetch_session_partitions_max: 100_000,
+            zone_reads_on: true,
+            zone_replicas: false,
+            zone_reads: ZoneReads::default(),
             request_bytes_per_s_min: 1024,
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
@@ -180,6 +196,8 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         inflight_requests_max: declared.inflight_requests_max as usize,
         fetch_bytes_max: declared.fetch_bytes_max as u32,
         fetch_session_partitions_max: declared.fetch_session_partitions_max as usize,
+        zone_reads_on: declared.zone_reads,
+        zone_replicas: declared.zone_replicas,
         request_bytes_per_s_min: declared.request_bytes_per_s_min as u32,
         request_grace_ms: declared.request_grace_ms as u32,
         unsent_bytes_max: declared.output_bytes_max as usize,

@@ -5,8 +5,7 @@ use contract::NodeInfo;
 use contract::settings::{DAY, GIB, KIB, Kind, MIB, Value, Values};
 use contract::tasks::Shared;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use model::nodes::NodeTable;
-use model::{NamespaceId, ShardId};
+use model::NamespaceId;
 use std::collections::BTreeSet;
 
 /// The protocol's name, under which the node table lists the addresses of this head.
@@ -30,6 +29,10 @@ contract::declare_settings! {
     advertise: String = "rocketmq.advertise", Kind::Host, "", None,
         "Host or host:port in the first listener's routes. Empty = the bound address or, for a wildcard, the address \
          that the client connected to.";
+    #[scope(Restart)]
+    route_nodes_max: u64 = "rocketmq.route_nodes_max", Kind::Count { min: 1, max: 64 }, "8", None,
+        "Maximum nodes of a cluster over which a route spreads a client's sends, and its pulls. With 1, sends fail \
+         for up to 30 s after the death of that node.";
     auto_create_topics: bool = "rocketmq.auto_create_topics", Kind::Switch, "true", None,
         "Create a topic when a producer first sends to that topic (autoCreateTopicEnable).";
     auto_create_groups: bool = "rocketmq.auto_create_groups", Kind::Switch, "true", None,
@@ -135,21 +138,6 @@ impl Settings {
         let literal = host.parse::<IpAddr>().ok();
         self.store_host = SocketAddr::new(literal.unwrap_or(self.store_host.ip()), port);
         self.address = if literal.is_some() { self.store_host.to_string() } else { format!("{host}:{port}") };
-    }
-
-    /// The `host:port` in the routes of a namespace that lives in `cell`.
-    ///
-    /// Every node serves every queue, and the cell's owner saves the most hops. A client keeps a route for 30 s, so a
-    /// leaving node is named only if no node stays.
-    pub fn routed_address(&self, nodes: &NodeTable, cell: ShardId) -> String {
-        let preferred = nodes.owner(cell).into_iter().chain(nodes.node(nodes.local)).chain(&nodes.nodes);
-        let mut staying = preferred.filter(|node| !node.is_leaving);
-        let chosen = staying.find_map(|node| Some((node.id, node.address(PROTOCOL_NAME, &self.listener)?)));
-        match chosen.filter(|(id, _)| *id != nodes.local) {
-            Some((_, at)) if at.host.contains(':') => format!("[{}]:{}", at.host, at.port),
-            Some((_, at)) => format!("{}:{}", at.host, at.port),
-            None => self.address.clone(),
-        }
     }
 
     pub fn body_bytes_max(&self) -> usize {

@@ -24,6 +24,8 @@ pub struct NodeTable {
 pub struct NodeEntry {
     pub id: NodeId,
     pub zone: Option<Arc<str>>,
+    /// `None` for the nodes without a pool. The traffic of a pool's shards should enter through that pool's nodes.
+    pub pool: Option<Arc<str>>,
     /// The node is draining or stopping, so clients should prefer other nodes.
     pub is_leaving: bool,
     pub listeners: Vec<Advertised>,

@@ -37,6 +37,11 @@ pub fn schema_bytes_max(limits: &Limits) -> u64 {
     (limits.total_bytes_max / 32).clamp(8 * MIB, 256 * MIB)
 }
 
+/// The batches that a node keeps of its reads from other zones.
+pub fn zone_cache_bytes_max(limits: &Limits) -> u64 {
+    (limits.total_bytes_max / 32).min(128 * MIB)
+}
+
 pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;

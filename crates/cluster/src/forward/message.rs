@@ -6,6 +6,7 @@
 //! Borsh derives the layout from the order of fields and variants, here and in the kernel's commands and replies.
 //! Decoding validates each batch again. Source: <https://borsh.io>.
 
+use super::shared_reads::SharedRead;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::auth::Caller;
@@ -61,6 +62,12 @@ pub enum Message {
     Room {
         bytes: u64,
     },
+    /// The sender keeps this many bytes of the batches that it reads from the receiver. Needs format 4.
+    Keeping {
+        bytes_max: u64,
+    },
+    /// Replaces the [`Message::Answer`] to a read, for a peer that keeps batches.
+    SharedRead(SharedRead),
 }
 
 /// One shard under one owner.

@@ -21,6 +21,7 @@ mod gateway;
 mod hosting;
 mod message;
 mod replicas;
+mod shared_reads;
 #[cfg(test)]
 mod tests;
 mod windows;
@@ -33,8 +34,10 @@ use kernel::auth::Access;
 use kernel::coordinator::Coordinator;
 use kernel::shard::ShardMessage;
 use kernel::{Catalog, Command, Ctx, Effect, Reply};
+use model::nodes::NodeTable;
 use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use replicas::Replicas;
+use shared_reads::SharedReads;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use windows::Windows;
@@ -87,7 +90,7 @@ pub enum Input {
     Access(Arc<Access>),
 }
 
-/// Counts of commands since the start, and two current levels.
+/// Counts since the start, and current levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Sent to another node.
@@ -106,6 +109,12 @@ pub struct Figures {
     pub waiting_bytes: usize,
     /// Unanswered records at other nodes.
     pub in_flight_bytes: usize,
+    /// Records that reads have fetched from other zones.
+    pub crossed_bytes: u64,
+    /// Records that reads would have fetched from other zones, but found among the kept batches.
+    pub saved_bytes: u64,
+    /// The present size of the kept batches.
+    pub kept_bytes: usize,
 }
 
 /// Returns the id from which a process counts its holders.
@@ -147,6 +156,7 @@ struct Port {
     /// The link from this node to itself, which is empty between calls.
     looped: VecDeque<Message>,
     windows: Windows,
+    shared_reads: SharedReads,
     figures: Figures,
 }
 
@@ -155,6 +165,7 @@ impl Port {
         if to == self.config.node {
             self.looped.push_back(message);
         } else {
+            let message = self.shared_reads.shorten(to, message);
             self.windows.note_sent(to, &message);
             self.outputs.push_back(Output::Send(to, message));
         }
@@ -164,6 +175,10 @@ impl Port {
     fn announce(&mut self, message_for: impl Fn(NodeId) -> Message) {
         self.looped.push_back(message_for(self.config.node));
         self.outputs.extend(self.peers.iter().map(|peer| Output::Send(*peer, message_for(*peer))));
+    }
+
+    fn offer_to_keep(&mut self, peer: NodeId) {
+        self.outputs.extend(self.shared_reads.offer(peer).map(|message| Output::Send(peer, message)));
     }
 
     fn mail(&mut self, shard: ShardId, input: Input) {
@@ -185,6 +200,7 @@ impl Router {
                 outputs: VecDeque::new(),
                 looped: VecDeque::new(),
                 windows: Windows::default(),
+                shared_reads: SharedReads::default(),
                 figures: Figures::default(),
             },
             gateway: Gateway::new(config.shard_count),
@@ -387,6 +403,7 @@ impl Router {
     pub fn link_up(&mut self, now: Now, peer: NodeId) {
         self.link_down(now, peer);
         self.port.peers.insert(peer);
+        self.port.offer_to_keep(peer);
         for (tenure, phase) in self.hosting.all() {
             self.replicas.send_snapshot(&mut self.port, peer, tenure);
             if phase == Phase::Serving {
@@ -398,6 +415,7 @@ impl Router {
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         if self.port.peers.remove(&peer) {
             self.port.windows.link_down(peer);
+            self.port.shared_reads.link_down(peer, &mut self.port.figures);
             self.gateway.link_down(now, &mut self.port, peer);
             self.hosting.link_down(&mut self.port, peer);
             self.hosting.release_held(now, &mut self.port);
@@ -417,8 +435,20 @@ impl Router {
     pub fn handle_message(&mut self, now: Now, peer: NodeId, message: Message) {
         if self.port.peers.contains(&peer) {
             self.port.windows.note_received(peer, &message);
-            self.dispatch(now, peer, message);
+            match self.port.shared_reads.restore(peer, message, &mut self.port.figures) {
+                Ok(message) => self.dispatch(now, peer, message),
+                Err(_) => self.disconnect(now, peer, "the peer named a batch that this node does not keep"),
+            }
             self.settle(now);
+        }
+    }
+
+    /// Keeps up to `bytes_max` of the batches that sessions read from other zones, so that each batch crosses once.
+    ///
+    /// The driver passes 0 until the format gate allows format 4.
+    pub fn keep_distant_reads(&mut self, table: &NodeTable, bytes_max: u64) {
+        if self.port.shared_reads.divide(table, bytes_max) {
+            self.port.peers.clone().into_iter().for_each(|peer| self.port.offer_to_keep(peer));
         }
     }
 
@@ -474,8 +504,8 @@ impl Router {
                 self.hosting.applied(node, shard, version);
                 self.hosting.release_held(now, port);
             }
-            // `handle_message` has told the windows.
-            Message::Room { .. } => {}
+            // `handle_message` has told the windows and the shared reads.
+            Message::Room { .. } | Message::Keeping { .. } | Message::SharedRead(_) => {}
         }
     }
 

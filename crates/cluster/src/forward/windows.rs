@@ -59,6 +59,7 @@ fn price(message: &Message) -> u64 {
     match message {
         Message::Answer { event: Event::Reply(_, reply), .. } => reply.price(),
         Message::Answer { event: Event::Records(deliveries), .. } => deliveries_price(deliveries),
+        Message::SharedRead(shared) => shared.price(),
         _ => 0,
     }
 }

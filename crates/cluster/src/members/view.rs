@@ -131,6 +131,7 @@ pub(super) fn table_entry(id: NodeId, NodeObject { profile, status }: &NodeObjec
     NodeEntry {
         id,
         zone: (!profile.zone.is_empty()).then(|| profile.zone.as_str().into()),
+        pool: None,
         is_leaving: status.placed_stage() != Stage::Active,
         listeners: profile.listeners.iter().map(advertised).collect(),
     }

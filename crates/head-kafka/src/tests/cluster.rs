@@ -22,7 +22,7 @@ fn assign(client: &mut Client, owner: Option<u32>) {
     let node = |(id, listener): (u32, &str)| {
         let host = format!("host{id}").into();
         let listeners = vec![Advertised { protocol: "kafka".into(), listener: listener.into(), host, port: 9092 }];
-        NodeEntry { id: NodeId(id), zone: Some(format!("zone{id}").into()), is_leaving: false, listeners }
+        NodeEntry { id: NodeId(id), zone: Some(format!("zone{id}").into()), pool: None, is_leaving: false, listeners }
     };
     let nodes = (0..).zip(["default", "default", "inner"]).map(node).collect();
     let shards = vec![ShardEntry { owner: owner.map(NodeId), epoch: ShardEpoch(7) }; 4];
@@ -58,6 +58,24 @@ fn the_owner_leads_if_the_client_can_reach_it_and_otherwise_this_node_does() {
         assert_eq!((cluster.controller_id.0, cluster.brokers.len()), (leader, 2));
         let coordinator = client.call(3, &FindCoordinatorRequest::default().with_key(text("g")));
         assert_eq!((coordinator.node_id.0, coordinator.host.to_string()), (leader, format!("host{leader}")));
+    }
+}
+
+#[test]
+fn only_the_second_reader_of_another_zone_is_led_to_its_zone_and_gets_its_records_if_it_stays() {
+    for (rack, wanted) in [("zone1", 1), ("zone0", -1), ("elsewhere", -1)] {
+        let settings = crate::Settings::default();
+        let mut client = Client::with(settings.clone());
+        client.make_topic("t", 1);
+        assign(&mut client, Some(0));
+        client.produce("t", 0, &["a"]);
+        let request = fetch(&[(0, 0)]).with_rack_id(text(rack));
+        assert_eq!(rows(&client.call(12, &request)), [row(0, &["a"])]);
+        let second = kernel::Ctx { holder: model::HolderId(2), ..super::plain_kernel::who() };
+        let memory = contract::memory::ClientMemory::default();
+        client.session = crate::session::Session::new(Arc::new(settings), second, "/h".into(), &memory, 1, client.now);
+        assert_eq!(client.call(12, &request).responses[0].partitions[0].preferred_read_replica.0, wanted);
+        assert_eq!(rows(&client.call(12, &request)), [row(0, &["a"])]);
     }
 }
 

@@ -23,8 +23,9 @@ use crate::wire::{ErrorCode, Text};
 use kernel::catalog::Topic;
 use kernel::error::ReadError;
 use kernel::reply::ReadReply;
-use model::PartitionId;
+use model::{PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A Fetch request in flight.
@@ -43,7 +44,8 @@ pub struct Running {
     bytes: usize,
     /// The summed byte limits of the reads in flight.
     bytes_reserved: usize,
-    failed: bool,
+    /// A partition has an error or a gateway, of which the client must hear at once.
+    is_urgent: bool,
     expired: bool,
 }
 
@@ -59,6 +61,7 @@ enum Kind {
 
 struct PendingRead {
     slot: Slot,
+    shard: ShardId,
     partition: PartitionId,
     want: FetchParams,
     bytes_reserved: usize,
@@ -70,6 +73,8 @@ enum PartResult {
     Found(PartitionRead),
     /// The partition has no new records.
     Nothing(Watermarks),
+    /// The client should read from this broker of its own zone.
+    Led(Watermarks, i32),
     /// The error, and the new leader of a partition that has moved.
     Failed(ErrorCode, Option<LeaderIdAndEpoch>),
 }
@@ -80,10 +85,13 @@ const NO_SESSION: i32 = 0;
 const INITIAL_EPOCH: i32 = 0;
 /// The request epoch that closes or declines a session.
 const FINAL_EPOCH: i32 = -1;
+/// The first version whose response can name a preferred read replica.
+const REPLICA_VERSION_MIN: i16 = 11;
 /// The throttle time of a fetch that found no memory.
 const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
 pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
+    cx.fetches.zone.note_rack(request.rack_id.as_str());
     let (session, kind) = match session_for(cx, &request) {
         Ok(found) => found,
         Err(code) => return Started::Done(refuse(cx, code)),
@@ -108,7 +116,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
         results: BTreeMap::new(),
         bytes: 0,
         bytes_reserved: 0,
-        failed: false,
+        is_urgent: false,
         expired: request.max_wait_ms <= 0,
     };
     running.turns = running.session.take_queued();
@@ -273,7 +281,7 @@ impl Running {
         let result = match result {
             Ok(reply) => self.accept_read(cx, &reading, reply),
             Err(error) => {
-                self.failed = true;
+                self.is_urgent = true;
                 let code = errors::read(&error);
                 PartResult::Failed(if self.session.by_id { errors::by_id(code) } else { code }, None)
             }
@@ -291,7 +299,14 @@ impl Running {
 
     fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, reply: ReadReply) -> PartResult {
         let from = reading.want.fetch_offset;
-        let found = map::found(u64::try_from(from).unwrap_or(0), self.isolation, reply);
+        let offsets = u64::try_from(from).unwrap_or(0)..reply.next.0;
+        let found = map::found(offsets.start, self.isolation, reply);
+        if found.bytes > 0
+            && let Some(gateway) = lead_away(cx, reading, offsets)
+        {
+            self.is_urgent = true;
+            return PartResult::Led(found.watermarks, gateway);
+        }
         if reading.woken {
             // The watch may have fired before or after this read, so the partition cannot count as caught up.
             // The watch may also be spent, so a fetch that keeps waiting must read again.
@@ -342,7 +357,7 @@ impl Running {
             return None;
         }
         let enough = self.bytes >= self.min_bytes || (self.bytes > 0 && self.bytes >= self.bytes_max);
-        let done = enough || self.failed || self.expired || self.session.is_empty();
+        let done = enough || self.is_urgent || self.expired || self.session.is_empty();
         done.then(|| self.answer(cx))
     }
 
@@ -354,7 +369,10 @@ impl Running {
         let (_, found) = last.get_or_insert_with(|| (wanted.topic.clone(), wanted.topic.find(cx.catalog, cx.who)));
         let place = found.and_then(|topic| map::place(cx.catalog, topic, wanted.index));
         self.session.found_at(slot, place.as_ref().ok().map(|place| place.partition));
-        let new_leader = place.as_ref().ok().and_then(|place| cx.new_leader(place));
+        let new_leader = place.as_ref().ok().and_then(|place| {
+            // A gateway serves its zone, even if this node has led the shard before.
+            cx.new_leader(place).filter(|_| gateway(cx, place.shard) != Some(cx.brokers().local().id))
+        });
         let place = if new_leader.is_some() { Err(ErrorCode::NotLeaderOrFollower) } else { place };
         let from = u64::try_from(want.fetch_offset).map_err(|_| ErrorCode::OffsetOutOfRange);
         let (place, from) = match place.and_then(|place| Ok((place, from?))) {
@@ -362,7 +380,7 @@ impl Running {
             Err(code) => {
                 self.drop_result(slot);
                 self.results.insert(slot, PartResult::Failed(code, new_leader));
-                self.failed = true;
+                self.is_urgent = true;
                 return true;
             }
         };
@@ -385,7 +403,8 @@ impl Running {
         let command = map::read(&place, from, limit as u32, self.isolation, want.leader_epoch);
         cx.send(part, (place.shard, command));
         self.bytes_reserved += limit;
-        let reading = PendingRead { slot, partition: place.partition, want, bytes_reserved: limit, woken: false };
+        let map::PartitionRef { shard, partition, .. } = place;
+        let reading = PendingRead { slot, shard, partition, want, bytes_reserved: limit, woken: false };
         self.reads.insert(part, reading);
         true
     }
@@ -419,6 +438,13 @@ impl Running {
                     }
                     wanted.reported = reported;
                     nothing(wanted.index, watermarks, self.isolation)
+                }
+                Some(PartResult::Led(watermarks, preferred_read_replica)) => {
+                    wanted.reported = None;
+                    let data = nothing(wanted.index, watermarks, self.isolation);
+                    // A client that stays gets the records with its next fetch.
+                    session.enqueue(slot);
+                    PartitionData { preferred_read_replica, ..data }
                 }
                 Some(PartResult::Found(found)) => {
                     wanted.reported = Some((found.watermarks.high_watermark, found.watermarks.log_start_offset));
@@ -488,6 +514,28 @@ impl Running {
         cx.fetches.session = Some(session);
         id
     }
+}
+
+/// The broker through which the client's zone shares its reads of `shard`.
+fn gateway(cx: &Cx<'_>, shard: ShardId) -> Option<i32> {
+    cx.brokers().gateway(cx.fetches.zone.name(cx.settings, cx.catalog)?, shard)
+}
+
+/// Returns the gateway from which the client should get these offsets instead (`zones.rs`).
+fn lead_away(cx: &mut Cx<'_>, reading: &PendingRead, offsets: Range<u64>) -> Option<i32> {
+    let PendingRead { shard, partition, .. } = *reading;
+    let gateway =
+        gateway(cx, shard).filter(|_| cx.brokers().leads(shard) && cx.format.version >= REPLICA_VERSION_MIN)?;
+    let is_shared = cx.settings.zone_reads.note(cx.now, partition, gateway, cx.who.holder, offsets);
+    if !is_shared || !cx.fetches.zone.take_turn(cx.now, partition) {
+        return None;
+    }
+    if !cx.fetches.zone.can_follow(cx.settings) {
+        let outcome = "stays with the leader in another zone: add zone=NAME to the client.id of this Java consumer";
+        cx.memory.refused("Fetch", "kafka.zone_replicas", outcome);
+        return None;
+    }
+    Some(gateway)
 }
 
 fn nothing(index: i32, watermarks: Watermarks, isolation: IsolationLevel) -> PartitionData {

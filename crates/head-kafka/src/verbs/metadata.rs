@@ -99,7 +99,7 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Started<Running> {
     let TopicSelection::All = running.wanted else { return Started::Done(running.describe(cx)) };
     let told_at = (&cx.settings.advertised_host, cx.settings.advertised_port);
     let operations = [running.include_cluster_operations, running.include_topic_operations];
-    let asked = CacheKey::new(cx.who, cx.format, told_at, operations);
+    let asked = CacheKey::new(cx.who, cx.format, told_at, operations, cx.fetches.zone.listed(cx.settings, cx.catalog));
     let cache = &cx.settings.metadata_cache;
     let answer = if let Some(answer) = cache.find(cx.catalog, &asked) {
         answer
@@ -209,16 +209,17 @@ impl Running {
     }
 
     fn topic(&self, cx: &Cx<'_>, topic: &Topic) -> MetadataTopic {
+        let zones = cx.fetches.zone.listed(cx.settings, cx.catalog);
         let partition = |index: usize| {
             let placement = &topic.partitions[index];
-            let node_id = cx.brokers().leader(placement.shard).id;
+            let replicas = cx.brokers().replicas(placement.shard, &zones);
             MetadataPartition {
                 error_code: 0,
                 partition_index: index as i32,
-                leader_id: node_id,
+                leader_id: replicas[0],
                 leader_epoch: cx.catalog.leader_epoch(placement).0,
-                replica_nodes: vec![node_id],
-                isr_nodes: vec![node_id],
+                replica_nodes: replicas.clone(),
+                isr_nodes: replicas,
                 offline_replicas: Vec::new(),
             }
         };

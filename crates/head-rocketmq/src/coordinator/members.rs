@@ -2,16 +2,18 @@
 //! The connected clients, their groups, and the queue locks of orderly consumers.
 //!
 //! Clients divide a group's queues among themselves. The broker only lists the members and announces changes.
+//! A client of a cluster has a connection to several nodes. The client is a member while any connection says so.
 //! A lock outlives its connection, because a disconnected client goes on consuming until the lock's time is up.
 
 use super::notes::{Key, Volatile};
 use super::{Caller, Registry};
-use crate::clients::{Client, Push, Selection, Style, Subscription};
+use crate::clients::{Client, Consumer, Push, Selection, Style, Subscription};
 use crate::errors::Error;
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Action, Resource};
 use model::{HolderId, NamespaceId, Now};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Clients renew a lock every 20 s, and trust a lock for 30 s.
@@ -57,6 +59,16 @@ struct Lock {
     until_us: u64,
 }
 
+impl Member {
+    /// True for two connections of one client.
+    fn is_twin_of(&self, other: &Member) -> bool {
+        let (one, two) = (&self.client, &other.client);
+        let has_same_groups =
+            one.consumers.keys().eq(two.consumers.keys()) && one.producer_groups == two.producer_groups;
+        one.id == two.id && self.ctx.user() == other.ctx.user() && has_same_groups
+    }
+}
+
 impl Members {
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
@@ -92,7 +104,7 @@ impl Members {
     pub fn clients(&self, by: Caller<'_>, selection: &Selection) -> Result<Vec<Client>, Error> {
         let namespace = by.ctx.namespace;
         let sees_producers = by.ctx.allows(Resource::Namespace, Action::Describe);
-        let members: Vec<(&ClientKey, &Member)> = match selection {
+        let mut members: Vec<(&ClientKey, &Member)> = match selection {
             Selection::ConsumerGroup(group) => {
                 by.needs_group(group, Action::Describe)?;
                 self.named(namespace, Role::Consumer, group).collect()
@@ -101,6 +113,8 @@ impl Members {
             Selection::ProducerGroup(group) => self.named(namespace, Role::Producer, group).collect(),
             Selection::All => self.clients.iter().filter(|(key, _)| key.1 == namespace).collect(),
         };
+        members.sort_by_key(|(key, member)| (&key.2, member.ctx.user(), Reverse(member.seen_us)));
+        members.dedup_by(|(_, one), (_, other)| one.is_twin_of(other));
         let mut clients: Vec<Client> = members.into_iter().map(|(_, member)| member.client.clone()).collect();
         for client in &mut clients {
             let is_shown = |group: &str| by.ctx.allows_group(group, Action::Describe);
@@ -108,7 +122,6 @@ impl Members {
             client.producer_groups.retain(|group| selects(selection, Role::Producer, group) && sees_producers);
         }
         clients.retain(has_groups);
-        clients.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(clients)
     }
 
@@ -153,6 +166,12 @@ impl Members {
         Ok(())
     }
 
+    /// The client's subscriptions in `group`, as its other connections state them.
+    fn elsewhere<'a>(&'a self, key: &'a ClientKey, group: &'a str) -> impl Iterator<Item = &'a Consumer> {
+        let others = self.named(key.1, Role::Itself, &key.2).filter(move |(other, _)| *other != key);
+        others.filter_map(move |(_, member)| member.client.consumers.get(group))
+    }
+
     fn insert(&mut self, key: ClientKey, member: Member) {
         for (role, name) in names(&member.client) {
             self.by_name.entry((key.1, role, name.clone())).or_default().insert(key.clone());
@@ -182,14 +201,20 @@ impl Registry {
         Ok(())
     }
 
-    /// Stores a client without telling anybody, and returns the groups that have changed.
+    /// Stores a client without telling anybody, and returns the groups that the client has joined, or in which the
+    /// client reads other topics than before.
     pub(super) fn register(&mut self, by: Caller<'_>, mut client: Client) -> Result<Vec<String>, Error> {
         check_id(&client.id)?;
         client.seen_ms = by.now.wall_ms;
         client.consumers.keys().try_for_each(|group| by.needs_group(group, Action::Read))?;
         let key = (by.ctx.holder, by.ctx.namespace, client.id.clone());
         let old = self.members.clients.get(&key);
-        let changed: Vec<String> = changed_groups(old.map(|old| &old.client), &client).cloned().collect();
+        let is_news = |(group, consumer): &(&String, &Consumer)| {
+            let is_same = |known: &Consumer| known.subscriptions.keys().eq(consumer.subscriptions.keys());
+            let before = old.and_then(|old| old.client.consumers.get(*group));
+            !before.is_some_and(is_same) && !self.members.elsewhere(&key, group).any(is_same)
+        };
+        let changed: Vec<String> = client.consumers.iter().filter(is_news).map(|(group, _)| group.clone()).collect();
         if let Some(Member { client: old, .. }) = old {
             client.inherit(old);
         }
@@ -207,7 +232,8 @@ impl Registry {
         let Some(mut member) = self.members.take(key) else { return };
         member.client.producer_groups.retain(|group| !selects(groups, Role::Producer, group));
         let left = member.client.consumers.extract_if(.., |group, _| selects(groups, Role::Consumer, group));
-        let left: Vec<String> = left.map(|(group, _)| group).collect();
+        let mut left: Vec<String> = left.map(|(group, _)| group).collect();
+        left.retain(|group| self.members.elsewhere(key, group).next().is_none());
         if has_groups(&member.client) {
             self.members.insert(key.clone(), Member { bytes: member.client.held_bytes(), ..member });
         }
@@ -276,15 +302,6 @@ impl Registry {
             self.tell_group(namespace, &group.clone(), &Push::Rebalance { group });
         }
     }
-}
-
-/// The groups that the client has joined, or in which the client reads other topics than before.
-fn changed_groups<'a>(old: Option<&'a Client>, new: &'a Client) -> impl Iterator<Item = &'a String> {
-    let changed = new.consumers.iter().filter(move |(group, consumer)| {
-        let before = old.and_then(|old| old.consumers.get(*group));
-        before.is_none_or(|before| before.subscriptions.keys().ne(consumer.subscriptions.keys()))
-    });
-    changed.map(|(group, _)| group)
 }
 
 fn latest<'a>(members: impl Iterator<Item = (&'a ClientKey, &'a Member)>) -> Option<ClientKey> {

@@ -10,6 +10,7 @@ mod output;
 mod pushes;
 mod readers;
 mod refusal;
+mod routes;
 mod session;
 mod verbs;
 pub mod wire;

@@ -3,6 +3,8 @@
 //! with the coordinator every disk sync, off the path of a pull.
 //!
 //! After a reset, the queue's next pull answers "offset moved". Until then the client's commits are stale and ignored.
+//! A client that pulls from a replica (`routes.rs`) still commits at the master, which cannot see that answer. There
+//! the commits count again once a commit has the new offset.
 
 use crate::errors::Error;
 use crate::filter::Filter;
@@ -19,6 +21,8 @@ const FRESH_MS: u64 = 1_000;
 const COMMIT_MS: u64 = 100;
 /// A queue without a pull for this long has gone to another consumer.
 const UNUSED_MS: u64 = 60_000;
+/// The master ignores commits for at most this long after a reset that a replica reports. The time covers a long poll.
+const REPLICA_RESET_MS: u64 = 30_000;
 const READER_BYTES: usize = 2048;
 const QUEUE_BYTES: usize = 96;
 /// The memory of a parsed filter for each byte of its expression.
@@ -56,6 +60,8 @@ struct Queue {
     used_until_us: u64,
     commit_from_us: u64,
     reset: Option<u64>,
+    /// The last pull has sent the client to a replica, so commits stand in for pulls as signs of use.
+    is_at_replica: bool,
 }
 
 impl Readers {
@@ -91,16 +97,27 @@ impl Readers {
         self.by_key.values_mut().for_each(|reader| reader.fresh_until_us = 0);
     }
 
-    pub fn reset(&mut self, key: &ReaderKey, offsets: &[(u32, u64)]) {
+    pub fn reset(&mut self, now: Now, key: &ReaderKey, offsets: &[(u32, u64)]) {
         let Some(reader) = self.by_key.get_mut(key) else { return };
         for (id, offset) in offsets {
-            reader.queues.entry(*id).and_modify(|queue| queue.reset = Some(*offset));
+            let Some(queue) = reader.queues.get_mut(id) else { continue };
+            queue.reset = Some(*offset);
+            if queue.is_at_replica {
+                queue.used_until_us = queue.used_until_us.min(now.mono_us_after_ms(REPLICA_RESET_MS));
+            }
         }
     }
 
-    pub fn is_resetting(&self, now: Now, key: &ReaderKey, queue: u32) -> bool {
-        let queue = self.by_key.get(key).and_then(|reader| reader.queues.get(&queue));
-        queue.is_some_and(|queue| queue.reset.is_some() && now.mono_us < queue.used_until_us)
+    /// Notes a commit. Returns true if the client has not heard of a reset yet.
+    pub fn is_stale(&mut self, now: Now, key: &ReaderKey, queue: u32, offset: u64) -> bool {
+        let Some(queue) = self.get(key).and_then(|reader| reader.queues.get_mut(&queue)) else { return false };
+        if queue.is_at_replica {
+            queue.reset.take_if(|reset| *reset == offset || now.mono_us >= queue.used_until_us);
+            if queue.reset.is_none() {
+                queue.used_until_us = now.mono_us_after_ms(UNUSED_MS);
+            }
+        }
+        queue.reset.is_some() && now.mono_us < queue.used_until_us
     }
 
     fn sweep(&mut self, now: Now) {
@@ -120,6 +137,10 @@ impl Reader {
         let queue = self.queues.entry(queue).or_default();
         let was_used = now.mono_us < std::mem::replace(&mut queue.used_until_us, now.mono_us_after_ms(UNUSED_MS));
         queue.reset.take().filter(|_| was_used)
+    }
+
+    pub fn note_replica(&mut self, queue: u32, is_at_replica: bool) {
+        self.queues.entry(queue).and_modify(|queue| queue.is_at_replica = is_at_replica);
     }
 
     /// True if this pull's commit is due.

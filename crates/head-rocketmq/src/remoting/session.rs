@@ -270,7 +270,7 @@ impl Session {
         }
         match pushed.push {
             Push::Reset { group, topic, offsets } => {
-                self.connection.lock().readers.reset(&(broker.ctx.namespace, group, topic), &offsets);
+                self.connection.lock().readers.reset(now, &(broker.ctx.namespace, group, topic), &offsets);
                 self.tasks.handle_wake(RESET_WATCH);
             }
             Push::Call { number, .. } => {

@@ -17,6 +17,8 @@ use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
 use kernel::{Effect, Reply};
+use model::format::Format;
+use model::nodes::NodeTable;
 use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use ops::metrics::ForwardLevels;
 use parking_lot::Mutex;
@@ -40,6 +42,7 @@ pub const BLIND: &str = "this node cannot reach the owner of shard 0, which hold
 pub struct Forwarding {
     node: Weak<Node>,
     state: Mutex<State>,
+    zone_cache_bytes_max: u64,
     is_congested: AtomicBool,
     has_backlog: AtomicBool,
     window_bytes: AtomicU64,
@@ -94,6 +97,7 @@ impl Forwarding {
         let forwarding = Arc::new(Forwarding {
             node: Arc::downgrade(node),
             state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),
+            zone_cache_bytes_max: budget::zone_cache_bytes_max(&limits),
             is_congested: AtomicBool::new(false),
             has_backlog: AtomicBool::new(false),
             window_bytes: AtomicU64::new(u64::MAX),
@@ -148,6 +152,13 @@ impl Forwarding {
         self.run(node, Drain::InTask, |state, now| state.router.set_stranded(now, is_stranded));
     }
 
+    /// See [`Router::keep_distant_reads`]. Call this regularly, because the format gate opens without an event.
+    pub fn follow_zones(&self, node: &Arc<Node>, table: &NodeTable) {
+        if node.catalog.load().format().allows(Format::V4) {
+            self.run(node, Drain::InTask, |state, _| state.router.keep_distant_reads(table, self.zone_cache_bytes_max));
+        }
+    }
+
     /// See [`Router::must_pause`].
     pub fn must_pause(&self, holder: HolderId) -> bool {
         self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(holder)
@@ -159,10 +170,22 @@ impl Forwarding {
     }
 
     pub fn levels(&self) -> ForwardLevels {
-        let Figures { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes } =
-            self.state.lock().router.figures();
-        let (waiting_bytes, in_flight_bytes) = (waiting_bytes as u64, in_flight_bytes as u64);
-        ForwardLevels { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes }
+        let figures = self.state.lock().router.figures();
+        let Figures { sent, served, returned, in_doubt, refused, unconfirmed, crossed_bytes, saved_bytes, .. } =
+            figures;
+        ForwardLevels {
+            sent,
+            served,
+            returned,
+            in_doubt,
+            refused,
+            unconfirmed,
+            crossed_bytes,
+            saved_bytes,
+            waiting_bytes: figures.waiting_bytes as u64,
+            in_flight_bytes: figures.in_flight_bytes as u64,
+            kept_bytes: figures.kept_bytes as u64,
+        }
     }
 
     /// The shard's mailbox takes mail from now on. Call this before the shard's first effect.

@@ -255,6 +255,9 @@ impl Task {
 
     fn publish(&self) {
         let (members, table) = (&self.members, Arc::new(self.members.table()));
+        if let Some(forwarding) = self.node.forwarding.get() {
+            forwarding.follow_zones(&self.node, &table);
+        }
         if *self.node.catalog.load().nodes() != table {
             let before = self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
             if before.nodes().is_stranded() != table.is_stranded() {

@@ -248,6 +248,9 @@ pub struct ForwardLevels {
     pub unconfirmed: u64,
     pub waiting_bytes: u64,
     pub in_flight_bytes: u64,
+    pub crossed_bytes: u64,
+    pub saved_bytes: u64,
+    pub kept_bytes: u64,
 }
 
 /// Values sampled at scrape time.

@@ -158,6 +158,9 @@ impl Scrape {
         });
         let help = "Commands that met a lost owner, a broken link or a slow peer";
         page.counts("forward_disruptions", Measure::Count, help, labelled("outcome", fates))?;
+        let reads = levels().flat_map(|all| [("crossed", all.crossed_bytes), ("saved", all.saved_bytes)]);
+        let help = "Records that this node read from other zones, by whether they crossed the link";
+        page.counts("forward_zone_read", Measure::Bytes, help, labelled("outcome", reads))?;
         let bytes = levels().flat_map(|all| [("waiting", all.waiting_bytes), ("in_flight", all.in_flight_bytes)]);
         let help = "Commands that wait for an owner, and unanswered records at other nodes";
         page.levels("forward_backlog", Measure::Bytes, help, labelled("state", bytes))
@@ -168,6 +171,7 @@ impl Scrape {
         let owners = [
             ("tail", levels.shards.values().map(|figures| figures.tail_bytes).sum()),
             ("mailbox", levels.mailbox_bytes),
+            ("zone cache", levels.forward.map_or(0, |all| all.kept_bytes)),
             ("declared", levels.shards.values().map(|figures| figures.declared_bytes).sum()),
             ("sessions", levels.session_bytes),
             ("input", metrics.input.get()),

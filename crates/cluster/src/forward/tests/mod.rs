@@ -5,3 +5,4 @@ mod catalogs;
 mod commands;
 mod encoding;
 mod rig;
+mod zones;

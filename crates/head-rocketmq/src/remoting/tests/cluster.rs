@@ -20,7 +20,7 @@ fn cluster(owner: Option<u32>, leaving: &[u32]) -> World {
     let node = |id| {
         let host = format!("host{id}").into();
         let listeners = vec![Advertised { protocol: "rocketmq".into(), listener: "default".into(), host, port: 1 }];
-        NodeEntry { id: NodeId(id), zone: None, is_leaving: leaving.contains(&id), listeners }
+        NodeEntry { id: NodeId(id), zone: None, pool: None, is_leaving: leaving.contains(&id), listeners }
     };
     let shards = vec![ShardEntry { owner: owner.map(NodeId), ..ShardEntry::default() }; 4];
     let table = NodeTable { local: NodeId(0), nodes: (0..3).map(node).collect(), shards };
@@ -55,9 +55,32 @@ fn a_route_names_the_owner_and_avoids_leaving_nodes() {
         (Some(1), &[0, 1, 2], here),
     ];
     for (owner, leaving, address) in cases {
-        let broker = json!({"cluster": "DefaultCluster", "brokerName": "broker-a", "brokerAddrs": {"0": address}});
-        assert_eq!(body(&mut cluster(owner, leaving), 105)["brokerDatas"], json!([broker]));
+        assert_eq!(body(&mut cluster(owner, leaving), 105)["brokerDatas"][0]["brokerAddrs"]["0"], address);
     }
+}
+
+#[test]
+fn every_staying_node_takes_sends_under_its_own_name_unless_the_topic_is_ordered() {
+    let mut world = cluster(Some(2), &[0]);
+    let route = body(&mut world, 105);
+    let rows =
+        |list: &str, name: &str| Value::from_iter(route[list].as_array().unwrap().iter().map(|one| one[name].clone()));
+    assert_eq!(rows("brokerDatas", "brokerAddrs"), json!([{"0": "host2:1", "2": "host1:1"}, {"0": "host1:1"}]));
+    assert_eq!(rows("queueDatas", "brokerName"), json!(["broker-a", "broker-a-node-1"]));
+    assert_eq!([rows("queueDatas", "perm"), rows("queueDatas", "writeQueueNums")], [json!([6, 2]), json!([4, 4])]);
+    world.ok(request(17, "readQueueNums=4 writeQueueNums=4 perm=6 order=true"));
+    assert_eq!(body(&mut world, 105)["queueDatas"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_client_with_two_connections_is_one_member_until_both_end() {
+    let mut world = cluster(Some(1), &[]);
+    world.write(0, [heartbeat("a")]);
+    assert_eq!(world.pushes(0, REBALANCE).len(), 1);
+    world.write(1, [heartbeat("a")]);
+    assert_eq!(body(&mut world, 203)["connectionSet"].as_array().unwrap().len(), 1);
+    world.reconnect(1);
+    assert_eq!(world.pushes(0, REBALANCE).len(), 0);
 }
 
 #[test]

@@ -54,7 +54,8 @@ pub(super) async fn replication(call: Call) -> Response {
 }
 
 pub(super) async fn replicas(call: Call) -> Response {
-    respond(json!({"brokerMemberGroup": json::broker_data(&call)}))
+    let catalog = call.broker.catalog();
+    respond(json!({"brokerMemberGroup": json::broker_data(&call.broker.settings, call.routes(&catalog))}))
 }
 
 /// No topic carries the flags of Apache's unit mode.

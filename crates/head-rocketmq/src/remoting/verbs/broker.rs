@@ -10,14 +10,19 @@ use crate::remoting::wire::{Frame, code};
 use crate::settings::{Declared, Settings};
 use crate::tunables::Tunable;
 use kernel::auth::{Action, Resource};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Tools look up the address of every name in a route. The cluster has one member, so a command for the whole cluster
+/// runs once.
 pub(super) async fn cluster(call: Call) -> Response {
-    let Settings { cluster_name, broker_name, .. } = *call.broker.settings;
+    let (settings, catalog) = (&*call.broker.settings, call.broker.catalog());
+    let routes = call.routes(&catalog);
+    let deputies = routes.others().map(|other| (routes.name(other), json::deputy_data(settings, routes, other)));
+    let first = (settings.broker_name.to_owned(), json::broker_data(settings, routes));
     respond(json!({
-        "brokerAddrTable": {broker_name: json::broker_data(&call)},
-        "clusterAddrTable": {cluster_name: [broker_name]},
+        "brokerAddrTable": Value::from_iter([first].into_iter().chain(deputies)),
+        "clusterAddrTable": {settings.cluster_name: [settings.broker_name]},
     }))
 }
 

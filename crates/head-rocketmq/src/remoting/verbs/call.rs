@@ -5,11 +5,13 @@
 
 use crate::errors::Error;
 use crate::remoting::readers::{FILTER_BYTES_PER_BYTE, Readers};
+use crate::remoting::routes::Routes;
 use crate::remoting::wire::Frame;
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use contract::tasks::Shared;
 use core::net::SocketAddr;
+use kernel::Catalog;
 use kernel::auth::{Action, Resource};
 use serde::de::DeserializeOwned;
 use std::str::FromStr;
@@ -37,6 +39,8 @@ pub(in crate::remoting) struct Connection {
     pub new_client_id: Option<String>,
     /// A heartbeat also leaves the namespace's `traceOn`, so that no send or pull must ask the coordinator.
     pub new_trace_on: Option<bool>,
+    /// A heartbeat has arrived, so the connection hears of resets.
+    pub has_joined: bool,
     /// The user lacked the right on a route. The client asks for the template next.
     pub was_denied_route: bool,
 }
@@ -73,6 +77,15 @@ impl Call {
     /// The topic in the field `topic`.
     pub(super) fn topic(&self, action: Action) -> Result<Topic, Error> {
         self.broker.topic(self.text("topic")?, action)
+    }
+
+    pub(super) fn routes<'a>(&'a self, catalog: &'a Catalog) -> Routes<'a> {
+        Routes::new(&self.broker.settings, catalog, catalog.cell(self.broker.ctx.namespace))
+    }
+
+    /// See [`Routes::is_deputy`].
+    pub(super) fn is_deputy(&self, topic: &Topic) -> bool {
+        self.routes(&self.broker.catalog()).is_deputy(topic)
     }
 
     pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, Error> {

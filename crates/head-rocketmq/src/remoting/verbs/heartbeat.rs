@@ -85,6 +85,7 @@ pub(super) async fn heartbeat(call: Call) -> Response {
     let trace_on = trace_on.await? != 0;
     let mut connection = call.connection.lock();
     connection.readers.expire();
+    connection.has_joined = true;
     connection.new_client_id = Some(id);
     connection.new_trace_on = Some(trace_on);
     // Without `IS_SUPPORT_HEART_BEAT_V2`, clients repeat their subscriptions in every heartbeat.

@@ -3,6 +3,7 @@
 
 use super::call::Call;
 use crate::remoting::refusal::Response;
+use crate::remoting::routes::{Entrance, MASTER_ID, Routes};
 use crate::remoting::wire::Frame;
 use crate::settings::Settings;
 use serde_json::{Value, json};
@@ -23,14 +24,19 @@ pub(super) fn map(entries: impl IntoIterator<Item = (Value, impl Display)>) -> S
     format!("{{{}}}", entries.join(","))
 }
 
-pub(super) fn broker_data(call: &Call) -> Value {
-    let settings = &call.broker.settings;
-    broker_at(settings, &settings.routed_address(call.broker.catalog().nodes(), call.broker.cell()))
+/// The broker that has the queues, with all its addresses.
+pub(super) fn broker_data(settings: &Settings, routes: Routes<'_>) -> Value {
+    let replicas = routes.replicas().map(|replica| (replica.replica_id(), routes.address(replica)));
+    broker(settings, settings.broker_name, [(MASTER_ID, routes.first_address())].into_iter().chain(replicas))
 }
 
-pub(super) fn broker_at(settings: &Settings, address: &str) -> Value {
-    let addresses = json!({"0": address});
-    json!({"cluster": settings.cluster_name, "brokerName": settings.broker_name, "brokerAddrs": addresses})
+pub(super) fn deputy_data(settings: &Settings, routes: Routes<'_>, deputy: Entrance<'_>) -> Value {
+    broker(settings, &routes.name(deputy), [(MASTER_ID, routes.address(deputy))])
+}
+
+pub(super) fn broker(settings: &Settings, name: &str, addresses: impl IntoIterator<Item = (u64, String)>) -> Value {
+    let addresses = Value::from_iter(addresses.into_iter().map(|(id, address)| (id.to_string(), address)));
+    json!({"cluster": settings.cluster_name, "brokerName": name, "brokerAddrs": addresses})
 }
 
 /// Answers with a table by name, or with the page that the fields `from` and `count_max` select.

@@ -63,9 +63,10 @@ pub(super) async fn committed(call: Call) -> Response {
 pub(super) async fn commit(call: Call) -> Response {
     let (group, topic, queue) = (call.text("consumerGroup")?, call.topic(Action::Read)?, call.number("queueId")?);
     let key = (call.broker.ctx.namespace, group.to_owned(), topic.name().to_owned());
-    let is_stale = call.connection.lock().readers.is_resetting(call.broker.now(), &key, queue);
     // Clients commit -1 for a queue from which they have consumed nothing.
-    if let Some(offset) = u64::try_from(call.number::<i64>("commitOffset")?).ok().filter(|_| !is_stale) {
+    let Ok(offset) = u64::try_from(call.number::<i64>("commitOffset")?) else { return Ok(Frame::success()) };
+    let is_stale = call.connection.lock().readers.is_stale(call.broker.now(), &key, queue, offset);
+    if !is_stale {
         call.broker.commit(group, &topic, queue, offset).await?;
     }
     Ok(Frame::success())

@@ -12,6 +12,7 @@ use crate::message::View;
 use crate::read::{Pull, Pulled};
 use crate::remoting::readers::{RESET_WATCH, ReaderKey, Subscribed};
 use crate::remoting::refusal::{Refusal, Response};
+use crate::remoting::routes::MASTER_ID;
 use crate::remoting::wire::stored::{self, Place};
 use crate::remoting::wire::{Frame, code};
 use crate::topics::Topic;
@@ -19,6 +20,7 @@ use crate::traffic::Delivery;
 use contract::tasks::unless;
 use kernel::auth::Action;
 use kernel::command::LocateBy;
+use model::ShardId;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -38,7 +40,7 @@ const OVERHEAD_BYTES: usize = 192;
 pub(super) async fn pull(call: Call) -> Response {
     let (group, topic) = (call.text("consumerGroup")?, call.topic(Action::Read)?);
     let (queue, flags): (u32, u32) = (call.number("queueId")?, call.number("sysFlag")?);
-    topic.queue(queue)?;
+    let shard = topic.queue(queue)?.shard;
     if !call.broker.ctx.may_group(group, Action::Read) {
         return Err(Error::lacks(Action::Read, "group", group).into());
     }
@@ -56,7 +58,25 @@ pub(super) async fn pull(call: Call) -> Response {
     let (offset, count_max) =
         (call.natural("queueOffset")?.unwrap_or(0), call.number::<u32>("maxMsgNums")?.clamp(1, COUNT_MAX));
     let bytes_max = bytes_max(&call, &key, count_max)?;
-    serve(&call, &key, Pull { topic: &topic, queue, offset, count_max, bytes_max, filter: &filter, until_us }).await
+    let pull = Pull { topic: &topic, queue, offset, count_max, bytes_max, filter: &filter, until_us };
+    let frame = serve(&call, &key, pull).await?;
+    Ok(frame.with("suggestWhichBrokerId", next_broker_id(&call, &key, queue, shard)))
+}
+
+/// Sends the queue's next pull to the owner of the queue's shard, which saves a hop.
+///
+/// A connection without a heartbeat would miss a reset, so its client returns to the master.
+fn next_broker_id(call: &Call, key: &ReaderKey, queue: u32, shard: ShardId) -> u64 {
+    let catalog = call.broker.catalog();
+    if !catalog.nodes().is_cluster() {
+        return MASTER_ID;
+    }
+    let mut connection = call.connection.lock();
+    let id = if connection.has_joined { call.routes(&catalog).puller_id(shard) } else { MASTER_ID };
+    if let Some(reader) = connection.readers.get(key) {
+        reader.note_replica(queue, id != MASTER_ID);
+    }
+    id
 }
 
 /// Waits for messages or for a reset.
@@ -155,9 +175,5 @@ fn response(asked_offset: u64, pulled: Pulled) -> Frame {
         _ if pulled.next > asked_offset => code::PULL_RETRY_IMMEDIATELY,
         _ => code::PULL_NOT_FOUND,
     };
-    Frame::new(code)
-        .with("suggestWhichBrokerId", 0)
-        .with("nextBeginOffset", pulled.next)
-        .with("minOffset", pulled.min)
-        .with("maxOffset", pulled.max)
+    Frame::new(code).with("nextBeginOffset", pulled.next).with("minOffset", pulled.min).with("maxOffset", pulled.max)
 }

@@ -34,7 +34,12 @@ pub(super) async fn by_key(call: Call) -> Response {
         times_ms: begin_ms..=call.number("endTimestamp")?,
         count_max: call.number::<usize>("maxNum")?.clamp(1, MATCHES_MAX),
     };
-    let mut matches = call.broker.search(&call.topic(Action::Read)?, search).await?;
+    let topic = call.topic(Action::Read)?;
+    if call.is_deputy(&topic) {
+        let why = format!("can not find message, because only {} searches", call.broker.settings.broker_name);
+        return Err(Refusal::new(code::QUERY_NOT_FOUND, why));
+    }
+    let mut matches = call.broker.search(&topic, search).await?;
     // Apache answers in the order of its log, and the Dashboard lists a message's trace in that order.
     matches.sort_by_key(|one| (one.store_ms, one.queue, one.offset));
     if matches.is_empty() {

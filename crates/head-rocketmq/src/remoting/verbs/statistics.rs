@@ -40,7 +40,10 @@ pub(super) async fn topic(call: Call) -> Response {
         let row = json!({"minOffset": min, "maxOffset": max, "lastUpdateTimestamp": last_ms});
         rows.push((message_queue(&call, topic.name(), queue), row));
     }
-    let per_second = call.broker.stored_within(&topic, &call.broker.spans(&topic).await?, 60).await? as f64 / 60.0;
+    let per_second = match call.is_deputy(&topic) {
+        true => 0.0,
+        false => call.broker.stored_within(&topic, &call.broker.spans(&topic).await?, 60).await? as f64 / 60.0,
+    };
     respond(format_args!(r#"{{"offsetTable":{},"topicPutTps":{per_second:.2}}}"#, json::map(rows)))
 }
 
@@ -81,7 +84,8 @@ pub(super) async fn topics_of_group(call: Call) -> Response {
 
 pub(super) async fn time_spans(call: Call) -> Response {
     let (broker, topic, mut spans) = (&call.broker, call.topic(Action::Describe)?, Vec::new());
-    for queue in 0..topic.shape.read_queues {
+    let queue_count = if call.is_deputy(&topic) { 0 } else { topic.shape.read_queues };
+    for queue in 0..queue_count {
         let min = broker.locate(&topic, queue, LocateBy::Start).await?;
         let max = broker.locate(&topic, queue, LocateBy::End).await?;
         let consumed = broker.resume_offset(call.text("group")?, &topic, queue).await?.unwrap_or(min);
@@ -108,7 +112,9 @@ pub(super) async fn rates(call: Call) -> Response {
         let traffic: Traffic = call.broker.coordinate(Verb::Traffic).await?;
         Ok::<_, Error>(of_meter(traffic.events[event as usize]))
     };
+    let topic = call.broker.topic(key.split_once('@').map_or(key, |(topic, _)| topic), Action::Describe);
     let periods = match (name, key) {
+        _ if topic.is_ok_and(|topic| call.is_deputy(&topic)) => [Period::default(); 3],
         ("TOPIC_PUT_NUMS", "SCHEDULE_TOPIC_XXXX") => of_event(Event::SentDelayed).await?,
         ("TOPIC_PUT_NUMS", "RMQ_SYS_TRANS_HALF_TOPIC") => of_event(Event::SentHalf).await?,
         ("TOPIC_PUT_NUMS", _) => stored_periods(&call, &call.broker.topic(key, Action::Describe)?).await?,

@@ -5,9 +5,10 @@ use super::call::Call;
 use super::json::{self, respond};
 use crate::errors::Error;
 use crate::remoting::refusal::Response;
+use crate::remoting::routes::MASTER_ID;
 use crate::remoting::wire::Frame;
 use crate::settings::Settings;
-use crate::topics::{REPLY_SUFFIX, RETRY_PREFIX, Shape, TEMPLATE, TRACE, Topic, UNDECIDED};
+use crate::topics::{PERM_WRITE, REPLY_SUFFIX, RETRY_PREFIX, Shape, TEMPLATE, TRACE, Topic, UNDECIDED};
 use crate::tunables::Tunable;
 use kernel::auth::{Action, Resource};
 use serde::Deserialize;
@@ -35,8 +36,20 @@ struct TopicConfig {
 }
 
 pub(super) async fn route(call: Call) -> Response {
-    let shape = call.broker.routed(routed_shape(&call, call.text("topic")?).await?);
-    Ok(show_route(&call.broker.settings, json::broker_data(&call), shape))
+    let name = call.text("topic")?;
+    let shape = call.broker.routed(routed_shape(&call, name).await?);
+    let (settings, catalog) = (&*call.broker.settings, call.broker.catalog());
+    let routes = call.routes(&catalog);
+    let topic = call.broker.topic(name, Action::Describe).ok();
+    // A retry topic has a route before the topic exists.
+    let has_deputies = shape.perm & PERM_WRITE != 0 && !name.starts_with(RETRY_PREFIX);
+    let first_perm = if routes.first_takes_sends(topic.as_ref()) { shape.perm } else { shape.perm & !PERM_WRITE };
+    let mut brokers = vec![(json::broker_data(settings, routes), first_perm)];
+    if has_deputies {
+        let deputies = routes.deputies(topic.as_ref());
+        brokers.extend(deputies.map(|deputy| (json::deputy_data(settings, routes, deputy), PERM_WRITE)));
+    }
+    Ok(show_route(&brokers, shape))
 }
 
 /// Answers a request for the template's route without a login. That route shows only this listener's address.
@@ -45,7 +58,9 @@ pub(super) async fn route(call: Call) -> Response {
 /// application sees the cause in the refusal of that send.
 pub(in crate::remoting) fn route_for_stranger(settings: &Settings, request: &Frame) -> Option<Frame> {
     let is_template = request.code == super::GET_ROUTE && request.fields.get("topic") == Some(TEMPLATE);
-    is_template.then(|| show_route(settings, json::broker_at(settings, &settings.address), template(settings)))
+    let broker = json::broker(settings, settings.broker_name, [(MASTER_ID, settings.address.clone())]);
+    let shape = Shape::of_queues(settings.declared.default_queues as u32);
+    is_template.then(|| show_route(&[(broker, shape.perm)], shape))
 }
 
 pub(super) async fn names(call: Call) -> Response {
@@ -148,19 +163,20 @@ async fn routed_shape(call: &Call, name: &str) -> Result<Shape, Error> {
     }
 }
 
-fn template(settings: &Settings) -> Shape {
-    Shape::of_queues(settings.declared.default_queues as u32)
-}
-
-fn show_route(settings: &Settings, broker_data: Value, shape: Shape) -> Frame {
-    let queues = json!({
-        "brokerName": settings.broker_name,
-        "readQueueNums": shape.read_queues,
-        "writeQueueNums": shape.write_queues,
-        "perm": shape.perm,
-        "topicSysFlag": 0,
+/// Each broker comes with its permission. The template's route cuts the writable queues to the readable ones, so every
+/// broker states both counts.
+fn show_route(brokers: &[(Value, u32)], shape: Shape) -> Frame {
+    let queues = brokers.iter().map(|(broker, perm)| {
+        json!({
+            "brokerName": broker["brokerName"],
+            "readQueueNums": shape.read_queues,
+            "writeQueueNums": shape.write_queues,
+            "perm": perm,
+            "topicSysFlag": 0,
+        })
     });
-    let route = json!({"brokerDatas": [broker_data], "queueDatas": [queues], "filterServerTable": {}});
+    let (brokers, queues) = (Vec::from_iter(brokers.iter().map(|(broker, _)| broker)), Value::from_iter(queues));
+    let route = json!({"brokerDatas": brokers, "queueDatas": queues, "filterServerTable": {}});
     Frame::success().with_body(route.to_string())
 }
 
