@@ -7,5 +7,6 @@
 //! nodes believe about each other.
 
 pub mod forward;
+pub mod layout;
 pub mod members;
 pub mod shares;

@@ -14,6 +14,7 @@ pub(super) const UNREADABLE_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
+    /// The shards of layout 0.
     pub shard_count: u32,
     /// A peer is dead after this long without a sign of life. The value must cover at least two puts.
     pub dead_after_us: u64,

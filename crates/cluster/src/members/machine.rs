@@ -14,10 +14,13 @@ use super::roster::{Roster, Verdict};
 use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::survey::Survey;
 use super::view::{self, View};
+use crate::layout::{self, Change, Edit};
+use model::layout::Layout;
 use model::nodes::{NodeTable, ShardEntry};
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use storage::bucket::names::{self, Name};
 use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
 
@@ -95,6 +98,8 @@ pub struct Members {
     roster: Roster,
     pulse: Pulse,
     shards: Vec<ShardNotes>,
+    layout: Arc<Layout>,
+    layout_due_us: u64,
     settled_at_us: u64,
     outranked_since_us: Option<u64>,
     tick_due_us: u64,
@@ -130,6 +135,7 @@ enum Purpose {
     Put(Stage),
     Check,
     Read(NodeId),
+    Layout(u64),
     List,
     Delete,
 }
@@ -145,6 +151,8 @@ impl Members {
         let (mut own, mut roster) = (NodeObject::new(profile, config.shard_count), Roster::new(config));
         for (node, object) in found {
             if node == id {
+                own.status.layout = object.status.layout;
+                own.status.shards.resize(object.status.shards.len(), Default::default());
                 for (new, old) in own.status.shards.iter_mut().zip(object.status.shards) {
                     (new.claim, new.durable) = (old.claim, old.durable);
                 }
@@ -152,6 +160,7 @@ impl Members {
                 roster.admit(now_us, node, object);
             }
         }
+        let shards = vec![ShardNotes::default(); own.status.shards.len()];
         Members {
             id,
             config,
@@ -159,7 +168,9 @@ impl Members {
             pulse: Pulse::new(now_us, own.status.incarnation.nonce),
             own,
             roster,
-            shards: vec![ShardNotes::default(); config.shard_count as usize],
+            shards,
+            layout: Arc::new(Layout::first(config.shard_count)),
+            layout_due_us: 0,
             settled_at_us: now_us + config.balance_delay_us,
             outranked_since_us: None,
             tick_due_us: now_us,
@@ -178,6 +189,27 @@ impl Members {
 
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// The newest layout that this node has read.
+    pub fn layout(&self) -> &Arc<Layout> {
+        &self.layout
+    }
+
+    /// Returns the machine for an edit. The driver checks the format gate, and gives the result to `handle_layout`.
+    pub fn change_layout(&self, nonce: u64, patience_us: u64, edit: Edit) -> Change {
+        Change::new(nonce, patience_us, self.layout.clone(), self.own.status.layout, edit)
+    }
+
+    /// Takes a layout that exists in the bucket. An older layout changes nothing.
+    pub fn handle_layout(&mut self, layout: Arc<Layout>) {
+        if layout.number > self.layout.number {
+            let count = layout.shards.len().max(self.shards.len());
+            self.shards.resize(count, ShardNotes::default());
+            self.own.status.shards.resize(count, Default::default());
+            self.own.status.layout = self.own.status.layout.max(layout.number);
+            (self.layout, self.layout_due_us, self.has_news) = (layout, 0, true);
+        }
     }
 
     pub fn poll_action(&mut self) -> Option<Action> {
@@ -351,7 +383,7 @@ impl Members {
 
     /// Returns the shard's owner.
     fn check_move(&self, shard: ShardId, to: NodeId) -> Result<NodeId, OrderError> {
-        if shard.0 >= self.config.shard_count {
+        if shard.0 as usize >= self.shards.len() {
             return Err(OrderError::NoShard(shard));
         }
         self.check_reachable(to)?;
@@ -373,7 +405,7 @@ impl Members {
     fn step(&mut self, now_us: u64) {
         self.roster.judge(now_us, &mut self.pulse);
         self.refresh_status(now_us);
-        for shard in (0..self.config.shard_count).map(ShardId) {
+        for shard in (0..self.shards.len() as u32).map(ShardId) {
             self.refresh_shard(now_us, shard);
         }
         self.place(now_us);
@@ -383,6 +415,8 @@ impl Members {
 
     fn refresh_status(&mut self, now_us: u64) {
         self.own.status.is_cut_off = self.pulse.is_cut_off(now_us);
+        let layouts = self.roster.peers.values().map(|peer| peer.object.status.layout);
+        self.own.status.layout = layouts.fold(self.own.status.layout, u64::max);
         self.own.status.hears = self.roster.heard(now_us);
         // Without the store, the picture of the peers is stale.
         let is_outranked = !self.own.status.is_cut_off && self.survey().is_outranked();
@@ -432,7 +466,7 @@ impl Members {
 
     fn place(&mut self, now_us: u64) {
         let plan = self.survey().plan();
-        for shard in (0..self.config.shard_count).map(ShardId) {
+        for shard in (0..self.shards.len() as u32).map(ShardId) {
             let notes = &mut self.shards[shard.0 as usize];
             let Some(first) = plan.orphans.get(&shard) else {
                 notes.orphan_since_us = None;
@@ -457,7 +491,9 @@ impl Members {
         let has_spoken = |claimant: &&NodeObject| claimant.status.shard(shard).claim.epoch >= own.claim.epoch;
         let is_free = own.claim.epoch == ShardEpoch(0)
             || (!self.roster.is_looking_up(own.claim.node) && survey.nodes.get(&own.claim.node).is_none_or(has_spoken));
-        is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
+        // A newer layout may give the shard to another pool.
+        let is_current = self.layout.number == self.own.status.layout;
+        is_current && is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
     }
 
     fn hand_over(&mut self, shard: ShardId, to: NodeId) {
@@ -476,7 +512,7 @@ impl Members {
         let puts = self.pulse.start_put(now_us);
         if puts {
             // The ends change with every frame, so they wait for a put and cause no beat of their own.
-            for shard in (0..self.config.shard_count).map(ShardId) {
+            for shard in (0..self.shards.len() as u32).map(ShardId) {
                 self.own.status.shard_mut(shard).durable = self.log_end(shard).0;
             }
         }
@@ -504,6 +540,14 @@ impl Members {
         if now_us >= self.list_due_us {
             self.list_due_us = now_us + LIST_US;
             self.unsent.push_back((Purpose::List, Request::List { prefix: names::NODES.to_owned(), after: None }));
+        }
+        // The look at the next number finds a layout whose author died before its next beat.
+        let is_behind = self.layout.number < self.own.status.layout;
+        if now_us >= self.layout_due_us + if is_behind || self.layout_due_us == 0 { 0 } else { LIST_US } {
+            self.layout_due_us = now_us + BEAT_US;
+            let number = self.own.status.layout.max(self.layout.number + 1);
+            let request = Request::Get { key: layout::key(number), span: Span::Whole };
+            self.unsent.push_back((Purpose::Layout(number), request));
         }
         // A late delete may hit the id's next process, which puts its object again within a second.
         if let Some(node) = self.roster.forget_one() {
@@ -562,7 +606,12 @@ impl StoreClient for Members {
             }
             (Purpose::Read(node), Ok(Answer::Missing)) => self.roster.handle_read(now_us, sent_us, node, None),
             (Purpose::List, Ok(Answer::Listed(keys))) => self.handle_list(now_us, &keys),
-            (Purpose::Check | Purpose::Read(_) | Purpose::List | Purpose::Delete, _) => {}
+            (Purpose::Layout(number), Ok(Answer::Object { bytes, .. })) => {
+                if let Some((layout, _)) = layout::decode(&bytes, number) {
+                    self.handle_layout(Arc::new(layout));
+                }
+            }
+            (Purpose::Check | Purpose::Read(_) | Purpose::Layout(_) | Purpose::List | Purpose::Delete, _) => {}
         }
     }
 

@@ -24,5 +24,6 @@ mod view;
 pub use config::Config;
 pub use joining::{JoinError, Joining};
 pub use machine::{Action, Closed, Members, OrderError};
+pub(crate) use status::checksum_line;
 pub use status::{Incarnation, Listener, Message, Profile, Status, log_ends};
 pub use view::{NodeState, NodeView, ShardState, ShardView, View};

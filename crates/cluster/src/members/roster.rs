@@ -143,7 +143,7 @@ impl Roster {
 
     pub fn handle_beat(&mut self, now_us: u64, from: NodeId, status: Status) {
         match self.peers.get_mut(&from) {
-            _ if status.shards.len() != self.config.shard_count as usize => {}
+            _ if status.shards.len() < self.config.shard_count as usize => {}
             Some(peer) if peer.object.status.incarnation == status.incarnation => {
                 (peer.beat, peer.is_silent) = (Some((now_us, status.seq)), false);
                 peer.hear(now_us, status);

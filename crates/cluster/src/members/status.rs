@@ -10,7 +10,7 @@ use bytes::Bytes;
 use model::crc::crc32c;
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "NodeId")]
@@ -77,6 +77,9 @@ pub struct Status {
     /// The node has long lacked a link to a node that outranks it, and therefore gives up its shards.
     #[serde(default)]
     pub(super) is_isolated: bool,
+    /// The highest number of a layout that the node knows to exist.
+    #[serde(default)]
+    pub(super) layout: u64,
     /// The ids of the peers whose beats arrive.
     pub(super) hears: Vec<u32>,
     /// One entry for each shard, by number.
@@ -170,8 +173,10 @@ impl Status {
         if self.is_isolated { self.stage.max(Stage::Draining) } else { self.stage }
     }
 
+    /// A node with an older layout has no relation to the newer shards.
     pub(super) fn shard(&self, shard: ShardId) -> &ShardStatus {
-        &self.shards[shard.0 as usize]
+        static UNKNOWN: LazyLock<ShardStatus> = LazyLock::new(ShardStatus::default);
+        self.shards.get(shard.0 as usize).unwrap_or_else(|| &*UNKNOWN)
     }
 
     pub(super) fn shard_mut(&mut self, shard: ShardId) -> &mut ShardStatus {
@@ -206,6 +211,7 @@ impl NodeObject {
             is_settled: false,
             is_cut_off: false,
             is_isolated: false,
+            layout: 0,
             hears: Vec::new(),
             shards: vec![ShardStatus::default(); shard_count as usize],
         };
@@ -217,15 +223,15 @@ impl NodeObject {
         vec![checksum_line(&body).into(), body.into()]
     }
 
-    /// Returns `None` for a damaged object, and for an object with another number of shards.
+    /// Returns `None` for a damaged object, and for an object with fewer shards than the cluster began with.
     pub fn decode(bytes: &[u8], shard_count: u32) -> Option<NodeObject> {
         let (_, body) = bytes.split_at_checked(9).filter(|(line, body)| *line == checksum_line(body).as_bytes())?;
         let (profile, status): (Profile, Status) = serde_json::from_slice(body).ok()?;
-        (status.shards.len() == shard_count as usize).then(|| NodeObject { profile: Arc::new(profile), status })
+        (status.shards.len() >= shard_count as usize).then(|| NodeObject { profile: Arc::new(profile), status })
     }
 }
 
-fn checksum_line(body: &[u8]) -> String {
+pub(crate) fn checksum_line(body: &[u8]) -> String {
     format!("{:08x}\n", crc32c(body))
 }
 
@@ -238,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_intact_object_of_the_same_shard_count_decodes() {
+    fn only_an_intact_object_with_at_least_the_first_shards_decodes() {
         let object = NodeObject::new(Profile { zone: "a".to_owned(), ..Profile::default() }, 2);
         let bytes = object.encode().concat();
         assert_eq!(NodeObject::decode(&bytes, 2), Some(object));

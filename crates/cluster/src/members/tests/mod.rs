@@ -19,6 +19,18 @@ fn nodes_that_start_together_get_small_ids_and_even_shares_without_a_seizure() {
 }
 
 #[test]
+fn nodes_find_an_unannounced_layout_and_share_its_new_shards() {
+    let mut world = World::balanced(3, 3);
+    world.grow(1, 9);
+    world.within(25_000, World::is_balanced);
+    world.kill(0);
+    world.start("0", None);
+    world.run(1_000);
+    world.within(20_000, World::is_balanced);
+    assert_eq!((world.counts(), world.seizure_count > 3), (vec![3, 3, 3], false));
+}
+
+#[test]
 fn an_idle_node_costs_about_one_put_a_second() {
     let mut world = World::balanced(3, 4);
     world.requests.clear();

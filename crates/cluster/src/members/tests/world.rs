@@ -101,6 +101,13 @@ impl World {
         self.processes.len() - 1
     }
 
+    /// Stores a layout that no node announces.
+    pub fn grow(&mut self, number: u64, shard_count: u32) {
+        let layout = model::layout::Layout { number, ..model::layout::Layout::first(shard_count) };
+        self.store.apply(Request::Create { key: crate::layout::key(number), parts: crate::layout::encode(&layout, 1) });
+        self.claims.resize(shard_count as usize, Vec::new());
+    }
+
     pub fn kill(&mut self, at: usize) {
         self.processes[at].life = Life::Ended;
         self.processes[at].cells.clear();
