@@ -171,6 +171,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("command passed to the next owner", STORE),
     ("dedupe hit at another owner", STORE),
     ("store refused by the probe", &["bucket"]),
+    ("log store wiped", &["bucket"]),
     ("command forwarded", CLUSTER),
     ("shard moved by an operator", CLUSTER),
     ("node stopped in order", CLUSTER),

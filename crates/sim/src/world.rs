@@ -396,7 +396,7 @@ impl World {
     /// Ends all faults of the disk and the store, and crashes during recovery.
     pub fn heal(&mut self) {
         self.audit.iter().for_each(|audit| audit.tiering.bucket.heal());
-        self.fleet.iter().for_each(|fleet| fleet.bucket().heal());
+        self.fleet.iter().flat_map(|fleet| fleet.stores()).for_each(|store| store.heal());
         self.fleet_fuse = None;
         self.disk.heal();
         self.failing_sync = false;

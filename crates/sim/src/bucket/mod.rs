@@ -126,6 +126,11 @@ impl SimBucket {
         below.map(|(key, bytes)| (key.clone(), bytes.len() as u64)).collect()
     }
 
+    /// Deletes every object, and stores one new object.
+    pub fn replace_all(&self, key: &str, object: bytes::Bytes) {
+        self.store().memory.objects = [(key.to_owned(), object)].into();
+    }
+
     /// A perfect store with a copy of the present objects.
     pub fn snapshot(&self) -> SimBucket {
         let copy = SimBucket::new(self.clock.clone(), Rng::new(0), Knobs::default());

@@ -9,8 +9,8 @@
 
 use super::Surroundings;
 use super::jobs::Jobs;
+use super::log_stores::Ports;
 use super::node::Timepiece;
-use crate::bucket::Port;
 use crate::clock::Clock;
 use crate::process::{CLUSTER_ID, brief};
 use cluster::forward::{Input, Router, first_epochs};
@@ -45,7 +45,7 @@ pub struct Cell {
     pub has_opened: bool,
     config: ShardConfig,
     owner: Owner,
-    port: Port,
+    port: Ports,
     jobs: Jobs,
     stage: Stage,
     /// The current step of a hand-over, and the step's deadline.
@@ -83,10 +83,10 @@ impl Cell {
                 node: node as u32,
                 nonce,
                 after,
-                log_store_count: 0,
+                log_store_count: around.log_stores.len(),
                 tuning,
             }),
-            port: around.bucket.port(node),
+            port: Ports::new(around, node),
             jobs: Jobs::new(around.bucket.port(node), nonce),
             stage: Stage::Empty,
             hand_over: None,
@@ -113,6 +113,7 @@ impl Cell {
             _ if self.hand_over.is_some() => {}
             Some(count_before) if now.mono_us < self.owner.answer_window().end => {
                 self.hand_over = Some((HandOver::Checkpoint { count_before }, now.mono_us + CHECKPOINT_US_MAX));
+                self.owner.bypass_log_stores(true);
                 self.mailbox.push_back(Mail::Checkpoint);
             }
             Some(_) => self.quiesce(now, router),

@@ -27,6 +27,10 @@ pub enum Kind {
     HandOver,
     /// The process hands over its shards, exits and starts again.
     Restart,
+    LogStoreAway,
+    LogStoreWiped,
+    /// The process dies, one log store is wiped, and a second log store is away for a while.
+    KillAndWipe,
     /// Up to three rivals claim a shard at nearly the same time.
     Seizure,
 }
@@ -115,7 +119,8 @@ impl Fleet {
         }
         let Some(node) = &mut self.slots[victim].node else { return };
         match kind {
-            Kind::Kill | Kind::PowerOff | Kind::Restart if victim == 0 && self.spares_first_node => {}
+            Kind::Kill | Kind::PowerOff | Kind::Restart | Kind::KillAndWipe
+                if victim == 0 && self.spares_first_node => {}
             Kind::Kill => self.end(victim, Listener::Refusing, until_us),
             Kind::PowerOff => self.end(victim, Listener::Silent, until_us),
             Kind::Pause => node.paused_until_us = until_us,
@@ -133,6 +138,13 @@ impl Fleet {
                 around.sightings.saw_if(answer == Some(Ok(())), "shard moved by an operator");
             }
             Kind::Restart => node.is_stopping = node.tell(Members::stop).is_some(),
+            Kind::LogStoreAway => around.cut_log_store(peer, until_us),
+            Kind::LogStoreWiped => around.wipe_log_store(),
+            Kind::KillAndWipe => {
+                around.wipe_log_store();
+                around.cut_log_store(1, until_us + us);
+                self.end(victim, Listener::Refusing, until_us);
+            }
             Kind::Seizure => {}
         }
     }

@@ -9,6 +9,7 @@ mod audit;
 mod cell;
 mod jobs;
 mod links;
+mod log_stores;
 mod mishap;
 mod node;
 mod options;
@@ -59,6 +60,7 @@ struct Surroundings {
     settings: Settings,
     options: Options,
     bucket: SimBucket,
+    log_stores: Vec<SimBucket>,
     links: Links,
     audits: Vec<Audit>,
     /// Skip the checks of internal state.
@@ -81,6 +83,7 @@ impl Fleet {
         let slots: Vec<Slot> = options.clock_percents.iter().map(|_| Slot::default()).collect();
         let around = Surroundings {
             bucket: SimBucket::new(clock.clone(), Rng::of(seed, 111), options.store.clone()),
+            log_stores: log_stores::create(seed, &clock, &options),
             links: Links::new(clock.clone(), Rng::of(seed, 112), slots.len(), options.link_bits),
             audits: (0..settings.shard_count).map(ShardId).map(Audit::new).collect(),
             outputs: Vec::new(),
@@ -97,6 +100,11 @@ impl Fleet {
 
     pub fn options(&self) -> &Options {
         &self.around.options
+    }
+
+    /// The bucket and the log stores.
+    pub fn stores(&self) -> impl Iterator<Item = &SimBucket> {
+        [&self.around.bucket].into_iter().chain(&self.around.log_stores)
     }
 
     pub fn bucket(&self) -> &SimBucket {

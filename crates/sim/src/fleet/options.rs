@@ -23,6 +23,8 @@ pub struct Options {
     /// The speed of each node's monotonic clock, in percent of true time.
     pub clock_percents: Vec<u64>,
     pub store: Knobs,
+    /// 0, 1 or 3.
+    pub log_store_count: u64,
     pub tuning: Tuning,
     /// Without leases, a deposed owner runs on. Reads may then be stale, but fences must still protect every record.
     pub has_leases: bool,
@@ -42,6 +44,7 @@ impl Options {
             layout,
             clock_percents: (0..rng.within(2..5)).map(|_| rng.pick(&[95, 100, 105])).collect(),
             store: Knobs::draw(rng),
+            log_store_count: 0,
             tuning: Tuning {
                 put_rate_max: rng.pick(&[0, 0, 0, 50]),
                 puts_max: rng.pick(&[1, 4, 4, 8]),
@@ -65,6 +68,14 @@ impl Options {
                 options.store.ignores_conditions = rng.once_in(100);
             }
             Layout::Cluster => {}
+        }
+        // A copy of the generator leaves the seed's other options as they are without log stores.
+        let rng = &mut rng.clone();
+        if layout != Layout::Succession {
+            options.log_store_count = rng.pick(&[0, 0, 0, 1, 3, 3]);
+        }
+        if options.log_store_count > 0 {
+            options.mishaps.extend([Kind::LogStoreAway, Kind::LogStoreWiped, Kind::KillAndWipe]);
         }
         if !options.has_leases {
             (options.tuning.lease_us, options.tuning.successor_wait_us) = (ENDLESS_LEASE_US, 0);

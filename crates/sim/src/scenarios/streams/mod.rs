@@ -69,7 +69,7 @@ fn run<D: Dialect>(setup: &Setup, ordeal: Ordeal) -> Outcome {
     let environment = Environment::draw(setup, &mut rng, D::coordinators).with_slow_disk();
     let crowd = Crowd::new(setup, &environment, D::head(), (0..PRODUCERS.end).map(App::<D>::new).collect());
     play(setup, &(std::any::type_name::<D>(), ordeal, environment), Vec::new(), crowd, |crowd, _| {
-        crowd.scene.world.fleet.iter().for_each(|fleet| fleet.bucket().heal());
+        crowd.scene.world.fleet.iter().flat_map(|fleet| fleet.stores()).for_each(|store| store.heal());
         crowd.start()?;
         crowd.scene.world.fleet.iter_mut().try_for_each(Fleet::come_to_rest)?;
         join(crowd, OPERATOR, None)?;

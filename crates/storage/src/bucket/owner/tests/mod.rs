@@ -2,6 +2,7 @@
 //! Owners on a store with a fixed latency. `rivals.rs` adds faults, and `suite.rs` runs the WAL's contract.
 
 mod expiry;
+mod log_stores;
 mod rivals;
 mod suite;
 
@@ -65,6 +66,7 @@ impl Node {
 #[derive(Default)]
 struct World {
     store: MemoryStore,
+    log_stores: Vec<log_stores::LogStore>,
     now_us: u64,
     tuning: Tuning,
     node_count: u32,
@@ -78,7 +80,8 @@ struct World {
 impl World {
     fn claimant(&mut self, after: u32) -> Node {
         self.node_count += 1;
-        let mut owner = Owner::claim(config(self.node_count, after, self.tuning));
+        let log_store_count = self.log_stores.len();
+        let mut owner = Owner::claim(OwnerConfig { log_store_count, ..config(self.node_count, after, self.tuning) });
         owner.loaded(Ok((ShardEpoch(self.checkpoint.0), Lsn(self.checkpoint.1 + 1))));
         let answers = VecDeque::new();
         Node { owner, answers, opened: None, appended: 0, durable: 0, offers: 0, spills_wanted: 0, end: None }
@@ -139,6 +142,12 @@ impl World {
             node.owner.handle_outcome(self.now_us, id, outcome);
         }
         while let Some((id, request)) = node.owner.poll_request(self.now_us) {
+            if let Some(log_store) = node.owner.log_store_of(id).map(|index| &mut self.log_stores[index]) {
+                let Some(due_us) = log_store.trip_us.map(|trip_us| self.now_us + trip_us) else { continue };
+                let index = node.answers.partition_point(|answer| answer.0 <= due_us);
+                node.answers.insert(index, (due_us, id, Ok(log_store.store.apply(request))));
+                continue;
+            }
             if let Some(index) = self.swallowed.iter().position(|key| key == request.key()) {
                 self.swallowed.remove(index);
                 continue;

@@ -4,6 +4,8 @@
 //! The owners write and trim even outside their answer windows, because no clock may decide about data.
 
 use super::*;
+use crate::bucket::identity::Shared;
+use crate::bucket::log_store::Label;
 use crate::bucket::store::Answer;
 use bytes::Bytes;
 use model::random::Random;
@@ -12,7 +14,7 @@ use std::collections::BTreeMap;
 
 enum Step {
     /// A request takes effect. Without an id, the sender has had an answer already.
-    Land(Option<RequestId>, Request),
+    Land(Option<RequestId>, Option<usize>, Request),
     Answer(RequestId, Outcome),
     Load,
     Checkpoint(Vec<Bytes>),
@@ -30,6 +32,9 @@ struct Rival {
 struct Contest {
     random: Random,
     store: MemoryStore,
+    log_stores: Vec<MemoryStore>,
+    /// This log store answers nothing, even in calm times.
+    away: Option<usize>,
     now_us: u64,
     is_calm: bool,
     rivals: Vec<Rival>,
@@ -46,7 +51,31 @@ impl Contest {
     fn new(seed: u64) -> Contest {
         let (store, rivals, steps, checkpoint, promised, answered) = Default::default();
         let random = Random::new(seed);
-        Contest { random, store, now_us: 0, is_calm: false, rivals, steps, checkpoint, promised, answered }
+        let log_stores = vec![MemoryStore::new(); [0, 1, 3, 3][seed as usize % 4]];
+        let mut contest = Contest {
+            random,
+            store,
+            log_stores,
+            away: None,
+            now_us: 0,
+            is_calm: false,
+            rivals,
+            steps,
+            checkpoint,
+            promised,
+            answered,
+        };
+        (0..contest.log_stores.len()).for_each(|index| contest.wipe(index));
+        contest
+    }
+
+    fn wipe(&mut self, index: usize) {
+        self.log_stores[index].objects =
+            [(names::LABEL.into(), Label::fresh(CLUSTER, self.random.u64()).encode())].into();
+    }
+
+    fn apply(&mut self, site: Option<usize>, request: Request) -> Answer {
+        site.map_or(&mut self.store, |index| &mut self.log_stores[index]).apply(request)
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -61,7 +90,10 @@ impl Contest {
     fn add_rival(&mut self) {
         let after = self.store.objects.keys().filter(|key| key.starts_with(&names::claims(SHARD))).count() as u32;
         let tuning = Tuning { reads_max: 1 + self.random.u64() as usize % 16, ..Tuning::default() };
-        let owner = Owner::claim(config(self.rivals.len() as u32, after, tuning));
+        let owner = Owner::claim(OwnerConfig {
+            log_store_count: self.log_stores.len(),
+            ..config(self.rivals.len() as u32, after, tuning)
+        });
         self.rivals.push(Rival { owner, log: Vec::new(), durable: None, paused_until_us: 0 });
     }
 
@@ -69,6 +101,12 @@ impl Contest {
         self.now_us += 20_000;
         if self.one_in(200) {
             self.add_rival();
+        }
+        if self.log_stores.len() == 3 && self.one_in(150) {
+            self.away = (self.random.u64() as usize % 4).checked_sub(1);
+        }
+        if self.log_stores.len() == 3 && self.one_in(300) {
+            self.wipe(0);
         }
         while let Some(entry) = self.steps.first_entry().filter(|entry| entry.key().0 <= self.now_us) {
             let (index, step) = entry.remove();
@@ -90,9 +128,9 @@ impl Contest {
     fn carry_out(&mut self, index: usize, step: Step) {
         let Rival { owner, log, .. } = &mut self.rivals[index];
         match step {
-            Step::Land(None, request) => drop(self.store.apply(request)),
-            Step::Land(Some(id), request) => {
-                let outcome = self.land(index, request);
+            Step::Land(None, site, request) => drop(self.apply(site, request)),
+            Step::Land(Some(id), site, request) => {
+                let outcome = self.land(index, site, request);
                 self.later(index, Step::Answer(id, outcome));
             }
             Step::Answer(id, outcome) => owner.handle_outcome(self.now_us, id, outcome),
@@ -107,9 +145,12 @@ impl Contest {
         }
     }
 
-    fn land(&mut self, index: usize, request: Request) -> Outcome {
+    fn land(&mut self, index: usize, site: Option<usize>, request: Request) -> Outcome {
+        if site.is_some() && site == self.away {
+            return Err(StoreError::Unavailable("refused".into()));
+        }
         if self.one_in(3) {
-            self.later(index, Step::Land(None, request.clone()));
+            self.later(index, Step::Land(None, site, request.clone()));
         }
         if self.one_in(10) {
             return Err(if self.one_in(2) { StoreError::Conflict } else { StoreError::Unavailable("timeout".into()) });
@@ -117,7 +158,7 @@ impl Contest {
         if matches!(request, Request::Create { .. }) && self.one_in(30) {
             return Ok(Answer::Taken);
         }
-        Ok(match self.store.apply(request) {
+        Ok(match self.apply(site, request) {
             Answer::Object { bytes, object_len } if self.one_in(50) => {
                 let mut garbled = bytes.to_vec();
                 garbled[self.random.u64() as usize % bytes.len()] ^= 1;
@@ -146,7 +187,7 @@ impl Contest {
             self.later(index, Step::Checkpoint(frames));
         }
         while let Some((id, request)) = self.rivals[index].owner.poll_request(self.now_us) {
-            self.later(index, Step::Land(Some(id), request));
+            self.later(index, Step::Land(Some(id), self.rivals[index].owner.log_store_of(id), request));
         }
     }
 
@@ -183,6 +224,8 @@ proptest! {
         contest.add_rival();
         (0..1_000).for_each(|_| contest.tick());
         contest.is_calm = true;
+        // Only the first of three stores may be lost for ever.
+        contest.away = contest.away.filter(|index| *index == 0);
         (0..400).for_each(|_| contest.tick());
         contest.add_rival();
         let has_opened = (0..10_000).any(|_| {
