@@ -24,6 +24,7 @@ use crate::settings::central::{Current, Effective};
 use crate::shards::damage::Damage;
 use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
+use crate::shards::table::ShardTable;
 use crate::shards::wal_thread::WalQueue;
 use crate::validation::{DeferralTurns, SchemaCache};
 use arc_swap::ArcSwap;
@@ -53,7 +54,7 @@ pub struct Node {
     pub forwarding: OnceLock<Arc<Forwarding>>,
     /// The latest published catalog, against which heads resolve names.
     pub catalog: ArcSwap<Catalog>,
-    pub shards: Vec<ShardMailbox>,
+    pub shards: ShardTable,
     pub wal: WalQueue,
     /// One thread for blob writes, deletions, computations and WAL slot preparation.
     pub background: Jobs,
@@ -118,11 +119,7 @@ impl Node {
             forwarding: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default().with_format(format.clone())),
             format,
-            shards: shards
-                .into_iter()
-                .enumerate()
-                .map(|(n, shard)| ShardMailbox::new(ShardId(n as u32), shard))
-                .collect(),
+            shards: ShardTable::new(shards),
             wal: WalQueue::default(),
             background: Jobs::default(),
             cold_reads: Jobs::default(),

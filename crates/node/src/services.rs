@@ -61,25 +61,30 @@ pub fn start(shared: &Arc<Shared>, values: &Values) -> Result<(), String> {
     let thread_count = node.shards.len().min(machine::processors());
     for &open in node.heads.1.iter().flat_map(|service| service.sessions) {
         for first in 0..thread_count {
-            let posts = (first..node.shards.len()).step_by(thread_count).map(|number| Post {
+            let numbers = (first..cluster::layout::SHARDS_MAX as usize).step_by(thread_count);
+            let (shared, values, slots) = (shared.clone(), values.clone(), slots.clone());
+            let posts = numbers.map(move |number| Post {
                 shared: shared.clone(),
                 open,
                 shard: ShardId(number as u32),
                 values: values.clone(),
                 slots: slots.clone(),
             });
-            start_thread(posts.collect()).map_err(|error| format!("cannot start threads: {error}"))?;
+            start_thread(posts).map_err(|error| format!("cannot start threads: {error}"))?;
         }
     }
     Ok(())
 }
 
 /// The thread ends with the process, because alerts may still use the connections that its runtime drives.
-fn start_thread(posts: Vec<Post>) -> std::io::Result<()> {
+fn start_thread(posts: impl Iterator<Item = Post> + Send + 'static) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().thread_name("polylog-lookup").enable_all().build()?;
-    for post in posts {
-        runtime.spawn(post.keep_filled());
-    }
+    runtime.spawn(async move {
+        for post in posts {
+            post.shared.node.shards.reach(post.shard).await;
+            tokio::spawn(post.keep_filled());
+        }
+    });
     let run = move || runtime.block_on(std::future::pending::<()>());
     std::thread::Builder::new().name("polylog-service".to_owned()).spawn(run).map(drop)
 }

@@ -23,6 +23,7 @@ use kernel::auth::facts::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
 use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Ctx};
+use model::layout::Layout;
 use model::{HolderId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
 use node::access::failures::LoginFailure;
@@ -252,6 +253,14 @@ impl Host for NodeHost {
 
     fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::resume(&self.node, node))
+    }
+
+    fn layout(&self) -> Arc<Layout> {
+        self.node.shards.layout()
+    }
+
+    fn change_layout(&self, edit: ops::admin::host::LayoutEdit) -> Pending<'_, Result<Arc<Layout>>> {
+        Box::pin(nodes::change_layout(&self.node, edit))
     }
 
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>> {

@@ -5,7 +5,9 @@
 //!
 //! Must not know: who calls, or how a shard changes hands.
 
+use cluster::layout::{ChangeError, Edit};
 use cluster::members::{Members, NodeState, NodeView, OrderError, Profile, ShardState, ShardView, View};
+use model::layout::Layout;
 use model::{NodeId, ShardEpoch, ShardId};
 use node::Node;
 use node::shards::asker::NoReply;
@@ -65,6 +67,14 @@ pub async fn move_shard(node: &Node, shard: ShardId, to: NodeId) -> Result<()> {
         view.shards.get(shard.0 as usize).is_some_and(|now| (now.node, now.state) == (Some(to), ShardState::Serving))
     };
     insist(node, move |members, now_us| members.move_shard(now_us, shard, to), is_done).await
+}
+
+pub async fn change_layout(node: &Node, edit: Edit) -> Result<Arc<Layout>> {
+    let alone = || AdminError::conflict("this node runs alone; a cluster needs storage = \"bucket\"");
+    node.peers.get().ok_or_else(alone)?.change_layout(node, edit).await.map_err(|error| match error {
+        ChangeError::Refused(_) | ChangeError::Damaged(_) => AdminError::conflict(error.to_string()),
+        ChangeError::Store(_) => AdminError::unavailable(error.to_string()),
+    })
 }
 
 /// Repeats an order until the view shows the order's effect.

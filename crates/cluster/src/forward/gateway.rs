@@ -75,6 +75,11 @@ impl Gateway {
         Gateway { lanes, wait_cut_us: 0 }
     }
 
+    pub(super) fn grow(&mut self, shard_count: u32) {
+        let added = self.lanes.len() as u32..shard_count;
+        self.lanes.extend(added.map(|number| Lane { shard: ShardId(number), ..Lane::default() }));
+    }
+
     /// `None` while the shard has a reachable owner, and 0 before its first owner.
     pub(super) fn ownerless_since_us(&self, shard: ShardId) -> Option<u64> {
         self.lanes.get(shard.0 as usize).filter(|lane| lane.owner.is_none()).map(|lane| lane.lost_us)

@@ -210,6 +210,13 @@ impl Router {
         }
     }
 
+    /// Adds routes for new shards. A smaller count changes nothing.
+    pub fn grow(&mut self, shard_count: u32) {
+        let shard_count = shard_count.min(crate::layout::SHARDS_MAX);
+        self.gateway.grow(shard_count);
+        self.replicas.grow(shard_count);
+    }
+
     /// Takes a command for any shard. The reply arrives once: as an [`Event::Reply`], or from [`Router::take_loss`].
     pub fn submit(&mut self, now: Now, shard: ShardId, ctx: Arc<Ctx>, ticket: Ticket, command: Command) {
         self.gateway.submit(now, &mut self.port, shard, ctx, ticket, command);
@@ -482,6 +489,10 @@ impl Router {
     }
 
     fn dispatch(&mut self, now: Now, node: NodeId, message: Message) {
+        // A peer may open a new shard before this node has read the layout, and announces the shard only once.
+        if let Message::Serving(Tenure { shard, .. }) | Message::Catalog { shard, .. } = &message {
+            self.grow(shard.0.saturating_add(1));
+        }
         let port = &mut self.port;
         match message {
             Message::Serving(tenure) => self.owner_announced(now, node, tenure),

@@ -17,6 +17,7 @@ use std::sync::Arc;
 pub(super) struct Replicas {
     /// One part for each shard, by number.
     parts: Vec<Part>,
+    originals: Arc<[OriginalOf]>,
 }
 
 struct Part {
@@ -26,8 +27,16 @@ struct Part {
 
 impl Replicas {
     pub(super) fn new(shard_count: u32, originals: Arc<[OriginalOf]>) -> Replicas {
-        let empty = |shard| Part { version: Version::default(), catalog: Catalog::replica(shard, originals.clone()) };
-        Replicas { parts: (0..shard_count).map(ShardId).map(empty).collect() }
+        let mut replicas = Replicas { parts: Vec::new(), originals };
+        replicas.grow(shard_count);
+        replicas
+    }
+
+    pub(super) fn grow(&mut self, shard_count: u32) {
+        for shard in (self.parts.len() as u32..shard_count).map(ShardId) {
+            let catalog = Catalog::replica(shard, self.originals.clone());
+            self.parts.push(Part { version: Version::default(), catalog });
+        }
     }
 
     pub(super) fn version(&self, shard: ShardId) -> Version {

@@ -58,7 +58,7 @@ pub struct Resources {
     /// Holds the scratch files.
     pub disk: RealDisk,
     pub cluster_id: [u8; 16],
-    /// Indexed by shard number.
+    /// The shards of layout 0. All shards differ only in their number.
     pub configs: Vec<ShardConfig>,
     /// Configures the heads' coordinators.
     pub values: Values,
@@ -82,7 +82,7 @@ impl Host {
     /// Returns a host without shards, and its events: at most two for each call of [`Host::take`].
     pub fn new(node: Arc<Node>, resources: Resources) -> (Arc<Host>, mpsc::UnboundedReceiver<(ShardId, ShardEvent)>) {
         let (events, receiver) = mpsc::unbounded_channel();
-        let log_ends = resources.configs.iter().map(|_| AtomicU64::new(0)).collect();
+        let log_ends = (0..cluster::layout::SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
         (Arc::new(Host { node, resources, log_ends, orders: Mutex::default(), events }), receiver)
     }
 
@@ -124,7 +124,9 @@ impl Host {
 
     /// The highest frame of each shard that became durable on this node, for the heartbeats.
     pub fn log_ends(&self) -> impl Iterator<Item = (ShardId, Lsn)> {
-        (0..).map(ShardId).zip(self.log_ends.iter().map(|end| Lsn(end.load(Ordering::Relaxed))))
+        (0..self.node.shards.len() as u32)
+            .map(ShardId)
+            .zip(self.log_ends.iter().map(|end| Lsn(end.load(Ordering::Relaxed))))
     }
 
     pub(super) fn note_durable(&self, shard: ShardId, through: Lsn) {

@@ -56,12 +56,13 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         },
     })
     .with_known_end(claimant.log_end);
+    let config = ShardConfig { shard, shard_count: node.shards.len() as u32, ..resources.configs[0].clone() };
     let (effect_sender, effects) = mpsc::unbounded_channel();
     let mut task = ShardTask {
         host: &host,
         node,
         mailbox: &node.shards[shard.0 as usize],
-        config: &resources.configs[shard.0 as usize],
+        config: &config,
         order,
         owner,
         driver: Driver::for_log(&resources.store, node.metrics.clone()),

@@ -159,6 +159,11 @@ impl Forwarding {
         }
     }
 
+    /// See [`Router::grow`].
+    pub fn grow(&self, shard_count: u32) {
+        self.state.lock().router.grow(shard_count);
+    }
+
     /// See [`Router::must_pause`].
     pub fn must_pause(&self, holder: HolderId) -> bool {
         self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(holder)

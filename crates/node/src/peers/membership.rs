@@ -14,7 +14,10 @@ use crate::net::listener::listen;
 use crate::node::Node;
 use crate::process::machine;
 use crate::settings::{Loaded, Settings};
+use cluster::layout::{ChangeError, Edit};
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, NodeState, Profile, View};
+use model::format::Format;
+use model::layout::Layout;
 use model::nodes::Advertised;
 use model::{NodeId, ShardId};
 use s3::{Driver, Store, now_us};
@@ -30,6 +33,7 @@ const HEARD_MAX: usize = 1024;
 /// Further callers wait.
 const CALLS_MAX: usize = 16;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
+const CHANGE_PATIENCE_US: u64 = 5_000_000;
 /// A stopping node waits this long for its successors.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// Without a goodbye, the peers apply the death rules.
@@ -47,6 +51,7 @@ type ShardEvents = mpsc::UnboundedReceiver<(ShardId, ShardEvent)>;
 pub struct Peers {
     id: NodeId,
     calls: mpsc::Sender<Call>,
+    store: Store,
     published: watch::Receiver<Published>,
 }
 
@@ -105,7 +110,7 @@ impl Peers {
         task.publish();
 
         let (calls, received) = mpsc::channel(CALLS_MAX);
-        let peers = Arc::new(Peers { id, calls, published: task.published.subscribe() });
+        let peers = Arc::new(Peers { id, calls, store: store.clone(), published: task.published.subscribe() });
         let (running, failure) = (tokio::spawn(task.run(observations, events, received)), node.failure.clone());
         tokio::spawn(async move {
             if running.await.is_err_and(|error| error.is_panic()) {
@@ -139,6 +144,28 @@ impl Peers {
         let (reply, answer) = oneshot::channel();
         self.calls.send(Box::new(|members, now_us| drop(reply.send(call(members, now_us))))).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Stores the edited layout under the next number, and makes this node follow that layout.
+    ///
+    /// # Errors
+    /// The format gate or the edit refuses, or the store fails.
+    pub async fn change_layout(&self, node: &Node, edit: Edit) -> Result<Arc<Layout>, ChangeError> {
+        node.format.require(Format::V4, "changing the layout of shards").map_err(ChangeError::Refused)?;
+        let change = self.ask(|members, _| members.change_layout(random::seed(), CHANGE_PATIENCE_US, edit)).await;
+        let mut change = change.ok_or_else(|| ChangeError::Refused("the node is stopping".to_owned()))?;
+        let mut driver = Driver::new(&self.store);
+        let layout = loop {
+            driver.turn(&mut change).await;
+            if let Some(outcome) = change.poll_done() {
+                break outcome?;
+            }
+        };
+        let stored = layout.clone();
+        self.ask(|members, _| members.handle_layout(stored)).await;
+        // The task publishes the layout before it takes the next call.
+        self.ask(|_, _| ()).await;
+        Ok(layout)
     }
 
     /// Returns false if the view does not meet the condition in time.
@@ -258,6 +285,10 @@ impl Task {
         if let Some(forwarding) = self.node.forwarding.get() {
             forwarding.follow_zones(&self.node, &table);
         }
+        if self.node.shards.len() < table.shards.len() {
+            self.node.router().grow(table.shards.len() as u32);
+        }
+        self.node.shards.follow(members.layout(), table.shards.len());
         if *self.node.catalog.load().nodes() != table {
             let before = self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
             if before.nodes().is_stranded() != table.is_stranded() {

@@ -37,7 +37,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 const WARN_FIRST: Duration = Duration::from_secs(3);
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 /// The bound on one beat, and on a peer's unsent beats. A beat takes about 80 bytes for each shard.
-const BEAT_BYTES_MAX: usize = 64 << 10;
+const BEAT_BYTES_MAX: usize = 256 << 10;
 
 /// An observation for the membership machine. Every kind recurs, so a full channel may drop the observation.
 pub enum Heard {

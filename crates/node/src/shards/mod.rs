@@ -12,6 +12,7 @@ pub mod jobs;
 pub mod mailbox;
 mod read_pool;
 pub mod storage;
+pub mod table;
 pub mod timers;
 pub mod volume;
 pub mod wal_thread;

@@ -282,7 +282,8 @@ impl Storage {
 
     /// Each shard's settings and its share of the budgets. The shares are fixed, because one node may own all shards.
     pub fn shard_configs(&self) -> Vec<ShardConfig> {
-        let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
+        let count_max = if self.bucket().is_some() { cluster::layout::SHARDS_MAX } else { self.shard_count };
+        let declared = DeclaredBudget::new(self.settings.declared_bytes_max, count_max);
         let is_tiered = self.tiered().is_some();
         let storage_bytes = match &self.back_end {
             BackEnd::Local { .. } if !is_tiered => volume::size_bytes(&self.settings.data_dir).unwrap_or(0),

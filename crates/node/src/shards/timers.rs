@@ -7,11 +7,14 @@ use std::sync::Arc;
 
 /// Starts the tasks, which end with the runtime.
 pub fn start(node: &Arc<Node>) {
-    for number in 0..node.shards.len() {
-        let node = node.clone();
-        let runtime = node.runtime.clone();
-        runtime.spawn(async move { keep(&node, ShardId(number as u32)).await });
-    }
+    let node = node.clone();
+    node.runtime.clone().spawn(async move {
+        for shard in (0..cluster::layout::SHARDS_MAX).map(ShardId) {
+            node.shards.reach(shard).await;
+            let node = node.clone();
+            tokio::spawn(async move { keep(&node, shard).await });
+        }
+    });
 }
 
 async fn keep(node: &Arc<Node>, shard: ShardId) {

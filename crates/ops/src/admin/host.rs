@@ -22,6 +22,7 @@ use kernel::auth::Principal;
 use kernel::auth::facts::{Account, Namespace};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::layout::Layout;
 use model::{HolderId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
 use service_schemas::shapes::Resolved;
@@ -32,6 +33,9 @@ use std::sync::Arc;
 
 /// A boxed future. The box keeps the traits usable as objects, so no operation needs a type parameter.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Derives the next layout, or refuses with a text for the operator.
+pub type LayoutEdit = Box<dyn Fn(&Layout) -> std::result::Result<Layout, String> + Send + Sync>;
 
 /// A stored schema after compiling.
 pub type Compiled = Result<Arc<schemas::Schema>>;
@@ -158,6 +162,12 @@ pub trait Host: Send + Sync {
 
     /// Waits until `node` is active.
     fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
+
+    /// The newest layout that this node has read.
+    fn layout(&self) -> Arc<Layout>;
+
+    /// Stores the edited layout, and returns the result. After a lost race, `edit` runs again on the newer layout.
+    fn change_layout(&self, edit: LayoutEdit) -> Pending<'_, Result<Arc<Layout>>>;
 
     /// Waits until node `to` serves the shard.
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;
