@@ -25,6 +25,7 @@ pub const QUEUE_CACHE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     pub shard: ShardId,
+    /// The number of shards at the opening. [`crate::Shard::set_layout`] raises the number.
     pub shard_count: u32,
     /// The newest format that the shard may write. An operator can raise the value while the shard runs.
     pub format: FormatGate,

@@ -32,6 +32,7 @@ pub mod log;
 pub mod origin;
 pub mod outbox;
 pub mod payer;
+pub mod pools;
 pub mod queue;
 pub mod queue_ledger;
 pub mod recalls;

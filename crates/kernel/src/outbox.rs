@@ -111,7 +111,7 @@ pub(crate) struct Backlog {
     pub is_stalled: bool,
 }
 
-/// A reply that waits until the other shards have confirmed every `Subscribe` transfer up to `number`.
+/// A reply that waits until some shards have confirmed every `Subscribe` transfer up to `number`.
 #[derive(Debug)]
 pub(crate) struct HeldReply {
     pub number: u64,
@@ -129,7 +129,8 @@ pub(crate) struct Outbox {
 
     // Volatile.
     pub number_last: u64,
-    pub held: VecDeque<HeldReply>,
+    /// By the shards that the replies wait for. No line is empty.
+    pub held: BTreeMap<Vec<ShardId>, VecDeque<HeldReply>>,
 }
 
 impl Outbox {

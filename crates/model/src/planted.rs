@@ -133,6 +133,12 @@ pub enum Bug {
     TransferConfirmedEarly,
     /// A resent transfer takes effect again.
     TransferTakenTwice,
+    /// A shard gets a new partition of a bound topic, but no subscription.
+    NewOwnerNotSubscribed,
+    /// One home's list of placements also drops the partitions of other homes.
+    ForeignPartitionsDropped,
+    /// Only the meta shard repeats its placements after a start.
+    OnlyMetaReconciles,
     /// A binding is answered before the shards of its topic feed the cell.
     BoundBeforeOwnersKnow,
     /// A coordinator's acts are logged one frame after its notes.
@@ -297,7 +303,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 142] = [
+    pub const ALL: [Bug; 145] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -360,6 +366,9 @@ impl Bug {
         Bug::TransferSentEarly,
         Bug::TransferConfirmedEarly,
         Bug::TransferTakenTwice,
+        Bug::NewOwnerNotSubscribed,
+        Bug::ForeignPartitionsDropped,
+        Bug::OnlyMetaReconciles,
         Bug::BoundBeforeOwnersKnow,
         Bug::ActedLater,
         Bug::SharedUnshifted,
@@ -540,6 +549,9 @@ impl Bug {
             | Bug::TransferSentEarly
             | Bug::TransferConfirmedEarly
             | Bug::TransferTakenTwice
+            | Bug::NewOwnerNotSubscribed
+            | Bug::ForeignPartitionsDropped
+            | Bug::OnlyMetaReconciles
             | Bug::BoundBeforeOwnersKnow
             | Bug::ActedLater
             | Bug::SharedUnshifted

@@ -41,7 +41,8 @@ pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     pub id: NamespaceId,
-    /// The namespace's cell. The registry chooses `id` and `shard` once and ignores both fields in a request.
+    /// The namespace's cell. The registry chooses `id` and `shard` once and ignores both fields in a request. A request
+    /// states its wish as the setting [`crate::pools::SHARD`] or [`crate::pools::POOL`], which is not stored.
     pub shard: ShardId,
     pub settings: Settings,
 }

@@ -13,16 +13,18 @@
 //! Bounds: `FACTS_MAX` facts of `FACT_BYTES_MAX` each.
 
 use super::access::{Access, check_name};
-use super::facts::{Fact, FactKey, Grant};
+use super::facts::{Fact, FactKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
+use crate::pools::{self, Fill, ShardTable};
 use crate::room::Room;
 use crate::system;
 use bytes::Bytes;
 use model::{NamespaceId, Now, ShardId, Ticket, varint};
+use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
 pub use crate::auth::ACCESS;
@@ -63,7 +65,9 @@ pub struct Registry {
     /// The prices of all facts, which count as declared memory.
     bytes: u64,
     room: Room,
-    shard_count: u32,
+    shards: Arc<ShardTable>,
+    /// The number of namespaces on each shard, without the default namespace.
+    cell_counts: RedBlackTreeMapSync<ShardId, u64>,
     key_words: Arc<[KeyWords]>,
 }
 
@@ -133,10 +137,15 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 }
 
 impl Registry {
-    /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
+    /// Creates an empty registry that places each new namespace on the emptiest of `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        let (access, room, key_words) = Default::default();
-        Registry { access, facts: 0, bytes: 0, room, shard_count: shard_count.max(1), key_words }
+        let (access, room, cell_counts, key_words) = Default::default();
+        let shards = Arc::new(ShardTable::new(shard_count.max(1)));
+        Registry { access, facts: 0, bytes: 0, room, shards, cell_counts, key_words }
+    }
+
+    pub(crate) fn set_shards(&mut self, shards: ShardTable) {
+        self.shards = Arc::new(shards);
     }
 
     /// Adds the heads' knowledge of their copies to every principal.
@@ -217,7 +226,59 @@ impl Registry {
         let before = self.access.fact(&key);
         self.facts = self.facts + usize::from(fact.is_some()) - usize::from(before.is_some());
         self.bytes = self.bytes + price(&key, fact.as_ref()) - price(&key, before.as_ref());
+        for (row, change) in [(&before, -1), (&fact, 1)] {
+            if let Some(Fact::Namespace(row)) = row
+                && row.id != NamespaceId::DEFAULT
+            {
+                self.cell_counts.insert_mut(row.shard, self.cell_count(row.shard).saturating_add_signed(change));
+            }
+        }
         Arc::make_mut(&mut self.access).apply(key, fact);
+    }
+
+    fn cell_count(&self, shard: ShardId) -> u64 {
+        self.cell_counts.get(&shard).copied().unwrap_or(0)
+    }
+
+    /// Returns the id and the cell of a row, and removes the wishes for a shard and a pool from the row's settings.
+    fn settle(
+        &self,
+        fixed: Option<(NamespaceId, ShardId)>,
+        settings: &mut Settings,
+    ) -> Result<(NamespaceId, ShardId), String> {
+        let (number, pool) = (settings.remove(pools::SHARD), settings.remove(pools::POOL));
+        let shard_count = self.shards.layout().shard_count();
+        let wished = number.map(|number| {
+            let shard = number.parse().ok().filter(|shard| *shard < shard_count).map(ShardId);
+            shard.ok_or_else(|| format!("there is no shard {number}: the shards are 0 to {}", shard_count - 1))
+        });
+        let wished = wished.transpose()?;
+        let id = fixed.map_or(NamespaceId(self.access.namespace_next()), |(id, _)| id);
+        let cell = match fixed.map(|(_, cell)| cell).or(wished) {
+            Some(cell) => cell,
+            None => self.emptiest_cell(pool.as_deref(), id)?,
+        };
+        let is_in_pool = pool.is_none() || pool.as_deref() == self.shards.pool_of(cell);
+        if fixed.is_some() && (!is_in_pool || wished.is_some_and(|wished| wished != cell)) {
+            return Err(format!(
+                "the namespace lives on shard {cell} and cannot move. Only its shard can change the pool"
+            ));
+        }
+        if !is_in_pool {
+            return Err(format!("shard {cell} does not belong to the pool {:?}", pool.unwrap_or_default()));
+        }
+        Ok((id, cell))
+    }
+
+    fn emptiest_cell(&self, pool: Option<&str>, id: NamespaceId) -> Result<ShardId, String> {
+        // The default namespace counts with or without its row.
+        let fill = |shard| Fill { of_topic: 0, in_all: self.cell_count(shard) + u64::from(shard == ShardId::META) };
+        pools::emptiest(&self.shards.members(pool), id.0, fill).next().ok_or_else(|| match pool {
+            Some(pool) => {
+                format!("no shard belongs to the pool {pool:?}. Run `polylog shard add N --pool {pool}` first")
+            }
+            None => "every shard belongs to a pool. Name a pool, or run `polylog shard add N` first".to_owned(),
+        })
     }
 
     /// Validates a fact and returns its normalized form.
@@ -225,15 +286,13 @@ impl Registry {
         match (key, &mut fact) {
             (FactKey::Namespace(name), Fact::Namespace(namespace)) => {
                 check_name(name)?;
-                (namespace.id, namespace.shard) = match before {
-                    Some(Fact::Namespace(before)) => (before.id, before.shard),
+                let fixed = match before {
+                    Some(Fact::Namespace(before)) => Some((before.id, before.shard)),
                     _ if **name == *system::NAME => return Err(format!("the name {name:?} belongs to the broker")),
-                    _ if **name == *DEFAULT_NAMESPACE => (NamespaceId::DEFAULT, ShardId::META),
-                    _ => {
-                        let id = self.access.namespace_next();
-                        (NamespaceId(id), ShardId((id % u64::from(self.shard_count)) as u32))
-                    }
+                    _ if **name == *DEFAULT_NAMESPACE => Some((NamespaceId::DEFAULT, ShardId::META)),
+                    _ => None,
                 };
+                (namespace.id, namespace.shard) = self.settle(fixed, &mut namespace.settings)?;
             }
             (FactKey::Quota(subject, measure), Fact::Quota(amount)) => {
                 subject.check(*measure, *amount).map_err(|error| error.to_string())?;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The cell catalog: the one place where a namespace's topics are created and deleted.
 //!
-//! Owns: validation of names and settings, placement of new partitions, and the decided topics.
-//! Must not know: records, offsets, or when a topic becomes visible (`shard/placements.rs`).
+//! Owns: validation of names and settings, and the decided topics. `choice.rs` places new partitions.
+//! Must not know: records, offsets, or when a topic becomes visible (`shard/placements/`).
 
 use crate::auth::{Access, Action, Resource};
-use crate::catalog::{Catalog, Placement, Topic};
+use crate::catalog::choice::{self, Choice, Counts};
+use crate::catalog::{Catalog, Topic};
 use crate::check::Check;
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError, flaw};
@@ -13,7 +14,6 @@ use crate::footprint::{Footprint, Tally};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, NamespaceId, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// Maximum size of the settings that a head stores with a topic.
@@ -30,6 +30,8 @@ pub struct Topics {
     /// The checks of the topics that have one, by namespace and first partition.
     checks: BTreeMap<NamespaceId, BTreeMap<PartitionId, Arc<Check>>>,
     partitions: u64,
+    /// Without the broker's own topics, so that the moment of their creation moves no other topic.
+    on_shards: Counts,
     pub tally: Tally,
     /// The last frame that changed a topic.
     pub last_lsn: Lsn,
@@ -37,8 +39,8 @@ pub struct Topics {
 
 impl Topics {
     pub(crate) fn new(catalog: Catalog) -> Topics {
-        let (by_log, checks) = Default::default();
-        Topics { catalog, by_log, checks, partitions: 0, tally: Tally::default(), last_lsn: Lsn(0) }
+        let (by_log, checks, on_shards) = Default::default();
+        Topics { catalog, by_log, checks, partitions: 0, on_shards, tally: Tally::default(), last_lsn: Lsn(0) }
     }
 
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
@@ -51,6 +53,9 @@ impl Topics {
         }
         if !crate::system::owns(topic.namespace, &topic.name) {
             self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+            for (shard, count) in choice::counts(&topic.partitions) {
+                *self.on_shards.entry(shard).or_default() += count;
+            }
         }
         self.catalog.insert(topic);
     }
@@ -70,6 +75,9 @@ impl Topics {
             }
             if !crate::system::owns(topic.namespace, &topic.name) {
                 self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
+                for (shard, count) in choice::counts(&topic.partitions) {
+                    self.on_shards.entry(shard).and_modify(|sum| *sum -= count);
+                }
             }
         }
     }
@@ -98,16 +106,20 @@ impl Topics {
         self.checks.get(&namespace)?.get(&first)
     }
 
+    /// The highest shard that has had a partition of this cell.
+    pub(crate) fn shard_last(&self) -> Option<ShardId> {
+        self.on_shards.keys().next_back().copied()
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.catalog.all()
     }
 }
 
-/// Checks a declare and returns the new topic, with its partitions placed on `shards`. Changes no state.
-pub fn decide_declare(
+/// Checks a declare and returns the new topic. Changes no state.
+pub(crate) fn decide_declare(
     topics: &Topics,
-    partition_next: u64,
-    shards: Range<u32>,
+    choice: &Choice<'_>,
     ctx: &Ctx,
     declare: &DeclareTopic,
 ) -> Result<Topic, DeclareError> {
@@ -127,6 +139,7 @@ pub fn decide_declare(
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&declare.settings).map_err(DeclareError::Setting)?;
+    choice.check_pool(ctx, None, &declare.settings).map_err(DeclareError::Setting)?;
     if topics.partitions + u64::from(declare.partition_count) > PARTITIONS_MAX {
         refuse_partitions(ctx, &declare.name, "partitions of a shard", PARTITIONS_MAX);
         return Err(DeclareError::Overloaded { retry_after_ms: 60_000 });
@@ -135,27 +148,17 @@ pub fn decide_declare(
         id: declare.topic,
         namespace: ctx.namespace,
         name: declare.name.clone(),
-        partitions: placements(partition_next, declare.partition_count, shards).collect(),
+        partitions: choice.extended(&[], declare.partition_count, &declare.settings, &topics.on_shards).into(),
         settings: declare.settings.clone(),
         owner: ctx.user().cloned(),
     })
 }
 
-/// Places new partitions round robin over the shards. Placements are stored, so the rule affects only new partitions.
-fn placements(partition_next: u64, count: u32, shards: Range<u32>) -> impl Iterator<Item = Placement> {
-    (0..u64::from(count)).map(move |number| {
-        let partition = PartitionId(partition_next + number);
-        let shard = ShardId(shards.start + (partition.0 % shards.len().max(1) as u64) as u32);
-        Placement { partition, shard, epoch_base: 0 }
-    })
-}
-
-/// Checks a change and returns the changed topic, with new partitions placed on `shards`. Changes no state.
+/// Checks a change and returns the changed topic. Changes no state.
 /// A request that changes nothing returns the same `Arc`.
-pub fn decide_alter(
+pub(crate) fn decide_alter(
     topics: &Topics,
-    partition_next: u64,
-    shards: Range<u32>,
+    choice: &Choice<'_>,
     ctx: &Ctx,
     alter: &AlterTopic,
 ) -> Result<Arc<Topic>, AlterError> {
@@ -176,6 +179,7 @@ pub fn decide_alter(
         return Err(AlterError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&alter.settings).map_err(AlterError::Setting)?;
+    choice.check_pool(ctx, Some(&topic.settings), &alter.settings).map_err(AlterError::Setting)?;
     if topics.partitions + u64::from(more) > PARTITIONS_MAX {
         refuse_partitions(ctx, &topic.name, "partitions of a shard", PARTITIONS_MAX);
         return Err(AlterError::Overloaded { retry_after_ms: 60_000 });
@@ -183,8 +187,7 @@ pub fn decide_alter(
     if more == 0 && topic.settings == alter.settings {
         return Ok(topic.clone());
     }
-    let partitions = topic.partitions.iter().copied().chain(placements(partition_next, more, shards));
-    let partitions = partitions.collect();
+    let partitions = choice.extended(&topic.partitions, more, &alter.settings, &topics.on_shards).into();
     Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
 }
 

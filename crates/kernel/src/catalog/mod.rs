@@ -9,6 +9,7 @@
 //! durable. Heads resolve names against that clone, so they share no lock and never see a name before it is durable.
 
 pub mod cell;
+pub(crate) mod choice;
 pub mod meta;
 pub mod update;
 
@@ -38,12 +39,14 @@ impl PartialEq for Edition {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     edition: Edition,
-    /// The cell whose topics fill the three maps below.
+    /// The cell whose topics fill the four maps below.
     shard: ShardId,
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Topic>>,
     by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
     /// Detects names that differ only in dots and underscores. The key is the name with dots for underscores.
     alike: RedBlackTreeMapSync<(NamespaceId, Arc<str>), TopicId>,
+    /// The number of topics that a namespace has on a shard. No number is 0.
+    on_shards: RedBlackTreeMapSync<(NamespaceId, ShardId), u64>,
     trail: Trail<TopicId>,
     /// The number of the broker's own topics in `by_name`.
     own_count: usize,
@@ -84,6 +87,11 @@ impl Topic {
     /// True if every partition is on the same shard as the namespace's queues.
     pub(crate) fn is_beside_queues(&self, cell: ShardId) -> bool {
         self.partitions.iter().all(|placement| placement.shard == cell)
+    }
+
+    /// The shards with a partition of this topic, without the cell, in ascending order.
+    pub(crate) fn owners_beside(&self, cell: ShardId) -> Vec<ShardId> {
+        choice::counts(&self.partitions).into_keys().filter(|shard| *shard != cell).collect()
     }
 
     /// The first partition, which identifies this topic in routes. `None` if the topic cannot join the routed topic of
@@ -213,6 +221,14 @@ impl Catalog {
         self.access.cells().get(namespace).unwrap_or(ShardId::META)
     }
 
+    /// The cell, and every other shard with a partition of the namespace's topics. No other shard knows the namespace.
+    pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = ShardId> {
+        let cell = self.cell(namespace);
+        let owners = self.part(namespace).on_shards.range((namespace, ShardId(0))..=(namespace, ShardId(u32::MAX)));
+        [cell].into_iter().chain(owners.map(|((_, shard), _)| *shard).filter(move |shard| *shard != cell))
+    }
+
+    /// The number of shards, as the meta shard has published it last. The number never falls.
     pub fn shard_count(&self) -> u32 {
         self.shard_epochs.len() as u32
     }
@@ -267,6 +283,10 @@ impl Catalog {
         if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_none() {
             self.own_count += 1;
         }
+        if let Some(before) = self.by_id.get(&topic.id).cloned() {
+            self.count_on_shards(&before, -1);
+        }
+        self.count_on_shards(&topic, 1);
         self.by_name.insert_mut((topic.namespace, topic.name.clone()), topic.clone());
         self.by_id.insert_mut(topic.id, topic);
     }
@@ -278,6 +298,7 @@ impl Catalog {
         if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_some() {
             self.own_count -= 1;
         }
+        self.count_on_shards(&topic, -1);
         self.by_id.remove_mut(&id);
         self.by_name.remove_mut(&(topic.namespace, topic.name.clone()));
         if let Some(name) = with_dots(&topic.name) {
@@ -287,6 +308,15 @@ impl Catalog {
             }
         }
         Some(topic)
+    }
+
+    fn count_on_shards(&mut self, topic: &Topic, change: i64) {
+        for key in choice::counts(&topic.partitions).into_keys().map(|shard| (topic.namespace, shard)) {
+            match self.on_shards.get(&key).copied().unwrap_or(0).saturating_add_signed(change) {
+                0 => drop(self.on_shards.remove_mut(&key)),
+                count => self.on_shards.insert_mut(key, count),
+            }
+        }
     }
 
     /// All topics, sorted by namespace and name, without a permission check.

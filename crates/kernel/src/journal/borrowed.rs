@@ -82,7 +82,9 @@ impl Journal {
         }
     }
 
+    /// Also raises the number of shards to the number of epochs.
     pub(crate) fn set_shard_epochs(&mut self, epochs: Arc<[ShardEpoch]>) {
+        self.config.shard_count = self.config.shard_count.max(epochs.len() as u32);
         self.state.topics.catalog.set_shard_epochs(epochs);
     }
 

@@ -28,7 +28,7 @@ impl Journal {
         self.declared_elsewhere.insert(shard, sums.collect());
     }
 
-    pub(super) fn report_declared_sums(&mut self) {
+    pub(super) fn report_declared_sums(&mut self, siblings: &[ShardId]) {
         let access = &self.state.published_access;
         let has_quota = || access.quotas.all().any(|(_, amounts)| amounts.contains_key(&Measure::DeclaredBytes));
         if self.config.shard_count == 1 || !has_quota() {
@@ -51,7 +51,7 @@ impl Journal {
             totals.into_iter().map(|((namespace, owner), bytes)| (namespace, owner, bytes)).collect();
         sums.sort_by_key(|(.., bytes)| Reverse(*bytes));
         sums.truncate(SUMS_MAX);
-        for shard in self.other_shards() {
+        for &shard in siblings {
             self.effects.push_back(Effect::Send { shard, message: ShardMessage::Declared { sums: sums.clone() } });
         }
     }

@@ -139,6 +139,10 @@ pub(crate) fn open(
     }
     // An earlier owner of the shard may have changed the schemas.
     journal.config.validator.iter().for_each(|validator| validator.forget(None));
+    // An earlier owner of the shard may have known a newer layout.
+    let linked = journal.outbox().backlogs.keys().map(|link| link.sibling);
+    let last = linked.chain(journal.state.topics.shard_last()).fold(journal.config.shard, ShardId::max);
+    journal.config.shard_count = journal.config.shard_count.max(last.0 + 1);
     journal.close_records(now, closed);
     journal.start_upkeep(now);
     Ok(journal)

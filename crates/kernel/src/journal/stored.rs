@@ -93,7 +93,15 @@ impl Journal {
         self.report_stored(moved.into_iter().collect());
     }
 
-    pub(super) fn report_stored(&mut self, sums: Vec<(NamespaceId, u64)>) {
+    /// Sends all sums again. A sum still counts its moves from the last report that every sibling got.
+    pub(super) fn repeat_stored(&mut self, siblings: &[ShardId]) {
+        let sums = self.stored_here();
+        for &shard in siblings.iter().filter(|_| !sums.is_empty()) {
+            self.effects.push_back(Effect::Send { shard, message: ShardMessage::Stored { sums: sums.clone() } });
+        }
+    }
+
+    fn report_stored(&mut self, sums: Vec<(NamespaceId, u64)>) {
         if sums.is_empty() {
             return;
         }

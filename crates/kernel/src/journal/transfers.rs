@@ -10,17 +10,24 @@
 //! Bound: the links of one stage share an eighth of the tail limit; the last command may exceed that share. Publishes
 //! wait while a link is full. Once a full link stalls, only the publishes that need the link are refused.
 
+use crate::catalog::Topic;
 use crate::effect::{Effect, ShardMessage};
 use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::outbox::{Backlog, HeldReply, Key, Link, OUTBOX, Outbox, Stage, Transfer};
 use crate::reply::{Reply, log_failed};
 use bytes::Bytes;
+use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, ShardId, Ticket, TopicId};
 use std::any::Any;
 
 const PROBE_MS: u64 = 5_000;
+/// In a large cluster, only the links with a backlog divide a stage's room, but never fewer than this many. A 1,024th
+/// would be less than one batch. Links that fill one after another then hold at most 1 + ln(1024 / 16) = 5.2 rooms.
+const SHARES_MIN: u64 = 16;
+/// The number of siblings that get the sums for quotas after one retention pass. The other siblings follow in turn.
+const REPORTS_A_PASS: u64 = 64;
 
 impl Journal {
     pub(crate) fn outbox(&self) -> &Outbox {
@@ -47,11 +54,28 @@ impl Journal {
         (0..self.config.shard_count).map(ShardId).filter(move |shard| *shard != own)
     }
 
+    /// The siblings whose turn it is in this retention pass.
+    pub(super) fn siblings_in_turn(&self, pass: u64) -> Vec<ShardId> {
+        let turn_count = u64::from(self.config.shard_count).div_ceil(REPORTS_A_PASS).max(1);
+        self.other_shards().filter(|shard| u64::from(shard.0) % turn_count == pass % turn_count).collect()
+    }
+
+    /// The siblings that have not confirmed every transfer of this stage.
+    pub(crate) fn unconfirmed_siblings(&self, stage: Stage) -> Vec<ShardId> {
+        let links = self.outbox().backlogs.keys().filter(|link| link.stage == stage);
+        links.filter(|link| !self.is_confirmed(**link, u64::MAX)).map(|link| link.sibling).collect()
+    }
+
     /// True if `matches` accepts a link that has reached its bound.
     fn any_full_link(&self, matches: impl Fn(Link, &Backlog) -> bool) -> bool {
         let peer_count = u64::from(self.config.shard_count).saturating_sub(1);
-        let is_full = |backlog: &Backlog| backlog.bytes * peer_count >= self.config.tail_bytes_max / 8;
-        peer_count > 0 && self.outbox().backlogs.iter().any(|(link, found)| is_full(found) && matches(*link, found))
+        if peer_count == 0 {
+            return false;
+        }
+        let backlogs = &self.outbox().backlogs;
+        let share_count = peer_count.min(SHARES_MIN.max(backlogs.len() as u64));
+        let is_full = |backlog: &Backlog| backlog.bytes * share_count >= self.config.tail_bytes_max / 8;
+        backlogs.iter().any(|(link, found)| is_full(found) && matches(*link, found))
     }
 
     pub(crate) fn has_outbox_room(&self, link: Link) -> bool {
@@ -170,35 +194,71 @@ impl Journal {
         self.log_outbox(Key::Feeds(topic), is_on.then_some(Bytes::from_static(&[1])));
     }
 
-    /// Starts or stops a topic's feed on every sibling, because any sibling may get a partition of the topic later.
-    pub(crate) fn subscribe(&mut self, topic: TopicId, is_on: bool) {
-        if self.outbox().feeds(topic) != is_on {
+    /// The siblings that must know whether a topic feeds this cell.
+    ///
+    /// The previous version tells no shard that gets a partition later. Its format therefore needs every sibling.
+    pub(crate) fn subscribers(&self, topic: &Topic) -> Vec<ShardId> {
+        match self.config.format.allows(Format::V4) {
+            true => topic.owners_beside(self.config.shard),
+            false => self.other_shards().collect(),
+        }
+    }
+
+    /// Starts or stops a topic's feed.
+    pub(crate) fn subscribe(&mut self, topic: &Topic, is_on: bool) {
+        if self.outbox().feeds(topic.id) != is_on {
             self.begin_group(0);
-            self.log_feeds(topic, is_on);
-            for sibling in self.other_shards() {
-                self.send_transfer(sibling, &Transfer::Subscribe { topic, is_on });
-            }
+            self.log_feeds(topic.id, is_on);
+            self.send_subscription(topic.id, is_on, &self.subscribers(topic));
             self.end_group();
         }
     }
 
-    /// Sends a reply once frame `after` is durable and the other shards have confirmed all subscriptions so far.
-    pub(crate) fn reply_when_subscribed(&mut self, after: Lsn, reply: (HolderId, Ticket, Reply)) {
+    /// Stops a feed that no binding needs. The sender may feed because of a subscription to every sibling, which an
+    /// earlier format began and which ended only for the owners of that time.
+    pub(crate) fn stop_feed(&mut self, topic: &Topic, sender: ShardId) {
+        self.subscribe(topic, false);
+        if self.is_confirmed(Link { sibling: sender, stage: Stage::Subscribe }, u64::MAX) {
+            self.send_subscription(topic.id, false, &[sender]);
+        }
+    }
+
+    pub(crate) fn send_subscription(&mut self, topic: TopicId, is_on: bool, siblings: &[ShardId]) {
+        for sibling in siblings {
+            self.send_transfer(*sibling, &Transfer::Subscribe { topic, is_on });
+        }
+    }
+
+    /// Sends a reply once frame `after` is durable and these siblings have confirmed all subscriptions so far.
+    pub(crate) fn reply_when_subscribed(
+        &mut self,
+        after: Lsn,
+        siblings: Vec<ShardId>,
+        reply: (HolderId, Ticket, Reply),
+    ) {
         let outbox = self.outbox_mut();
         let number = if planted(Bug::BoundBeforeOwnersKnow) { 0 } else { outbox.number_last };
-        outbox.held.push_back(HeldReply { number, after, reply });
+        outbox.held.entry(siblings).or_default().push_back(HeldReply { number, after, reply });
         self.release_held();
     }
 
     /// Releases the held replies whose wait is over. After a failure of the log, every held reply fails.
     pub(crate) fn release_held(&mut self) {
-        let links = self.outbox().backlogs.iter().filter(|(link, _)| link.stage == Stage::Subscribe && !self.failed);
-        let firsts = links.filter_map(|(_, backlog)| backlog.transfers.range(backlog.confirmed + 1..).next());
-        let unconfirmed = firsts.map(|(number, _)| *number).min().unwrap_or(u64::MAX);
-        while let Some(held) = self.outbox_mut().held.pop_front_if(|held| held.number < unconfirmed) {
-            let (holder, ticket, reply) = held.reply;
-            let reply = if self.failed { log_failed(&reply) } else { reply };
-            self.reply_after(held.after, holder, ticket, reply);
+        if self.outbox().held.is_empty() {
+            return;
         }
+        let mut lines = std::mem::take(&mut self.outbox_mut().held);
+        for (siblings, line) in &mut lines {
+            let link = |sibling: &ShardId| Link { sibling: *sibling, stage: Stage::Subscribe };
+            while let Some(held) = line.pop_front_if(|held| {
+                self.failed || siblings.iter().all(|sibling| self.is_confirmed(link(sibling), held.number))
+            }) {
+                let (holder, ticket, reply) = held.reply;
+                let reply = if self.failed { log_failed(&reply) } else { reply };
+                self.reply_after(held.after, holder, ticket, reply);
+            }
+        }
+        lines.retain(|_, line| !line.is_empty());
+        self.outbox_mut().held = lines;
     }
 }

@@ -54,6 +54,8 @@ pub(crate) enum Alarm {
 pub(super) struct Upkeep {
     /// Where the next slice of retention begins.
     retention_from: Option<PartitionId>,
+    /// The number of finished retention passes.
+    pass_count: u64,
     jump_guard: JumpGuard,
     settle_set: bool,
     /// When the last frame was closed.
@@ -123,8 +125,10 @@ impl Journal {
         }
         if self.upkeep.retention_from.is_none() {
             self.free_space();
-            self.report_stored(self.stored_here());
-            self.report_declared_sums();
+            self.upkeep.pass_count += 1;
+            let siblings = self.siblings_in_turn(self.upkeep.pass_count);
+            self.repeat_stored(&siblings);
+            self.report_declared_sums(&siblings);
         }
         let more = more_producers || self.upkeep.retention_from.is_some();
         let wait_ms = if more { 1 } else { self.config.retention_check_ms.max(1) };

@@ -3,7 +3,7 @@
 
 use crate::check::Check;
 use crate::command::Compaction;
-use model::{NamespaceId, PartitionId, TopicId};
+use model::{NamespaceId, PartitionId, ShardId, TopicId};
 use std::sync::Arc;
 
 /// The topic metadata that a shard needs to serve its partitions. All local partitions of the topic share it.
@@ -19,6 +19,15 @@ pub struct Hosted {
     /// Boxed to save memory: every queue has this struct, and no queue is compacted.
     pub compaction: Option<Box<Compaction>>,
     pub check: Option<Arc<Check>>,
+}
+
+impl Hosted {
+    /// The cell that keeps the topic of this partition. A cell issues the ids of its partitions.
+    ///
+    /// Only a salvage breaks that rule: the default namespace adopts nameless partitions of any issuer.
+    pub fn home(&self, partition: PartitionId) -> ShardId {
+        if self.namespace == NamespaceId::DEFAULT { ShardId::META } else { partition.issuer() }
+    }
 }
 
 /// One partition of a hosted topic.

@@ -22,7 +22,8 @@ use bytes::Bytes;
 use model::batch::Marker;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, Now, ProducerId, Ticket};
+use model::{HolderId, Lsn, NamespaceId, Now, ProducerId, ShardId, Ticket};
+use std::collections::BTreeSet;
 
 /// The coordinators with a borrowed journal, and with the placements, which publish the catalog when access rules
 /// change.
@@ -50,8 +51,8 @@ struct Chain {
     has_notes: bool,
     /// The last frame that an act depends on.
     acted_lsn: Lsn,
-    /// An act has bound a topic with partitions on other shards.
-    awaits_owners: bool,
+    /// The other shards that own partitions of the topics that the acts have bound.
+    owners: BTreeSet<ShardId>,
     /// The notes that get a new payer at the end of the chain.
     payers: Vec<(Bytes, Payer)>,
 }
@@ -235,7 +236,9 @@ impl CoordinatorOps<'_> {
     fn act(&mut self, now: Now, act: Act, moves_messages: bool, chain: &mut Chain) -> Acted {
         let Act { ctx, ticket, command } = act;
         let quota = if moves_messages { Ok(()) } else { self.journal.check_stored(ctx.namespace) };
-        chain.awaits_owners |= self.queues.with(self.journal).spread_source(&ctx, &command).is_some();
+        if let Some(topic) = self.queues.with(self.journal).spread_source(&ctx, &command) {
+            chain.owners.extend(self.journal.subscribers(&topic));
+        }
         let room_bytes = self.journal.frame_room_bytes();
         let (reply, lsn) = match Reply::not_owner(&command) {
             Some(reply) if !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
@@ -260,9 +263,11 @@ impl CoordinatorOps<'_> {
             return self.placements.with(self.journal).catalog_changed(chain.replies);
         }
         for (holder, ticket, reply) in chain.replies {
-            match chain.awaits_owners {
-                true => self.journal.reply_when_subscribed(after, (holder, ticket, reply)),
-                false => self.journal.reply_after(after, holder, ticket, reply),
+            if chain.owners.is_empty() {
+                self.journal.reply_after(after, holder, ticket, reply);
+            } else {
+                let owners = chain.owners.iter().copied().collect();
+                self.journal.reply_when_subscribed(after, owners, (holder, ticket, reply));
             }
         }
     }

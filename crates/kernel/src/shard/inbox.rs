@@ -19,7 +19,7 @@ use crate::transaction::Identity;
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{Now, PartitionId};
+use model::{Now, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
@@ -87,7 +87,7 @@ impl Inbox {
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
                 match transfer {
                     Some(transfer) => {
-                        if !carry_out(now, journal, queues, &transfer, mark) {
+                        if !carry_out(now, journal, queues, (link.sibling, &transfer), mark) {
                             waiting.push_front((number, Some(transfer)));
                             self.unvalidated.insert(*link);
                         }
@@ -127,7 +127,7 @@ fn carry_out(
     now: Now,
     journal: &mut Journal,
     queues: &mut Queues,
-    transfer: &Transfer,
+    (sender, transfer): (ShardId, &Transfer),
     mark: impl FnOnce(&mut Journal),
 ) -> bool {
     let (namespace, partition, origin, batch) = match *transfer {
@@ -138,7 +138,7 @@ fn carry_out(
             return true;
         }
         Transfer::Feed { namespace, ref topic, origin, ref batch } => {
-            return queues.with(journal).feed_from_owner(now, (namespace, topic), (origin, batch), mark);
+            return queues.with(journal).feed_from_owner(now, sender, (namespace, topic), (origin, batch), mark);
         }
         Transfer::Transaction { producer, ref partitions, ref step } => {
             journal.begin_group((NOTE_BYTES + partitions.len() * step_bytes(step)).min(FRAME_BODY_BYTES_MAX));

@@ -57,6 +57,7 @@ use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
+use model::layout::Layout;
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
 use model::{Corrupt, HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
@@ -103,7 +104,7 @@ impl Shard {
             producers: Producers::new(),
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
-            placements: Placements::default(),
+            placements: Placements::new(journal.config().shard_count),
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
@@ -119,8 +120,17 @@ impl Shard {
     ///
     /// An unknown epoch is 0. The driver then reports the sibling later, with [`ShardMessage::Resync`].
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
-        self.placements().greet(shard_epochs);
+        self.placements().greet(&shard_epochs);
         self.journal.maintain_reserve();
+    }
+
+    /// Takes the cluster's shards and their pools. Call before the first command, and again at each change.
+    ///
+    /// The shard ignores an older layout. Without a call, the layout has [`ShardConfig::shard_count`] shards and no
+    /// pool. An added shard gets partitions and cells once its epoch is known. The meta shard publishes the new count
+    /// for [`Catalog::shard_count`].
+    pub fn set_layout(&mut self, _now: Now, layout: Arc<Layout>) {
+        self.placements().set_layout(layout);
     }
 
     /// Takes quotas and denials from the newest access tables that the meta shard has published.
@@ -416,6 +426,7 @@ impl Shard {
                 return self.producers().publish(now, ctx, ticket, &publish);
             };
             let (place, payer) = ((partition.hosted.topic, partition.index), Payer::of(ctx));
+            let home = partition.hosted.home(partition.id);
             let (name, producer) = (writer.name.clone(), Identity::of(publish.batch.header()));
             if self.journal.state().topics.get(place.0).is_some() {
                 return match self.transactions(now).join_for_batch(&name, producer, place, &payer) {
@@ -423,9 +434,8 @@ impl Shard {
                     Err(error) => self.refuse_batch(ctx, ticket, &publish, Joins::refusal(error)),
                 };
             }
-            // Only the meta shard spreads topics, so the meta shard is the cell.
             let message = ShardMessage::Join { name, producer, partition: publish.partition, place, payer };
-            self.journal.emit_after(Lsn(0), Effect::Send { shard: ShardId::META, message });
+            self.journal.emit_after(Lsn(0), Effect::Send { shard: home, message });
         }
         if self.joins.has_room_for(&publish, self.journal.config().tail_bytes_max) {
             return self.joins.push(now, ctx, ticket, publish);
@@ -552,6 +562,9 @@ impl Shard {
             }
             ShardMessage::Confirm { stage, number } => {
                 self.transactions.has_confirmation |= *stage == Stage::Transaction;
+                if *stage == Stage::Subscribe {
+                    self.placements.note_subscribed(from);
+                }
                 return self.journal.transfers_confirmed(link(*stage), *number);
             }
             ShardMessage::Join { name, producer, partition, place, payer } => {

@@ -77,7 +77,7 @@ fn only_the_shard_in_the_row_serves_a_namespace() {
 }
 
 #[test]
-fn a_cell_keeps_its_queues_and_topics_beside_the_meta_shards_partitions_across_restarts() {
+fn a_cell_keeps_its_queues_and_topics_beside_another_homes_partitions_across_restarts() {
     let mut system = two_cells();
     for (id, namespace) in [(1, FIRST), (2, SECOND)] {
         ask(&mut system, namespace, topic(id, "t"));
@@ -88,7 +88,7 @@ fn a_cell_keeps_its_queues_and_topics_beside_the_meta_shards_partitions_across_r
     for _ in 0..2 {
         system.crash(0);
         assert_eq!(system.members[1].shard.state_hash(), objects, "reconciling changes nothing");
-        for (namespace, issuer, shards) in [(FIRST, ShardId::META, [0, 1]), (SECOND, SIBLING, [1, 1])] {
+        for (namespace, issuer, shards) in [(FIRST, ShardId::META, [0, 1]), (SECOND, SIBLING, [1, 0])] {
             let topic = system.catalog.by_name(&within(namespace), "t").expect("a topic").clone();
             assert!(topic.partitions.iter().map(|placement| placement.shard.0).eq(shards));
             assert!(topic.partitions.iter().all(|placement| placement.partition.issuer() == issuer));

@@ -16,6 +16,7 @@ mod feeds;
 mod finds;
 mod full_disk;
 mod hand_over;
+mod homes;
 mod leases;
 mod leftovers;
 mod lending;

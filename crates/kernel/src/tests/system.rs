@@ -17,6 +17,7 @@ use crate::segments::Work;
 use crate::shard::{Loaded, Shard};
 use crate::{Catalog, Effect, Reply, invariants};
 use bytes::Bytes;
+use model::layout::{Layout, ShardRow};
 use model::storage::{
     BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, LentSlot, StorageError, WalDone, WalOp, WalOpened,
 };
@@ -243,6 +244,7 @@ pub enum Out {
 /// A set of shards with their storage and clock.
 pub struct System {
     pub members: Vec<Member>,
+    layout: Arc<Layout>,
     pub now: Now,
     pub catalog: Catalog,
     pub out: Vec<Out>,
@@ -278,6 +280,26 @@ fn open(config: &ShardConfig, wal: &mut TestWal, blobs: &mut TestBlobs, now: Now
     Shard::open(config.clone(), loaded, opened, coordinators(), now)
 }
 
+impl Member {
+    fn new(config: ShardConfig, now: Now) -> Member {
+        let mut wal = TestWal {
+            durable: VecDeque::new(),
+            staged: VecDeque::new(),
+            next: Lsn(1),
+            epoch: 1,
+            settles: 0,
+            frames_a_slot: 0,
+            slots: BTreeMap::new(),
+            active: None,
+            lent: BTreeSet::new(),
+            lends: VecDeque::new(),
+        };
+        let mut blobs = TestBlobs::default();
+        let shard = open(&config, &mut wal, &mut blobs, now).expect("an empty shard opens");
+        Member { shard, wal, blobs, reads: BTreeMap::new(), work: VecDeque::new(), config }
+    }
+}
+
 impl System {
     pub fn new(shard_count: u32, tail_bytes_max: u64) -> System {
         let config = ShardConfig { tail_bytes_max, ..ShardConfig::default() };
@@ -286,26 +308,10 @@ impl System {
 
     pub fn with(shard_count: u32, config: ShardConfig) -> System {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        let member = |shard| {
-            let config = ShardConfig { shard: ShardId(shard), shard_count, ..config.clone() };
-            let mut wal = TestWal {
-                durable: VecDeque::new(),
-                staged: VecDeque::new(),
-                next: Lsn(1),
-                epoch: 1,
-                settles: 0,
-                frames_a_slot: 0,
-                slots: BTreeMap::new(),
-                active: None,
-                lent: BTreeSet::new(),
-                lends: VecDeque::new(),
-            };
-            let mut blobs = TestBlobs::default();
-            let shard = open(&config, &mut wal, &mut blobs, now).expect("an empty shard opens");
-            Member { shard, wal, blobs, reads: BTreeMap::new(), work: VecDeque::new(), config }
-        };
+        let member = |shard| Member::new(ShardConfig { shard: ShardId(shard), shard_count, ..config.clone() }, now);
         let mut system = System {
             members: (0..shard_count).map(member).collect(),
+            layout: Arc::new(Layout::first(shard_count)),
             now,
             catalog: Catalog::default(),
             out: Vec::new(),
@@ -317,6 +323,27 @@ impl System {
         };
         system.hello();
         system
+    }
+
+    /// Adds one shard for each pool. The other shards run on.
+    pub fn add_shards(&mut self, pools: &[Option<&str>]) {
+        let (first, layout) = (self.members.len(), Arc::make_mut(&mut self.layout));
+        layout.number += 1;
+        layout.shards.extend(pools.iter().map(|pool| ShardRow { pool: pool.map(Arc::from), pin: None }));
+        let shard_count = layout.shard_count();
+        for shard in (first as u32..shard_count).map(ShardId) {
+            let config = ShardConfig { shard, shard_count, ..self.members[0].config.clone() };
+            self.members.push(Member::new(config, self.now));
+        }
+        let epochs: Arc<[ShardEpoch]> = self.members.iter().map(|member| member.shard.epoch()).collect();
+        for index in 0..self.members.len() {
+            self.members[index].shard.set_layout(self.now, self.layout.clone());
+            if index >= first {
+                self.members[index].shard.hello(self.now, epochs.clone());
+            }
+            self.drain(index);
+        }
+        self.pump();
     }
 
     fn hello(&mut self) {
@@ -568,6 +595,7 @@ impl System {
             member.work.clear();
             member.reads.clear();
             member.shard = open(&member.config, &mut member.wal, &mut member.blobs, self.now)?;
+            member.shard.set_layout(self.now, self.layout.clone());
         }
         for (shard, next) in lost {
             // The numbers of lost frames are reused for different contents.

@@ -24,7 +24,7 @@ use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::journal::Journal;
 use crate::log::hosted::Hosted;
 use crate::log::transactions::Change;
-use crate::outbox::{NOTE_BYTES, Stage, Transfer};
+use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
@@ -70,8 +70,7 @@ struct Source {
 /// The entries that bring one batch to a topic's bindings.
 enum Feed {
     Copies(Vec<QueueCopy>, Conversions),
-    /// Only the meta shard spreads topics, so the meta shard is the cell.
-    ToCell(Transfer),
+    ToCell(ShardId, Transfer),
 }
 
 impl Feed {
@@ -153,13 +152,15 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn feed_from_owner(
         &mut self,
         now: Now,
+        owner: ShardId,
         (namespace, name): (NamespaceId, &Arc<str>),
         (origin, batch): (Origin, &Batch),
         mark: impl FnOnce(&mut Journal),
     ) -> bool {
         let source = self.source(namespace, name, origin);
         if let (None, Some(topic)) = (&source, self.journal.state().topics.catalog.named(namespace, name)) {
-            self.journal.subscribe(topic.id, false);
+            let topic = topic.clone();
+            self.journal.stop_feed(&topic, owner);
         }
         let feed = source.map_or_else(Feed::nothing, |source| self.feed_in_cell(now, &source, batch));
         if feed.awaits_verdict() {
@@ -180,15 +181,14 @@ impl QueueOps<'_> {
 
     /// True if the outbox has room for the transfers that this publish causes.
     pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
-        let reaches_cell = self.journal.has_stage_room(Stage::Feed);
-        if reaches_cell && self.journal.has_stage_room(Stage::Append) {
+        if self.journal.has_stage_room(Stage::Feed) && self.journal.has_stage_room(Stage::Append) {
             return true;
         }
         self.feed_of(now, publish).is_none_or(|feed| match feed {
             Feed::Copies(copies, conversions) => {
                 copies.iter().all(|copy| self.can_reach(&copy.queues)) && self.can_reach_conversions(&conversions)
             }
-            Feed::ToCell(_) => reaches_cell,
+            Feed::ToCell(sibling, _) => self.journal.has_outbox_room(Link { sibling, stage: Stage::Feed }),
         })
     }
 
@@ -199,7 +199,7 @@ impl QueueOps<'_> {
                 let copied = copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.batch()));
                 copied.sum::<usize>() + self.frame_bytes_of_conversions(conversions)
             }
-            Feed::ToCell(transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
+            Feed::ToCell(_, transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
         };
         let log = |ops: &mut Self| {
             match feed {
@@ -207,7 +207,7 @@ impl QueueOps<'_> {
                     copies.iter().for_each(|copy| ops.append_copy(now, copy));
                     ops.log_conversions(ops.queues.clock.at(now), conversions);
                 }
-                Feed::ToCell(transfer) => drop(ops.journal.send_transfer(ShardId::META, transfer)),
+                Feed::ToCell(cell, transfer) => drop(ops.journal.send_transfer(*cell, transfer)),
             }
             ops.in_one_frame(cause_bytes, |ops| cause(ops.journal))
         };
@@ -223,7 +223,9 @@ impl QueueOps<'_> {
     /// Returns `None` if the topic has no bindings.
     fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
         let has_bindings = self.journal.state().routes.router().binding_count() > 0;
-        if !publish.feeds_queues || !(has_bindings || self.journal.config().shard != ShardId::META) {
+        // This test spares the commonest case a lookup.
+        let is_at_home = self.journal.config().shard == ShardId::META && publish.partition.issuer() == ShardId::META;
+        if !publish.feeds_queues || (is_at_home && !has_bindings) {
             return None;
         }
         self.feed_from(now, publish.partition, publish.origin, &publish.batch)
@@ -231,20 +233,20 @@ impl QueueOps<'_> {
 
     fn feed_from(&mut self, now: Now, partition: PartitionId, origin: Origin, batch: &Batch) -> Option<Feed> {
         let hosted = &self.journal.state().partitions.get(partition)?.hosted;
-        if self.feeds_cell(hosted) {
+        if self.feeds_cell(hosted, partition) {
             let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), batch.clone());
-            return Some(Feed::ToCell(Transfer::Feed { namespace, topic, origin, batch }));
+            return Some(Feed::ToCell(hosted.home(partition), Transfer::Feed { namespace, topic, origin, batch }));
         }
         let source = self.source(hosted.namespace, &hosted.name, origin)?;
         Some(self.feed_in_cell(now, &source, batch))
     }
 
-    fn feeds_cell(&self, hosted: &Hosted) -> bool {
-        self.journal.config().shard != ShardId::META && self.journal.outbox().feeds(hosted.topic)
+    fn feeds_cell(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+        hosted.home(partition) != self.journal.config().shard && self.journal.outbox().feeds(hosted.topic)
     }
 
-    pub(super) fn has_bindings(&self, hosted: &Hosted) -> bool {
-        self.feeds_cell(hosted) || self.leads_on(hosted.namespace, &hosted.name).is_some()
+    pub(super) fn has_bindings(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+        self.feeds_cell(hosted, partition) || self.leads_on(hosted.namespace, &hosted.name).is_some()
     }
 
     fn feed_in_cell(&mut self, now: Now, source: &Source, batch: &Batch) -> Feed {

@@ -252,11 +252,11 @@ impl QueueOps<'_> {
                 self.answer(ctx, ticket, received, Reply::Received);
             }
             command => {
-                let awaits_owners = self.spread_source(ctx, &command).is_some();
+                let owners = self.spread_source(ctx, &command).map(|topic| self.journal.subscribers(&topic));
                 let (reply, after) = self.change_and_subscribe(now, ctx, command);
-                match awaits_owners {
-                    true => self.journal.reply_when_subscribed(after, (ctx.holder, ticket, reply)),
-                    false => self.journal.reply_after(after, ctx.holder, ticket, reply),
+                match owners {
+                    Some(owners) => self.journal.reply_when_subscribed(after, owners, (ctx.holder, ticket, reply)),
+                    None => self.journal.reply_after(after, ctx.holder, ticket, reply),
                 }
             }
         }

@@ -95,7 +95,7 @@ impl QueueOps<'_> {
     fn feed_next(&mut self, now: Now, id: PartitionId) -> usize {
         let Some(partition) = self.journal.state().partitions.get(id) else { return 0 };
         let Some(from) = partition.owed_from().filter(|from| *from < partition.decided_stable()) else { return 0 };
-        if !self.has_bindings(&partition.hosted) {
+        if !self.has_bindings(&partition.hosted, partition.id) {
             // Nothing leaves the shard, so the entry can share the frame of the marker, and costs no further sync.
             self.log_fed(id, partition.decided_stable());
             return 0;

@@ -35,7 +35,7 @@ impl QueueOps<'_> {
         self.in_one_frame(0, |ops| {
             let changed = ops.change(now, ctx, command);
             if !ops.journal.has_failed() && ops.leads_on(topic.namespace, &topic.name).is_some() {
-                ops.journal.subscribe(topic.id, true);
+                ops.journal.subscribe(&topic, true);
             }
             changed
         })

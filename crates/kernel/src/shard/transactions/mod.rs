@@ -222,7 +222,7 @@ impl TransactionOps<'_> {
             return Ok(self.begun(producer, Vec::new()));
         };
         // After a restart, nobody knows which shards the last transaction has reached.
-        let awaits = self.journal().other_shards().collect();
+        let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
         let previous = seen.map(|seen| (seen, Cause::Begin));
         let is_repeated = seen.is_some() && seen == writer.previous.map(|(previous, _)| previous);
         if is_repeated && !matches!(writer.status, Status::Ended(_)) {
@@ -490,7 +490,7 @@ impl TransactionOps<'_> {
                 (name, writer)
             }
         };
-        let awaits = self.journal().other_shards().collect();
+        let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
         match writer.status {
             Status::Open => self.check_log_room(self.coordinators.journal.has_room_for_consumers())?,
             Status::Ended(Marker::Abort) => return Ok(Done { producer: writer.producer, awaits }),

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Creates, changes and deletes topics across the shards that own their partitions.
 //!
-//! Owns: the cell's side (pending confirmations, publishing the catalog) and the owner's side (creating and dropping
-//! partitions).
+//! Owns: the home's side: pending confirmations, and publishing the catalog. A topic's *home* is its namespace's cell.
+//! `hosting.rs` has the side of a partition's owner, and `siblings.rs` repairs lost messages.
 //! Must not know: how messages travel. They arrive in order, or one side restarts, or the driver sends `Resync`.
 //!
 //! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
@@ -14,8 +14,12 @@
 //!
 //! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
 
+mod hosting;
+mod siblings;
+
 use crate::auth::cells::Cells;
 use crate::backpressure::DELAY_MS_MAX;
+use crate::catalog::choice::Choice;
 use crate::catalog::{Catalog, Topic, cell};
 use crate::command::{AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
 use crate::effect::{Effect, ShardMessage};
@@ -26,26 +30,27 @@ use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
 use crate::lease::Source;
 use crate::log::hosted::{Hosted, HostedRow};
+use crate::pools::ShardTable;
 use crate::refusal::Values;
 use crate::reply::{Altered, Declared, Reply, log_failed};
 use crate::system;
-use model::limits::PARTITIONS_PER_TOPIC_MAX;
+use hosting::Home;
+use model::format::Format;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardId, Ticket, TopicId};
+use siblings::CatchUp;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The topic changes that wait for other shards or for publication.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Placements {
     /// The namespace rows that the meta shard announced last.
     cells: Cells,
-    /// The newest known epoch of the meta shard. Orders from an older epoch are ignored.
-    home_epoch: ShardEpoch,
-    shard_epochs: Option<Arc<[ShardEpoch]>>,
-    /// The home has sent all placements below this id. `None` until the first `Reconcile` since the start.
-    placed_below: Option<u64>,
+    shards: ShardTable,
+    has_greeted: bool,
+    homes: BTreeMap<ShardId, Home>,
+    catch_up: CatchUp,
     /// The number of the last `Place`.
     place_count: u64,
     /// Topics whose partitions or settings are not all confirmed.
@@ -71,14 +76,27 @@ pub(super) struct PlacementOps<'a> {
 }
 
 impl Placements {
+    pub(super) fn new(shard_count: u32) -> Placements {
+        Placements {
+            cells: Cells::default(),
+            shards: ShardTable::new(shard_count),
+            has_greeted: false,
+            homes: BTreeMap::new(),
+            catch_up: CatchUp::default(),
+            place_count: 0,
+            pending: BTreeMap::new(),
+            catalog_changed: false,
+            after_catalog: Vec::new(),
+        }
+    }
+
     pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal) -> PlacementOps<'a> {
         PlacementOps { placements: self, journal }
     }
 
-    /// True if a partition is missing here, but its placement may still be on the way.
-    pub(super) fn may_be_placed_later(&self, journal: &Journal, id: PartitionId) -> bool {
-        let is_from_home = id.issuer() == ShardId::META && journal.config().shard != ShardId::META;
-        is_from_home && self.placed_below <= Some(id.0) && journal.state().partitions.get(id).is_none()
+    /// A sibling has confirmed subscriptions, for which its placements may have waited.
+    pub(super) fn note_subscribed(&mut self, shard: ShardId) {
+        self.catch_up.note_confirmation(shard);
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -96,7 +114,7 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// A new owner of the meta shard shows a topic at once, and may not reach this shard yet. `NotFound` would tell the
+    /// A new owner of a home shows a topic at once, and may not reach this shard yet. `NotFound` would tell the
     /// client that the topic was deleted.
     fn awaits_placement(&self, command: &Command) -> bool {
         let awaits = |partition| self.placements.may_be_placed_later(self.journal, partition);
@@ -115,39 +133,8 @@ impl PlacementOps<'_> {
         }
     }
 
-    pub(super) fn greet(&mut self, shard_epochs: Arc<[ShardEpoch]>) {
-        self.placements.home_epoch = shard_epochs.first().copied().unwrap_or_default();
-        self.placements.shard_epochs = Some(shard_epochs.clone());
-        self.journal.set_shard_epochs(shard_epochs);
-        self.placements.catalog_changed = true;
-        self.announce_cells();
-        for shard in self.journal.other_shards() {
-            self.bring_up_to_date(shard);
-            let message = ShardMessage::Epoch { epoch: self.journal.epoch() };
-            self.journal.emit_after(Lsn(0), Effect::Send { shard, message });
-        }
-    }
-
-    /// Sends a sibling everything that a restart of either side may have lost.
-    fn bring_up_to_date(&mut self, shard: ShardId) {
-        if self.journal.config().shard == ShardId::META {
-            let (state, epoch) = (self.journal.state(), self.journal.epoch());
-            let placed = |topic: &&Arc<Topic>| topic.partitions.iter().any(|placement| placement.shard == shard);
-            let topics = state.topics.all().filter(placed).cloned().collect();
-            let mut messages = vec![
-                ShardMessage::Cells { epoch, cells: state.topics.catalog.access.cells().clone() },
-                ShardMessage::Reconcile { epoch, partition_next: state.partition_next, topics },
-            ];
-            let pending = self.placements.pending.iter().filter(|_| !planted(Bug::PendingPlaceForgotten));
-            messages.extend(pending.filter_map(|(id, pending)| {
-                let (number, topic) = (*pending.unconfirmed.get(&shard)?, state.topics.get(*id)?.clone());
-                Some(ShardMessage::Place { epoch, number, topic })
-            }));
-            // Queues draw from the same ids as partitions.
-            let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
-            messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
-        }
-        self.journal.resend_transfers(shard);
+    fn is_meta(&self) -> bool {
+        self.journal.config().shard == ShardId::META
     }
 
     pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
@@ -178,11 +165,11 @@ impl PlacementOps<'_> {
             return Err(DeclareError::LogFailed);
         }
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
-        let shards = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
         // An own topic skips a whole round of ids, so its moment does not change the shards of later partitions.
         let is_own = system::owns(ctx.namespace, &declare.name);
         let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
-        let topic = Arc::new(cell::decide_declare(topics, next, shards, ctx, declare)?);
+        let choice = self.choice(next, self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings));
+        let topic = Arc::new(cell::decide_declare(topics, &choice, ctx, declare)?);
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
             .map_err(DeclareError::Full)?;
@@ -204,21 +191,23 @@ impl PlacementOps<'_> {
         Ok(())
     }
 
-    /// Returns the shards for a topic's new partitions. A topic that is known to exchange records with queues stays in
-    /// the cell, which saves the outbox's second write.
-    fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> Range<u32> {
-        let cell = self.journal.config().shard;
+    fn choice(&self, partition_next: u64, prefers_cell: bool) -> Choice<'_> {
+        Choice {
+            shards: &self.placements.shards,
+            cell: self.journal.config().shard,
+            partition_next,
+            prefers_cell: prefers_cell || !self.may_spread(),
+            has_pools: self.journal.config().format.allows(Format::V4),
+        }
+    }
+
+    /// True if a topic is known to exchange records with queues. In the cell, such a topic saves the outbox's write.
+    fn belongs_beside_queues(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> bool {
         let state = self.journal.state();
-        let is_beside_queues = settings.is_queue
+        settings.is_queue
             || namespace == system::NAMESPACE
             || state.routes.named(namespace, name).is_some()
-            || state.coordinators.values().any(|hosted| hosted.machine.awaits_topic(namespace, name));
-        // Only the meta shard spreads topics, so that every sibling reconciles with a single home.
-        if is_beside_queues || cell != ShardId::META {
-            cell.0..cell.0 + 1
-        } else {
-            0..self.journal.config().shard_count
-        }
+            || state.coordinators.values().any(|hosted| hosted.machine.awaits_topic(namespace, name))
     }
 
     pub(super) fn alter_topic(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) {
@@ -235,13 +224,11 @@ impl PlacementOps<'_> {
         }
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let before = topics.get(alter.topic).cloned();
-        let shards = match &before {
-            Some(topic) if topic.is_beside_queues(self.journal.config().shard) => {
-                self.shards_for(topic.namespace, &topic.name, &topic.settings)
-            }
-            _ => 0..self.journal.config().shard_count,
-        };
-        let topic = cell::decide_alter(topics, next, shards, ctx, alter)?;
+        let prefers_cell = before.as_ref().is_some_and(|topic| {
+            topic.is_beside_queues(self.journal.config().shard)
+                && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings)
+        });
+        let topic = cell::decide_alter(topics, &self.choice(next, prefers_cell), ctx, alter)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more)
@@ -277,17 +264,21 @@ impl PlacementOps<'_> {
         rows: Vec<HostedRow>,
         reply: (HolderId, Ticket, Reply),
     ) {
+        let others = topic.owners_beside(self.journal.config().shard);
+        self.subscribe_new_owners(before.as_deref(), &topic, &others);
         let mut entries = vec![Entry::TopicPut(topic.clone())];
         let hosted = hosted_of(&topic);
         if !rows.is_empty() || self.hosts_other_settings(&hosted) {
             entries.push(Entry::PartitionPut { hosted, rows });
         }
         let lsn = self.journal.log_group(entries);
-        let placed = topic.partitions.iter().map(|placement| placement.shard);
-        let others: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.journal.config().shard).collect();
         self.placements.place_count += 1;
         let number = self.placements.place_count;
         for shard in &others {
+            if !self.placements.catch_up.is_current(*shard) {
+                self.placements.catch_up.is_due = true;
+                continue;
+            }
             let message = ShardMessage::Place { epoch: self.journal.epoch(), number, topic: topic.clone() };
             self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
@@ -301,6 +292,26 @@ impl PlacementOps<'_> {
         pending.replies.push(reply);
         for shard in others {
             pending.unconfirmed.insert(shard, number);
+        }
+    }
+
+    /// Subscribes the cell to a topic on the shards that get their first partition of the topic, if bindings need that.
+    fn subscribe_new_owners(&mut self, before: Option<&Topic>, topic: &Topic, owners: &[ShardId]) {
+        let old = before.map_or_else(Vec::new, |before| before.owners_beside(self.journal.config().shard));
+        let new: Vec<ShardId> = owners.iter().copied().filter(|shard| old.binary_search(shard).is_err()).collect();
+        if new.is_empty() || planted(Bug::NewOwnerNotSubscribed) {
+            return;
+        }
+        if self.journal.outbox().feeds(topic.id) {
+            self.journal.send_subscription(topic.id, true, &new);
+        } else if old.is_empty() && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings) {
+            // A pool takes the topic out of the cell, where its bindings needed no subscription.
+            self.journal.subscribe(topic, true);
+        } else {
+            return;
+        }
+        for shard in new {
+            self.placements.catch_up.await_subscription(shard, self.journal.last_transfer());
         }
     }
 
@@ -342,7 +353,7 @@ impl PlacementOps<'_> {
             Some(first) => self.journal.unbind_queue(first.partition, entries),
             None => self.journal.log_group(entries),
         };
-        self.journal.subscribe(id, false);
+        self.journal.subscribe(&topic, false);
         for (shard, partitions) in by_shard {
             self.journal.emit_after(lsn, Effect::Send { shard, message: ShardMessage::Unplace { partitions } });
         }
@@ -359,6 +370,9 @@ impl PlacementOps<'_> {
 
     /// At the end of a drain, emits a changed catalog once it is durable, ahead of the replies that depend on it.
     pub(super) fn publish_catalog(&mut self) {
+        if self.placements.catch_up.is_due && self.placements.has_greeted && !self.journal.has_failed() {
+            self.catch_up();
+        }
         if !std::mem::take(&mut self.placements.catalog_changed) {
             return;
         }
@@ -372,7 +386,7 @@ impl PlacementOps<'_> {
             }
         }
         self.journal.show_catalog(&catalog, after);
-        if self.placements.shard_epochs.is_some() {
+        if self.placements.has_greeted {
             self.journal.emit_after(after, Effect::Catalog(catalog));
         }
         for (holder, ticket, reply) in std::mem::take(&mut self.placements.after_catalog) {
@@ -398,44 +412,18 @@ impl PlacementOps<'_> {
         if self.journal.has_failed() {
             return;
         }
-        if let Some(epoch) = message.home_epoch() {
-            if epoch < self.placements.home_epoch {
-                return;
-            }
-            self.placements.home_epoch = epoch;
+        if message.home_epoch().is_some_and(|epoch| !self.admits_order(from, epoch)) {
+            return;
         }
         match message {
             ShardMessage::Cells { cells, .. } => self.placements.cells = cells,
-            ShardMessage::Reconcile { topics, partition_next, .. } => {
-                self.placements.placed_below = Some(partition_next);
-                let named: BTreeSet<PartitionId> = topics
-                    .iter()
-                    .flat_map(|topic| rows_of(topic, self.journal.config().shard))
-                    .map(|row| row.partition)
-                    .collect();
-                // The home knows nothing of the queues and topics of this shard's own cell.
-                let state = self.journal.state();
-                let placed = state.hosted.iter().filter(|(topic, _)| state.topics.get(**topic).is_none());
-                let here = placed.flat_map(|(_, topic)| topic.partitions.iter().copied());
-                let partitions: Vec<PartitionId> = here.filter(|id| !named.contains(id)).collect();
-                // Log in chunks, because frames have a size limit.
-                for partitions in partitions.chunks(PARTITIONS_PER_TOPIC_MAX as usize) {
-                    self.journal.log(Entry::PartitionDrop { partitions: partitions.to_vec() });
-                }
-                topics.into_iter().for_each(|topic| self.place(&topic));
-            }
+            ShardMessage::Reconcile { topics, partition_next, .. } => self.reconcile(from, partition_next, &topics),
             ShardMessage::Place { epoch, number, topic } => {
-                self.place(&topic);
+                self.place(from, &topic);
                 let message = ShardMessage::Placed { epoch, number, topic: topic.id };
                 self.journal.emit_after(self.journal.state().placement_lsn, Effect::Send { shard: from, message });
             }
-            ShardMessage::Unplace { partitions } => {
-                let here = |id: &PartitionId| self.journal.state().partitions.get(*id).is_some();
-                let partitions: Vec<PartitionId> = partitions.into_iter().filter(here).collect();
-                if !partitions.is_empty() {
-                    self.journal.log(Entry::PartitionDrop { partitions });
-                }
-            }
+            ShardMessage::Unplace { partitions } => self.unplace(partitions),
             ShardMessage::Placed { epoch, number, topic } if epoch == self.journal.epoch() => {
                 self.placed(from, number, topic)
             }
@@ -458,20 +446,6 @@ impl PlacementOps<'_> {
         }
     }
 
-    /// Creates a topic's missing local partitions and updates the settings of the existing ones.
-    fn place(&mut self, topic: &Topic) {
-        if let (Some(below), Some(last)) = (&mut self.placements.placed_below, topic.partitions.last())
-            && last.partition.issuer() == ShardId::META
-        {
-            *below = (*below).max(last.partition.0 + 1);
-        }
-        let hosted = hosted_of(topic);
-        let rows = self.missing_rows(topic);
-        if !rows.is_empty() || self.hosts_other_settings(&hosted) {
-            self.journal.log(Entry::PartitionPut { hosted, rows });
-        }
-    }
-
     fn placed(&mut self, from: ShardId, number: u64, id: TopicId) {
         let Some(pending) = self.placements.pending.get_mut(&id) else { return };
         if pending.unconfirmed.get(&from) == Some(&number) {
@@ -482,19 +456,6 @@ impl PlacementOps<'_> {
         {
             self.catalog_changed(pending.replies);
         }
-    }
-
-    /// Returns true if the sibling's epoch has grown.
-    fn learn_epoch(&mut self, from: ShardId, epoch: ShardEpoch) -> bool {
-        let Some(epochs) = &self.placements.shard_epochs else { return false };
-        let mut epochs: Vec<ShardEpoch> = epochs.to_vec();
-        let Some(known) = epochs.get_mut(from.0 as usize).filter(|known| **known < epoch) else { return false };
-        *known = epoch;
-        let epochs: Arc<[ShardEpoch]> = epochs.into();
-        self.placements.shard_epochs = Some(epochs.clone());
-        self.journal.set_shard_epochs(epochs);
-        self.placements.catalog_changed = true;
-        true
     }
 
     pub(super) fn fail_pending(&mut self) {
