@@ -4,5 +4,6 @@
 //! Must not know: the broker's code. A model checks the rules, and the simulator checks their implementation.
 
 pub mod ownership;
+pub mod quorum;
 pub mod search;
 pub mod transactions;

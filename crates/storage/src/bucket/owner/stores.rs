@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A copy gets one attempt. The writer turns to the bucket instead of repeating a copy.
-//! - Only a store with this cluster's label gets a put or a delete from here.
+//! - Only a store with this cluster's label gets a put or a delete.
 //!
 //! Bound: a store whose backlog is full gets no further copy until that store answers.
 
@@ -96,6 +96,11 @@ impl LogStores {
 
     pub fn count(&self) -> usize {
         self.all.len()
+    }
+
+    /// Whether the store had this cluster's label at the latest check.
+    pub fn is_ours(&self, index: usize) -> bool {
+        matches!(self.all[index].id, Some(Ok(_)))
     }
 
     pub fn requests(&mut self, index: usize) -> &mut Requests {

@@ -60,7 +60,8 @@ impl Survey {
         self.fenced = fence.map(|fence| (fence.epoch, fence.seq));
         self.views = Some((0..stores.count()).map(|_| View::default()).collect());
         for index in 0..stores.count() {
-            match fence {
+            // Another cluster would take this fence for its own.
+            match fence.filter(|_| stores.is_ours(index)) {
                 Some(fence) => stores.requests(index).put((fence.epoch, fence.seq), vec![fence.encode()], None),
                 None => stores.requests(index).list_log(Job::ListLog),
             }

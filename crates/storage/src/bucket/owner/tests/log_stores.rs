@@ -74,6 +74,15 @@ fn an_empty_or_foreign_store_is_damage_and_never_an_empty_log() {
 }
 
 #[test]
+fn a_store_of_another_cluster_gets_no_write() {
+    let mut world = world_with(3);
+    world.log_stores[0].label([8; 16], 9);
+    world.write(0, 2);
+    assert_eq!(world.write(1, 1).inherited(), [1, 2]);
+    assert_eq!(world.log_stores[0].store.objects.len(), 1);
+}
+
+#[test]
 fn an_owner_leaves_a_wiped_store_and_takes_that_store_back_with_a_fresh_label() {
     let mut world = world_with(3);
     let mut node = world.write(0, 2);
