@@ -7,3 +7,4 @@ pub mod ownership;
 pub mod quorum;
 pub mod search;
 pub mod transactions;
+pub mod upgrade;

@@ -45,6 +45,7 @@ async fn levels(pages: &Pages) -> Levels {
         version: crate::VERSION,
         cluster_id: pages.about.cluster_id.clone(),
         cluster: pages.host.get().map(|host| host.cluster()).unwrap_or_default(),
+        formats: node.map_or([0; 2], |node| [node.format.get().0, node.upgrade.own.format.0]),
         alerts: pages.host.get().map(|host| host.outlet().board().lock().levels()).unwrap_or_default(),
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),

@@ -10,3 +10,6 @@ pub mod forward;
 pub mod layout;
 pub mod members;
 pub mod shares;
+mod versions;
+
+pub use versions::Versions;

@@ -22,6 +22,7 @@ pub mod services;
 pub mod settings;
 pub mod shards;
 pub mod table_files;
+pub mod upgrade;
 pub mod validation;
 
 pub use node::{Node, Parts};

@@ -26,6 +26,7 @@ use crate::shards::jobs::Jobs;
 use crate::shards::mailbox::ShardMailbox;
 use crate::shards::table::ShardTable;
 use crate::shards::wal_thread::WalQueue;
+use crate::upgrade::Upgrade;
 use crate::validation::{DeferralTurns, SchemaCache};
 use arc_swap::ArcSwap;
 use kernel::refusal::Requester;
@@ -42,6 +43,7 @@ pub struct Node {
     pub settings: Effective,
     /// The newest stored format that the operator has allowed.
     pub format: FormatGate,
+    pub upgrade: Upgrade,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -98,7 +100,7 @@ pub struct Parts {
 
 impl Node {
     /// Makes one mailbox for each shard. `None` leaves the mailbox without its shard.
-    pub fn new(parts: Parts, format: FormatGate, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
+    pub fn new(parts: Parts, upgrade: Upgrade, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         let fetch_memory = FetchMemory::new(parts.fetch_bytes_max, parts.metrics.clone());
         let questions = Arc::new(Questions::new(parts.metrics.clone()));
         Arc::new_cyclic(|node| Node {
@@ -117,8 +119,9 @@ impl Node {
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),
-            catalog: ArcSwap::from_pointee(Catalog::default().with_format(format.clone())),
-            format,
+            catalog: ArcSwap::from_pointee(Catalog::default().with_format(upgrade.format.clone())),
+            format: upgrade.format.clone(),
+            upgrade,
             shards: ShardTable::new(shards),
             wal: WalQueue::default(),
             background: Jobs::default(),

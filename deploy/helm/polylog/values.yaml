@@ -10,12 +10,32 @@ store:
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Empty = the role of the service account or the machine.
   credentialsSecret: ""
 
+# One or three fast stores that acknowledge in place of the bucket: see docs/user/log-stores.md.
+logStores:
+  # Such as s3://log/prod?endpoint=http://store-1:9000&credentials=RACK1
+  urls: []
+  # For each name in `credentials=`, a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, such as `RACK1: rack-1`.
+  credentialsSecrets: {}
+
 serviceAccount:
   annotations: {}
 
 replicas: 3
-# The first start fixes the number of shards. Plan two to four shards for each node that you expect.
+# The first start creates these shards, and `polylog shard add` adds more. Plan two to four shards for each node.
 shards: 6
+
+# Adds and removes nodes between `replicas` and `replicasMax`. A node without a shard takes no load, so keep enough shards.
+autoscaling:
+  enabled: false
+  replicasMax: 6
+  cpuPercent: 70
+  # Scales by the mean of polylog_cluster_load_bytes instead, such as 50M. Needs an adapter for custom metrics.
+  loadBytes: ""
+
+# Machines of their own for some topics or vhosts. Each pool may override any value of this file, and needs a range of
+# node ids. Give the pool its shards with `polylog shard add 4 --pool NAME`.
+#   payments: {firstNodeId: 100, replicas: 2, nodeSelector: {disk: fast}}
+pools: {}
 
 # Build the image from deploy/Containerfile.
 image:

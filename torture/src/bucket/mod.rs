@@ -7,6 +7,7 @@ mod cut;
 mod faults;
 mod log_stores;
 mod sessions;
+mod upgrade;
 
 use rig::bucket::Suite;
 
@@ -19,6 +20,7 @@ pub const SUITE: Suite = Suite {
         ("log-stores", log_stores::three),
         ("log-store", log_stores::one),
         ("cluster", faults::cluster),
+        ("upgrade", upgrade::roll),
         ("cut", cut::cut),
     ],
 };

@@ -10,6 +10,7 @@ pub mod history;
 pub mod jobs;
 mod nodes;
 mod queries;
+mod upgrade;
 
 use crate::about;
 use crate::pages::Pages;
@@ -265,6 +266,18 @@ impl Host for NodeHost {
 
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::move_shard(&self.node, shard, to))
+    }
+
+    fn node_versions(&self) -> Vec<ops::admin::upgrade::NodeVersions> {
+        upgrade::versions(&self.node)
+    }
+
+    fn finalize_upgrade(&self) -> Pending<'_, Result<()>> {
+        Box::pin(upgrade::finalize(&self.node))
+    }
+
+    fn refresh_format(&self) -> Pending<'_, Result<()>> {
+        Box::pin(upgrade::refresh(&self.node))
     }
 
     fn wake_jobs(&self) {

@@ -119,7 +119,7 @@ fn alone(node: &Node) -> View {
     }
 }
 
-fn node_word(state: NodeState) -> NodeWord {
+pub(super) fn node_word(state: NodeState) -> NodeWord {
     match state {
         NodeState::Active => NodeWord::Active,
         NodeState::Draining => NodeWord::Draining,

@@ -41,6 +41,7 @@ use ops::admin::sql_jobs::{Name, SqlWorker, Steer};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
+use ops::admin::upgrade::Upgrade;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::advisor::Advice;
@@ -89,6 +90,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Renews the token of a SQL session.
     renew_sql_token: POST "/v1/sql/token", Connect, [] -> Grant = call.admin()?.renew_grant();
 
+    /// Shows the stored format and the versions of the nodes.
+    upgrade: GET "/v1/upgrade", Monitor, [] -> Upgrade = call.admin()?.upgrade();
+    /// Allows the newest stored format, which ends the possibility of a downgrade.
+    finalize_upgrade: POST "/v1/upgrade/finalize", Administer, [] -> Upgrade = call.admin()?.finalize_upgrade().await;
     /// Lists the nodes of the cluster.
     nodes: GET "/v1/nodes", Monitor, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
     /// Describes every node: disk, memory and load.

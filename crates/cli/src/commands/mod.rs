@@ -39,6 +39,7 @@ mod status;
 mod topic;
 mod trace;
 mod transaction;
+mod upgrade;
 mod user;
 mod vhost;
 
@@ -131,6 +132,9 @@ pub enum Command {
     /// Show the fast stores that hold a cluster's log
     #[command(subcommand)]
     LogStore(log_store::LogStoreCommand),
+    /// Follow an upgrade, and allow its new stored format
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Manage users with their passwords, keys and tokens
     #[command(subcommand)]
     User(user::UserCommand),
@@ -161,7 +165,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["log-store"], "See the fast stores that hold the log"),
-    Row::new(Task::Operation, &["node", "shard", "context"], "Drain a node, move a shard, choose a cluster"),
+    Row::new(Task::Operation, &["node", "shard", "upgrade"], "Drain nodes, move and add shards, upgrade"),
     Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];
@@ -201,6 +205,7 @@ impl Command {
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),
             Command::LogStore(command) => command.run(),
+            Command::Upgrade(command) => command.run(),
             Command::User(command) => command.run(),
             Command::Vhost(command) => command.run(),
             Command::Permission(command) => command.run(),

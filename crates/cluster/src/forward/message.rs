@@ -18,9 +18,9 @@ use model::{HolderId, NamespaceId, ShardEpoch, ShardId, Ticket};
 use std::io;
 use std::sync::Arc;
 
-/// Nodes of different versions refuse each other's links. Raise the version with every change of the encoding, and of
-/// the bytes that a head exchanges with its coordinator.
-pub const VERSION: u32 = 8;
+/// Raise the version with every change of the encoding, and of the bytes that a head exchanges with its coordinator.
+/// A version may only append variants, because nodes of the previous version link too ([`crate::Versions`]).
+pub const VERSION: u32 = 9;
 
 /// One message on a link. A message may hold credentials and records, so never log a message.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -6,8 +6,10 @@
 //! Messages are JSON, so versions can add fields during a rolling upgrade. A node object is the CRC-32C of its JSON as
 //! eight hexadecimal digits, a line feed, and the JSON.
 
+use crate::Versions;
 use bytes::Bytes;
 use model::crc::crc32c;
+use model::format::Format;
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, LazyLock};
@@ -45,6 +47,9 @@ pub struct Profile {
     /// Names an exclusive lock that the process holds. An earlier process with the same lock has certainly ended.
     pub lock: String,
     pub version: String,
+    /// The newest link version and stored format of the process. Older versions leave both out, which reads as 0.
+    pub link_version: u32,
+    pub format_max: u16,
     /// The inner port, as `host:port`.
     pub address: String,
     /// The SHA-256 of the inner port's certificate, in hexadecimal.
@@ -188,6 +193,21 @@ impl Status {
 pub fn log_ends(heartbeat: &[u8], shard_count: u32) -> Vec<Lsn> {
     let shards = NodeObject::decode(heartbeat, shard_count).into_iter().flat_map(|object| object.status.shards);
     shards.map(|shard| Lsn(shard.durable)).collect()
+}
+
+/// The versions of a heartbeat's process, and whether that process has said goodbye. `None` for a damaged object.
+pub fn versions_in(heartbeat: &[u8]) -> Option<(Versions, bool)> {
+    NodeObject::decode(heartbeat, 0).map(|object| (object.profile.versions(), object.status.stage == Stage::Left))
+}
+
+impl Profile {
+    /// A process that names no versions counts as the previous version. An even older process refuses the greeting.
+    pub fn versions(&self) -> Versions {
+        match self.link_version {
+            0 => Versions::PREVIOUS,
+            link => Versions { link, format: Format(self.format_max) },
+        }
+    }
 }
 
 impl Message {

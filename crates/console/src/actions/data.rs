@@ -418,6 +418,21 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "finalize-upgrade",
+        title: ("Finalize the upgrade", "完成升级"),
+        effect: (
+            "The nodes may write the new format. Older versions can never open the data again.",
+            "各节点将可以写入新格式，此后旧版本无法再打开这些数据。",
+        ),
+        risk: Risk::Disrupts,
+        operation: "finalize_upgrade",
+        names: &[],
+        is_global: true,
+        command: |it| it.line("upgrade finalize"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
         id: "drain",
         title: ("Drain", "排空"),
         effect: ("Other nodes take this node's shards.", "其他节点将接管该节点的分片。"),

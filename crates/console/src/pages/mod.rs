@@ -28,6 +28,7 @@ mod topics;
 mod trace;
 mod transactions;
 mod triggers;
+mod upgrade;
 mod webhooks;
 pub mod workspace;
 

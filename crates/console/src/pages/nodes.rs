@@ -145,8 +145,10 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Bound to", "绑定地址"), |it| text::code(&it.address))
         .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
     let answering: Vec<u32> = facts.figures.iter().map(|node| node.node_id as u32).collect();
+    let upgrade = super::upgrade::card(view).await?;
     let body = html! {
         @if !is_cluster { (tiles) }
+        (upgrade)
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))

@@ -12,7 +12,8 @@ use secrets::keys::{self, Keyring, MASTER_KEY_FILE, read_master_key};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::bucket::identity::{ClusterName, Constant, KeyPrint};
-use storage::bucket::store::StoreError;
+use storage::bucket::names;
+use storage::bucket::store::{Answer, StoreError};
 use storage::identity::Identity;
 
 /// No node can start while a value is missing, so these checks are more frequent than those of a shard's inventory.
@@ -22,6 +23,7 @@ const PATIENCE_US: u64 = 1_000_000;
 /// The shared values, as this node found them at its start.
 pub struct Constants {
     store: Store,
+    identity: Identity,
     values: Vec<Constant>,
     pause: Duration,
 }
@@ -43,12 +45,12 @@ impl Constants {
         let print = KeyPrint { hash: keys::fingerprint(&master), is_key_in_bucket };
         let print = store.check_key(print, &source).map_err(|error| error.to_string())?;
         let name = ClusterName(settings.cluster_name.clone());
-        let mut values = vec![Constant::of(identity), Constant::of(name), Constant::of(print)];
+        let mut values = vec![Constant::of(name), Constant::of(print)];
         if is_key_in_bucket {
             values.push(Constant::of(master));
         }
         let pause = Duration::from_millis(settings.inventory_check_ms).min(PAUSE_MAX);
-        Ok((Constants { store: store.clone(), values, pause }, Keyring::from_master(master)))
+        Ok((Constants { store: store.clone(), identity, values, pause }, Keyring::from_master(master)))
     }
 
     /// Mends the values until the runtime ends.
@@ -68,10 +70,15 @@ impl Constants {
     }
 
     async fn try_mend(&self, node: &Node) -> Result<(), StoreError> {
-        for value in &self.values {
+        let identity = Constant::of(Identity { format: node.format.get(), ..self.identity });
+        for value in [&identity].into_iter().chain(&self.values) {
             let read = || self.store.ask(value.read(), PATIENCE_US);
+            let found = read().await?;
+            if let (names::IDENTITY, Answer::Object { bytes, .. }) = (value.key, &found) {
+                node.upgrade.follow(bytes, &node.failure);
+            }
             // A read may be damaged on its way, so a second read must agree.
-            if value.mend(&read().await?).is_some()
+            if value.mend(&found).is_some()
                 && let Some(put) = value.mend(&read().await?)
             {
                 self.store.ask(put, PATIENCE_US).await?;

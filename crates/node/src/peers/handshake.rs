@@ -9,7 +9,10 @@
 //! Invariant: this file returns a stream only after the peer has proven the key of a published fingerprint.
 
 use crate::net::tls::provider;
+use cluster::Versions;
+use cluster::members::Profile;
 use model::NodeId;
+use model::format::FormatGate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -27,6 +30,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 const SERVER_NAME: &str = "polylog";
 const GREETING_BYTES_MAX: usize = 1024;
+/// Beats and questions are JSON, to which versions only add fields.
+const JSON_LANE_VERSION: u32 = 1;
 
 pub type Stream = TlsStream<TcpStream>;
 
@@ -51,6 +56,8 @@ struct Greeting {
 pub struct Credentials {
     pub fingerprint: String,
     cluster_id: String,
+    versions: Versions,
+    format: FormatGate,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
 }
@@ -63,17 +70,12 @@ pub struct Caller {
     pub fingerprint: String,
 }
 
-impl Lane {
-    fn version(self) -> u32 {
-        match self {
-            Lane::Beats | Lane::Questions => 1,
-            Lane::Data => cluster::forward::VERSION,
-        }
-    }
-}
-
 impl Credentials {
-    pub fn generate(cluster_id: &str) -> Result<Credentials, Box<dyn std::error::Error>> {
+    pub fn generate(
+        cluster_id: &str,
+        versions: Versions,
+        format: FormatGate,
+    ) -> Result<Credentials, Box<dyn std::error::Error>> {
         let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
         let chain = vec![made.cert.der().clone()];
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
@@ -91,21 +93,25 @@ impl Credentials {
         Ok(Credentials {
             fingerprint: fingerprint(made.cert.der()),
             cluster_id: cluster_id.to_owned(),
+            versions,
+            format,
             acceptor: Arc::new(server).into(),
             connector: Arc::new(client).into(),
         })
     }
 
-    /// Connects as node `local` to the process with the fingerprint `expected`. The caller limits the time.
-    pub async fn dial(&self, local: NodeId, lane: Lane, address: &str, expected: &str) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
+    /// Connects as node `local` to the process that has published `peer`. The caller limits the time.
+    pub async fn dial(&self, local: NodeId, lane: Lane, peer: &Profile) -> io::Result<Stream> {
+        let version = if lane == Lane::Data { self.versions.link.min(peer.versions().link) } else { JSON_LANE_VERSION };
+        self.admit(lane, version).map_err(io::Error::other)?;
+        let socket = TcpStream::connect(&peer.address).await?;
         socket.set_nodelay(true)?;
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         let mut stream = Stream::from(self.connector.connect(name, socket).await?);
-        if peer_fingerprint(&stream)? != expected {
+        if peer_fingerprint(&stream)? != peer.fingerprint {
             return Err(io::Error::other("another process answers at that address"));
         }
-        let greeting = Greeting { cluster_id: self.cluster_id.clone(), node: local.0, lane, version: lane.version() };
+        let greeting = Greeting { cluster_id: self.cluster_id.clone(), node: local.0, lane, version };
         write(&mut stream, &greeting).await?;
         match read::<Option<String>>(&mut stream).await? {
             None => Ok(stream),
@@ -127,13 +133,19 @@ impl Credentials {
             Some("the nodes belong to different clusters".to_owned())
         } else if !is_published(caller.clone()).await {
             Some(format!("the bucket does not show this certificate for node {node}"))
-        } else if version != lane.version() {
-            Some(format!("Polylog {} speaks link version {}, not {version}", env!("CARGO_PKG_VERSION"), lane.version()))
         } else {
-            None
+            self.admit(lane, version).err()
         };
         write(&mut stream, &refusal).await?;
         refusal.map_or(Ok((caller, stream)), |why| Err(io::Error::other(why)))
+    }
+
+    fn admit(&self, lane: Lane, version: u32) -> Result<(), String> {
+        match lane {
+            Lane::Data => self.versions.admit_link(version, self.format.get()),
+            Lane::Beats | Lane::Questions if version == JSON_LANE_VERSION => Ok(()),
+            Lane::Beats | Lane::Questions => Err(format!("the lane {lane:?} has no version {version}")),
+        }
     }
 }
 
@@ -226,6 +238,10 @@ mod tests {
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
     use tokio::net::TcpListener;
 
+    fn current(cluster_id: &str) -> Credentials {
+        Credentials::generate(cluster_id, Versions::CURRENT, FormatGate::default()).unwrap()
+    }
+
     /// Each side expects the fingerprint of the second credentials. Returns the caller's error.
     async fn meet([caller, dialed]: [&Credentials; 2], [server, published]: [&Credentials; 2]) -> Option<String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -234,14 +250,16 @@ mod tests {
             let is_published = |caller: Caller| async move { caller.fingerprint == published.fingerprint };
             server.answer(listener.accept().await.unwrap().0, is_published).await
         };
-        let (answer, call) = tokio::join!(answering, caller.dial(NodeId(1), Lane::Data, &address, &dialed.fingerprint));
+        let (fingerprint, link_version) = (dialed.fingerprint.clone(), dialed.versions.link);
+        let peer = Profile { address, fingerprint, link_version, ..Profile::default() };
+        let (answer, call) = tokio::join!(answering, caller.dial(NodeId(1), Lane::Data, &peer));
         assert_eq!(answer.is_ok(), call.is_ok());
         call.err().map(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn only_published_keys_of_the_same_cluster_get_a_link() {
-        let [one, two, stranger, foreign] = &["a", "a", "a", "b"].map(|id| Credentials::generate(id).unwrap());
+        let [one, two, stranger, foreign] = &["a", "a", "a", "b"].map(current);
         assert_eq!(meet([one, two], [two, one]).await, None);
         assert!(meet([stranger, two], [two, one]).await.unwrap().contains("does not show this certificate"));
         assert!(meet([one, two], [stranger, one]).await.unwrap().contains("another process"));
@@ -249,8 +267,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn either_of_two_adjacent_versions_may_dial_until_the_newer_format_is_allowed() {
+        let gate = FormatGate::new(Versions::PREVIOUS.format);
+        let of = |versions, gate| Credentials::generate("a", versions, gate).unwrap();
+        let (new, old) = (&of(Versions::CURRENT, gate.clone()), &of(Versions::PREVIOUS, FormatGate::new(gate.get())));
+        assert_eq!([meet([new, old], [old, new]).await, meet([old, new], [new, old]).await], [None, None]);
+        gate.raise(Versions::CURRENT.format);
+        assert!(meet([old, new], [new, old]).await.unwrap().contains("upgrade the older node"));
+    }
+
+    #[tokio::test]
     async fn a_copied_certificate_without_its_key_gets_no_link() {
-        let [one, two, mut thief] = ["a"; 3].map(|id| Credentials::generate(id).unwrap());
+        let [one, two, mut thief] = ["a"; 3].map(current);
         let key = |of: &Credentials| of.connector.config().client_auth_cert_resolver.resolve(&[], &[]).unwrap();
         let forged = CertifiedKey::new(key(&one).cert.clone(), key(&thief).key.clone());
         let forged = Arc::new(SingleCertAndKey::from(forged));

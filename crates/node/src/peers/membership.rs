@@ -14,6 +14,7 @@ use crate::net::listener::listen;
 use crate::node::Node;
 use crate::process::machine;
 use crate::settings::{Loaded, Settings};
+use crate::upgrade;
 use cluster::layout::{ChangeError, Edit};
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, NodeState, Profile, View};
 use model::format::Format;
@@ -90,16 +91,20 @@ impl Peers {
         let settings = &loaded.settings;
         let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
         let listener = listen(settings.cluster_bind).map_err(unbound)?;
-        let credentials = Credentials::generate(cluster_id).map_err(|why| format!("cannot make a key: {why}"))?;
+        let credentials = Credentials::generate(cluster_id, node.upgrade.own, node.format.clone())
+            .map_err(|why| format!("cannot make a key: {why}"))?;
         let profile = Profile {
             incarnation: Incarnation { started_ms: node.clock.now().wall_ms, nonce: random::seed() },
             fingerprint: credentials.fingerprint.clone(),
             ..profile::describe(settings, listener.local_addr().map_err(unbound)?, http, &listeners)
         };
+        upgrade::check_announcements(store, node.upgrade.own).await?;
         let time_max = JOIN_TIME_MAX + Duration::from_millis(settings.cluster_dead_after_ms);
         let joining = timeout(time_max, join(store, settings, profile, node.shards.len() as u32));
         let members = joining.await.map_err(|_| format!("cannot join the cluster: {store} does not answer"))??;
 
+        // An operator may have begun to allow a newer format, and read the nodes, before this node had an object.
+        upgrade::check_announcements(store, node.upgrade.own).await?;
         let id = members.id();
         let (heard, observations) = mpsc::channel(HEARD_MAX);
         let (handler, metrics) = (Forwarding::start(node, id, loaded), node.metrics.clone());

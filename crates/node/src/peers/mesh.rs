@@ -136,7 +136,7 @@ impl Mesh {
     async fn connect(&self, peer: NodeId, profile: &Profile, lane: Lane) -> Stream {
         let (mut wait, mut warn_at) = (RETRY_FIRST, Instant::now() + WARN_FIRST);
         loop {
-            let dialing = self.wiring.credentials.dial(self.wiring.local, lane, &profile.address, &profile.fingerprint);
+            let dialing = self.wiring.credentials.dial(self.wiring.local, lane, profile);
             let error = match in_time(dialing).await {
                 Ok(stream) => return stream,
                 Err(error) => error,

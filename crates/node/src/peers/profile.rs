@@ -5,6 +5,7 @@
 
 use crate::process::machine;
 use crate::settings::Settings;
+use crate::upgrade::own_versions;
 use cluster::members::{Listener, Profile};
 use contract::settings::read_host;
 use model::nodes::Advertised;
@@ -25,7 +26,10 @@ pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listen
         port: listener.port,
     });
     let directory = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
+    let versions = own_versions(settings);
     Profile {
+        link_version: versions.link,
+        format_max: versions.format.0,
         zone: settings.node_zone.clone(),
         home: format!("{}:{}", host_name(), directory.display()),
         lock: machine::lock_name(&directory).unwrap_or_default(),

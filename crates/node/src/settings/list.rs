@@ -155,6 +155,9 @@ contract::declare_settings! {
     cluster_advertise: String = "cluster.advertise", Kind::Host, "", None,
         "Host or host:port under which other nodes reach cluster.bind. Empty = the bound address, or for a wildcard \
          this machine's address on its default route.";
+    upgrade_act_as_previous: bool = "upgrade.act_as_previous", Kind::Switch, "false", None,
+        "Speak the previous link version, and create and accept only the previous stored format. For rehearsing an \
+         upgrade with one binary.";
     cluster_dead_after_ms: u64 = "cluster.dead_after_ms",
         Kind::Time { min_ms: 2 * SECOND, max_ms: 300 * SECOND }, "2s", None,
         "This node takes the shards of a node that neither beats nor writes to the bucket for this long. A crashed \

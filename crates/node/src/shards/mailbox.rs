@@ -645,7 +645,7 @@ pub mod tests {
         settings.storage = crate::settings::StorageMode::Memory;
         let node = Node::new(
             parts,
-            Default::default(),
+            crate::upgrade::Upgrade::new(Default::default(), cluster::Versions::CURRENT, None, None),
             crate::access::logins::Logins::open(&settings).unwrap(),
             vec![Some(shard)],
         );

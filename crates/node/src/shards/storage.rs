@@ -76,6 +76,7 @@ pub struct StorageSettings {
     pub producers_max: u32,
     pub validator: Arc<dyn kernel::check::Validator>,
     pub heads: Heads,
+    pub versions: cluster::Versions,
     /// Configures the heads' coordinators.
     pub values: Values,
 }
@@ -190,8 +191,12 @@ impl Storage {
         let mut disk = RealDisk::open(&settings.data_dir).map_err(|error| error.to_string())?;
         check_mode(settings, &mut disk).map_err(|why| format!("data directory {dir}: {why}"))?;
         let shards_wanted = settings.shards.unwrap_or(SHARDS_DEFAULT);
-        let identity = identity::open(&mut disk, random::bytes(), shards_wanted)
+        let mut identity = identity::open(&mut disk, random::bytes(), shards_wanted)
             .map_err(|error| format!("data directory {dir}: {error}"))?;
+        if !identity.made {
+            identity.format = identity.format.min(settings.versions.format);
+        }
+        settings.versions.admit_format(identity.format).map_err(|why| format!("data directory {dir}: {why}"))?;
         check_shard_count(settings, &identity, &format!("data directory {dir}"))?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
@@ -215,7 +220,9 @@ impl Storage {
         }
         affiliation::check(&settings.data_dir, &store)?;
         let shard_count = settings.shards.unwrap_or(BUCKET_SHARDS_DEFAULT);
-        let identity = store.connect(Purpose::Bucket { shard_count }).map_err(|error| error.to_string())?;
+        let purpose = Purpose::Bucket { shard_count, format: settings.versions.format };
+        let identity = store.connect(purpose).map_err(|error| error.to_string())?;
+        settings.versions.admit_format(identity.format).map_err(|why| format!("cannot use {store}: {why}"))?;
         check_shard_count(settings, &identity, &format!("the cluster in {store}"))?;
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {

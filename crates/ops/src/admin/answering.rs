@@ -11,6 +11,7 @@ use super::queries::{CancelQuery, FetchPage};
 use super::questions::{Envelope, Question, unreadable};
 use super::quota_use::ReadUses;
 use super::settings::ReadSettings;
+use super::upgrade::RefreshFormat;
 use super::{Admin, Result};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -31,7 +32,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
         )+ };
     }
     one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
-    one_of!(FetchPage, CancelQuery);
+    one_of!(FetchPage, CancelQuery, RefreshFormat);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

@@ -172,6 +172,15 @@ pub trait Host: Send + Sync {
     /// Waits until node `to` serves the shard.
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;
 
+    /// The versions of all nodes that have not said goodbye.
+    fn node_versions(&self) -> Vec<super::upgrade::NodeVersions>;
+
+    /// Allows the newest stored format, if every node reads that format.
+    fn finalize_upgrade(&self) -> Pending<'_, Result<()>>;
+
+    /// Reads the allowed format from the bucket.
+    fn refresh_format(&self) -> Pending<'_, Result<()>>;
+
     /// Makes the node look for running jobs now.
     fn wake_jobs(&self);
 

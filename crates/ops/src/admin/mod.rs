@@ -66,6 +66,7 @@ pub mod table_folders;
 pub mod topics;
 pub mod trace;
 pub mod transactions;
+pub mod upgrade;
 pub mod users;
 
 pub use error::{AdminError, ErrorKind, Result};

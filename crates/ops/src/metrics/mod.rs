@@ -259,6 +259,8 @@ pub struct Levels {
     pub version: &'static str,
     pub cluster_id: String,
     pub cluster: Cluster,
+    /// The allowed stored format, and the newest format that this node reads.
+    pub formats: [u16; 2],
     pub alerts: AlertLevels,
     /// Unix time in seconds.
     pub started_at_s: u64,

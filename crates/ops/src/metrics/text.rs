@@ -76,6 +76,8 @@ impl Scrape {
         });
         let nodes = tally("state", &["active", "draining", "unreachable", "cut_off", "dead"], nodes);
         page.levels("cluster_nodes", Measure::Count, "Nodes as this node sees them, by state", nodes)?;
+        let formats = labelled("kind", ["allowed", "newest"].into_iter().zip(self.levels.formats.map(u64::from)));
+        page.levels("format", Measure::Count, "The allowed stored format, and this node's newest", formats)?;
         let local = cluster.nodes.iter().find(|node| node.is_local).map(|node| node.id);
         let shards = cluster.shards.iter().map(|shard| match shard.state {
             ShardWord::Serving if shard.node == local => "here",

@@ -8,7 +8,7 @@ use cli::help::{COLUMNS_MAX, Row, Task, overview};
 const USAGE: &str = "polylog [COMMAND]";
 const ROWS: &[Row] = &[
     Row::new(Task::Operation, &["serve", "ready"], "Run the broker, also without a command; probe it"),
-    Row::new(Task::Operation, &["settings", "console"], "Show and change settings; log in to the console"),
+    Row::new(Task::Operation, &["settings", "console", "context"], "Change settings; log in; choose a cluster"),
     Row::new(Task::Repair, &["fsck", "inspect"], "Verify all checksums; show one file"),
     Row::new(Task::Repair, &["salvage", "restore"], "Rebuild from damaged files, or from a bucket"),
     Row::new(Task::Help, &["help COMMAND"], "Show the verbs and flags of a command"),

@@ -37,6 +37,7 @@ use node::quotas::{fairness, rounds};
 use node::settings::{Loaded, Settings, StorageMode};
 use node::shards::storage::{Storage, StorageSettings};
 use node::shards::{directory_watch, inventory, timers, volume};
+use node::upgrade::{self, Upgrade};
 use node::validation::{SchemaCache, deferrals};
 use node::{Node, Parts};
 use ops::health::Phase;
@@ -90,7 +91,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let tiering = tiering::Plan::of(settings, &storage)?;
     let (logins, constants) = open_logins(settings, &storage)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
-    let node = Node::new(parts, storage.format.clone(), logins, recovered.shards);
+    let node = Node::new(parts, upgrade_of(settings, &storage)?, logins, recovered.shards);
     if let Some(plan) = tiering {
         runtime.block_on(Tiering::start(&node, plan))?;
     }
@@ -215,6 +216,7 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
         producers_max: producers_max as u32,
         validator,
         heads: loaded.heads,
+        versions: upgrade::own_versions(settings),
         values: loaded.values.clone(),
     };
     if !settings.bucket_url.is_empty() && !settings.storage.uses_bucket() {
@@ -226,6 +228,16 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
     };
     let limits = Limits { tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()), ..limits };
     Ok((storage, limits))
+}
+
+fn upgrade_of(settings: &Settings, storage: &Storage) -> Result<Upgrade, String> {
+    let bucket = match (storage.bucket(), storage.tiered()) {
+        (Some((store, ..)), _) => Some(upgrade::Bucket::Cluster(store.clone())),
+        (None, Some(_)) => Some(upgrade::Bucket::Tiered(Store::open(&settings.store_options())?)),
+        (None, None) => None,
+    };
+    let disk = storage.disk().filter(|_| storage.has_local_log());
+    Ok(Upgrade::new(storage.format.clone(), upgrade::own_versions(settings), bucket, disk))
 }
 
 /// In a cluster, the logins need the master key that all nodes share.

@@ -56,9 +56,15 @@ impl Nodes {
     }
 
     pub fn start(&self, id: u64) -> Outcome {
+        self.start_with(id, |_| ())
+    }
+
+    /// Starts a node with a plan that differs for this start alone.
+    pub fn start_with(&self, id: u64, change: impl FnOnce(&mut BrokerPlan)) -> Outcome {
         let data_dir = self.data_dir(id);
         let mut plan = BrokerPlan { log: data_dir.with_extension("log"), data_dir, ..locked(&self.plan).clone() };
         plan.arguments.push(format!("--node-id={id}"));
+        change(&mut plan);
         let broker = Broker::start(&plan, TIMEOUT)?;
         locked(&self.running).insert(id, broker);
         Ok(())

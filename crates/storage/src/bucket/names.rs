@@ -6,6 +6,7 @@
 //! master.key                    the key that protects access keys
 //! master.fingerprint            a hash of that key, wherever the key is kept
 //! name                          the operator's name for the cluster
+//! format/<number>               an operator has begun to allow this format
 //! probe/<nonce>-<round>         short-lived objects of the start's probe
 //! node/<id>                     a member's heartbeat
 //! <shard>/claim/<epoch>         the owner of an epoch
@@ -43,6 +44,11 @@ pub enum Name {
 
 pub fn probe(nonce: u64, round: u32) -> String {
     format!("probe/{nonce:016x}-{round:02x}")
+}
+
+/// The announcement of a stored format, which keeps out the nodes that cannot read the format.
+pub fn format(format: model::format::Format) -> String {
+    format!("format/{:04x}", format.0)
 }
 
 pub fn node(id: u32) -> String {

@@ -32,7 +32,18 @@ fn chart(workspace: &Workspace, helm: &Path) -> Result<(), String> {
     if !helm("template").is_err_and(|why| why.contains("Name the bucket")) {
         return Err("the chart does not ask for its bucket".to_owned());
     }
-    let rendered = helm("template --set bucket=s3://name/prefix,store.endpoint=http://store,store.region=here")?;
+    let rendered = helm(
+        "template --set bucket=s3://name/prefix,store.endpoint=http://store,store.region=here \
+         --set logStores.urls={s3://a/log,s3://b/log,s3://c/log},logStores.credentialsSecrets.RACK=rack \
+         --set pools.hot.firstNodeId=100,pools.hot.autoscaling.enabled=true",
+    )?;
+    let counts =
+        ["kind: StatefulSet\n", "kind: HorizontalPodAutoscaler", "POLYLOG_NODE_POOL", "POLYLOG_BUCKET_LOG_URL"];
+    if counts.map(|text| rendered.matches(text).count()) != [2, 1, 1, 2] {
+        return Err(format!(
+            "a pool should get its own nodes and autoscaler, and every node the log stores:\n{rendered}"
+        ));
+    }
     let rendered = rendered.replace("$(POD_IP)", "192.0.2.1").replace("$(POD_NAME)", "pod-0");
     let lines: Vec<&str> = rendered.lines().map(str::trim).collect();
     let variables = lines.windows(2).filter_map(|pair| {

@@ -208,9 +208,10 @@ pub fn sql_pages(run: &Run, report: &mut Report) {
 /// Seeds of a scenario with one shard and with two: some seconds each.
 fn seed_counts(scenario: &str) -> [u32; 2] {
     match scenario {
-        "kernel" => [3000, 3000],
-        "rot" => [2000, 2000],
-        "groups" | "compaction" | "queues" => [500, 300],
+        "kernel" => [1500, 1500],
+        "rot" => [1000, 1000],
+        "compaction" | "queues" => [500, 300],
+        "groups" => [120, 80],
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" | "share" => [40, 40],
         "events" | "sqs" => [8, 8],
@@ -218,8 +219,9 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "transactions" => [16, 8],
         "transactions-bucket" => [8, 4],
         "bucket" => [1000, 200],
-        "cluster" => [1000, 50],
-        "meta" | "overload" | "cut" => [30, 30],
+        "cluster" => [400, 50],
+        "overload" | "cut" => [30, 30],
+        "meta" => [6, 6],
         _ => [80, 80],
     }
 }

@@ -11,6 +11,18 @@ app.kubernetes.io/name: polylog
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* Selects the pods of one pool. Takes the root and the pool's set. */}}
+{{- define "polylog.setLabels" -}}
+app.kubernetes.io/name: {{ printf "polylog-%s" (last .).pool | trimSuffix "-" }}
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+{{- end }}
+
+{{/* Selects all nodes. The pods of earlier charts lack `part-of`, but no such release has pools. */}}
+{{- define "polylog.nodeLabels" -}}
+app.kubernetes.io/{{ if .Values.pools }}part-of{{ else }}name{{ end }}: polylog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "polylog.passwordSecret" -}}
 {{- .Values.admin.passwordSecret | default (print (include "polylog.name" .) "-admin") -}}
 {{- end }}

@@ -6,39 +6,59 @@
   "bucket.url" (required "Name the bucket: --set bucket=s3://NAME/PREFIX" .Values.bucket)
   "bucket.endpoint" .Values.store.endpoint
   "bucket.region" .Values.store.region
+  "bucket.log_url" (join "," .Values.logStores.urls)
   "shards" .Values.shards
   "cluster.bind" "0.0.0.0:7071"
   "cluster.advertise" "$(POD_IP)"
   "kafka.advertise" $host
   "rocketmq.advertise" $host
   "admin.user" .Values.admin.user }}
+{{- $sets := list (dict "name" $name "pool" "" "values" .Values) }}
+{{- $firstIds := list 0 }}
+{{- range $pool, $values := .Values.pools }}
+{{- $firstId := int (required (printf "Give the pool %s a firstNodeId, such as 100" $pool) $values.firstNodeId) }}
+{{- if has $firstId $firstIds }}{{ fail (printf "The pool %s shares its firstNodeId with other nodes" $pool) }}{{ end }}
+{{- $firstIds = append $firstIds $firstId }}
+{{- $own := mergeOverwrite (deepCopy $.Values) $values }}
+{{- $sets = append $sets (dict "name" (printf "%s-%s" $name $pool) "pool" $pool "values" $own) }}
+{{- end }}
+{{- range $set := $sets }}
+{{- $values := $set.values }}
+---
 # The nodes keep no data. The StatefulSet only gives the nodes stable names, and restarts one node at a time.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  labels: {{- include "polylog.labels" . | nindent 4 }}
+  name: {{ $set.name }}
+  labels: {{- include "polylog.labels" $ | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.replicas }}
+  {{- if not $values.autoscaling.enabled }}
+  replicas: {{ $values.replicas }}
+  {{- end }}
+  {{- with $values.firstNodeId }}
+  # A pod's index is its node id.
+  ordinals: {start: {{ . }}}
+  {{- end }}
   podManagementPolicy: Parallel
   # A restarted node takes its share of the shards before the next node stops.
   minReadySeconds: 15
   selector:
-    matchLabels: {{- include "polylog.labels" . | nindent 6 }}
+    matchLabels: {{- include "polylog.setLabels" (list $ $set) | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "polylog.labels" . | nindent 8 }}
-      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+      labels: {{- include "polylog.setLabels" (list $ $set) | nindent 8 }}
+        app.kubernetes.io/part-of: polylog
+      annotations: {{- toYaml $values.podAnnotations | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       # Service links would define variables that begin with POLYLOG_, and the broker reads such variables as settings.
       enableServiceLinks: false
       # A stopping node waits for RocketMQ clients, which reread their routes every 30 s.
       terminationGracePeriodSeconds: 60
-      imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      imagePullSecrets: {{- toYaml $values.image.pullSecrets | nindent 8 }}
+      nodeSelector: {{- toYaml $values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml $values.tolerations | nindent 8 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 9092
@@ -51,12 +71,12 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {{- include "polylog.labels" $ | nindent 14 }}
+            matchLabels: {{- include "polylog.setLabels" (list $ $set) | nindent 14 }}
         {{- end }}
       containers:
         - name: polylog
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          image: "{{ $values.image.repository }}:{{ $values.image.tag }}"
+          imagePullPolicy: {{ $values.image.pullPolicy }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -68,38 +88,76 @@ spec:
             - name: POLYLOG_NODE_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: POLYLOG_ADMIN_PASSWORD
-              valueFrom: {secretKeyRef: {name: {{ include "polylog.passwordSecret" . }}, key: password}}
-            {{- range $key, $value := mergeOverwrite $settings .Values.settings }}
+              valueFrom: {secretKeyRef: {name: {{ include "polylog.passwordSecret" $ }}, key: password}}
+            {{- range $key, $value := mergeOverwrite (dict "node.pool" $set.pool) $settings $values.settings }}
             {{- if toString $value }}
             - name: POLYLOG_{{ $key | replace "." "_" | upper }}
               value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}
             {{- end }}
             {{- end }}
-            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          {{- with .Values.store.credentialsSecret }}
+            {{- with $values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           envFrom:
+            {{- with $values.store.credentialsSecret }}
             - secretRef: {name: {{ . }}}
-          {{- end }}
+            {{- end }}
+            {{- range $prefix, $secret := $values.logStores.credentialsSecrets }}
+            - {prefix: {{ $prefix }}_, secretRef: {name: {{ $secret }}}}
+            {{- end }}
           ports:
             - {name: cluster, containerPort: 7071}
-            {{- range $name, $port := include "polylog.ports" . | fromYaml }}
+            {{- range $name, $port := include "polylog.ports" $ | fromYaml }}
             - {name: {{ $name }}, containerPort: {{ $port }}}
             {{- end }}
           # There is no liveness probe: a restart does not cure an absent store, and a failed node exits by itself.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- toYaml $values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: scratch, mountPath: /var/lib/polylog}
-            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- with $values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: scratch, emptyDir: {}}
-        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with $values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+{{- with $values.autoscaling }}
+{{- if .enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: {{ $set.name }}
+  labels: {{- include "polylog.labels" $ | nindent 4 }}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $set.name }}}
+  minReplicas: {{ $values.replicas }}
+  maxReplicas: {{ .replicasMax }}
+  metrics:
+    {{- if .loadBytes }}
+    - type: Pods
+      pods:
+        metric: {name: polylog_cluster_load_bytes}
+        target: {type: AverageValue, averageValue: {{ .loadBytes | quote }}}
+    {{- else }}
+    - type: Resource
+      resource:
+        name: cpu
+        target: {type: Utilization, averageUtilization: {{ .cpuPercent }}}
+    {{- end }}
+  behavior:
+    # The balancer needs minutes to see the effect of a change, and each stopping node hands its shards over.
+    scaleUp:
+      stabilizationWindowSeconds: 120
+      policies: [{type: Pods, value: 2, periodSeconds: 300}]
+    scaleDown:
+      stabilizationWindowSeconds: 1800
+      policies: [{type: Pods, value: 1, periodSeconds: 600}]
+{{- end }}
+{{- end }}
+{{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -109,4 +167,4 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "polylog.labels" . | nindent 6 }}
+    matchLabels: {{- include "polylog.nodeLabels" . | nindent 6 }}

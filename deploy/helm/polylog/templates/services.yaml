@@ -6,7 +6,7 @@ metadata:
   name: {{ include "polylog.name" . }}
   labels: {{- include "polylog.labels" . | nindent 4 }}
 spec:
-  selector: {{- include "polylog.labels" . | nindent 4 }}
+  selector: {{- include "polylog.nodeLabels" . | nindent 4 }}
   ports:
     {{- range $name, $port := include "polylog.ports" . | fromYaml }}
     - {name: {{ $name }}, port: {{ $port }}}
@@ -21,4 +21,4 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "polylog.labels" . | nindent 4 }}
+  selector: {{- include "polylog.nodeLabels" . | nindent 4 }}

@@ -20,4 +20,5 @@ mod samples;
 mod sql_worker;
 mod tiered;
 pub mod tls;
+mod upgrade;
 mod validation;
