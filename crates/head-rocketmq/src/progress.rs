@@ -81,7 +81,7 @@ impl Broker {
     /// Describes the visible ledgers of one group or of all groups, with up to `leases_max` leases from each shard.
     pub async fn ledgers(&self, group: Option<&str>, leases_max: u32) -> Result<Vec<LedgerFigures>, Error> {
         let mut ledgers = Vec::new();
-        for shard in (0..self.catalog().shard_count()).map(ShardId) {
+        for shard in self.shards() {
             ledgers.extend(self.manage_on(shard, group, None, LedgerAction::Describe { leases_max }).await?);
         }
         Ok(ledgers)
@@ -141,11 +141,16 @@ impl Broker {
     pub async fn delete_group(&self, group: &str, with_offsets: bool) -> Result<(), Error> {
         self.coordinate::<()>(Verb::DeleteGroup { group: group.to_owned(), with_offsets }).await?;
         if with_offsets {
-            for shard in 0..self.catalog().shard_count() {
-                self.manage_on(ShardId(shard), Some(group), None, LedgerAction::Delete).await?;
+            for shard in self.shards() {
+                self.manage_on(shard, Some(group), None, LedgerAction::Delete).await?;
             }
         }
         Ok(())
+    }
+
+    /// The shards that can hold a ledger of this namespace.
+    fn shards(&self) -> Vec<ShardId> {
+        self.catalog().shards_of(self.ctx.namespace).collect()
     }
 
     async fn manage_on(

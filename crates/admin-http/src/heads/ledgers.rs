@@ -40,8 +40,9 @@ async fn run(scope: &Scope, commands: Vec<(ShardId, Command)>) -> Result<Vec<Led
 }
 
 pub async fn on_all_shards(scope: &Scope, group: &Arc<str>, action: LedgerAction) -> Result<Vec<LedgerFigures>> {
-    let shards = (0..scope.catalog().shard_count()).map(ShardId);
-    run(scope, shards.map(|shard| (shard, manage(group, Vec::new(), action))).collect()).await
+    let command = |shard| (shard, manage(group, Vec::new(), action));
+    let commands = scope.catalog().shards_of(scope.ctx.namespace).map(command).collect();
+    run(scope, commands).await
 }
 
 /// The sums over a group's ledgers, without a topic for dead letters.

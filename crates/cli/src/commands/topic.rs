@@ -51,6 +51,9 @@ pub struct Create {
     /// Topic setting, such as retention.ms=86400000; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
     config: Vec<(String, String)>,
+    /// Put the partitions on this pool's shards; for administrators
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
     /// Leave an existing topic unchanged instead of failing
     #[arg(long)]
     if_not_exists: bool,
@@ -164,7 +167,9 @@ impl Create {
 
     /// Returns the topic, and whether this call created the topic.
     fn create(&self, api: &Api, name: &str) -> Result<(TopicAnswer, bool), CommandError> {
-        let created = api.call(&subject(name), "PUT", &path(name), Some(&change(self.partitions, &self.config, &[])));
+        let mut settings = self.config.clone();
+        settings.extend(self.pool.iter().map(|pool| (kernel::pools::POOL.to_owned(), pool.clone())));
+        let created = api.call(&subject(name), "PUT", &path(name), Some(&change(self.partitions, &settings, &[])));
         match (created, api.find(&subject(name), &path(name))?) {
             (Ok(_), Some(topic)) => Ok((topic, true)),
             (Ok(_), None) => Err(api.missing("topic", "name", name)),

@@ -12,7 +12,7 @@ use serde_json::json;
 #[derive(Subcommand, Debug)]
 pub enum VhostCommand {
     /// Create vhosts
-    Create(Names),
+    Create(Create),
     /// List vhosts
     List(All),
     /// Delete vhosts with all their queues, exchanges and messages
@@ -20,10 +20,16 @@ pub enum VhostCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct Names {
+pub struct Create {
     /// One or more vhosts
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
+    /// Keep the queues on this shard [default: the emptiest]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "pool")]
+    shard: Option<u32>,
+    /// Keep the queues and topics on the shards of this pool
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
     #[command(flatten)]
     api: Api,
 }
@@ -50,9 +56,15 @@ impl VhostCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         let path = |name: &str| format!("namespaces/{}", encoded(name));
         match self {
-            VhostCommand::Create(Names { names, api }) => {
+            VhostCommand::Create(Create { names, shard, pool, api }) => {
+                // A broker of the previous version refuses these fields even with null.
+                let change = match (shard, pool) {
+                    (Some(shard), _) => json!({ "shard": shard }),
+                    (None, Some(pool)) => json!({ "pool": pool }),
+                    (None, None) => json!({}),
+                };
                 for name in names {
-                    api.call(name, "PUT", &path(name), Some(&json!({})))?;
+                    api.call(name, "PUT", &path(name), Some(&change))?;
                 }
                 api.say("created", names)
             }

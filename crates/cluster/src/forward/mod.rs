@@ -141,8 +141,8 @@ pub struct Router {
     gateway: Gateway,
     hosting: Hosting,
     replicas: Replicas,
-    /// The shards that may have missed a `Place` of the local meta shard, and have not been sent a `Reconcile` since.
-    unreconciled: BTreeSet<ShardId>,
+    /// Each local home with the shards that have been sent its `Reconcile`, and cannot have missed a `Place` since.
+    reconciled: BTreeSet<(ShardId, ShardId)>,
 }
 
 /// The state that all parts borrow.
@@ -206,7 +206,7 @@ impl Router {
             gateway: Gateway::new(config.shard_count),
             hosting: Hosting::new(filters),
             replicas: Replicas::new(config.shard_count, originals),
-            unreconciled: BTreeSet::new(),
+            reconciled: BTreeSet::new(),
         }
     }
 
@@ -382,9 +382,7 @@ impl Router {
         if shard == peer.shard {
             return;
         }
-        if shard == ShardId::META {
-            self.unreconciled.insert(peer.shard);
-        }
+        self.reconciled.remove(&(shard, peer.shard));
         self.port.mail(shard, Input::Message { from: peer.shard, message: ShardMessage::Resync { epoch: peer.epoch } });
     }
 
@@ -396,8 +394,8 @@ impl Router {
             // The receiving router derives both from its own tables.
             ShardMessage::Cells { .. } | ShardMessage::Epoch { .. } => return,
             // After a `Place`, the receiver takes each missing partition with a lower id for deleted.
-            ShardMessage::Place { .. } if self.unreconciled.contains(&to.shard) => return,
-            ShardMessage::Reconcile { .. } => drop(self.unreconciled.remove(&to.shard)),
+            ShardMessage::Place { .. } if !self.reconciled.contains(&(from.shard, to.shard)) => return,
+            ShardMessage::Reconcile { .. } => drop(self.reconciled.insert((from.shard, to.shard))),
             _ => {}
         }
         self.port.send(node, Message::Shard { from, to, message });

@@ -245,10 +245,17 @@ pub static ACTIONS: &[Action] = &[
             "A namespace, or vhost, separates tenants. You get every permission in it.",
             "命名空间（vhost）用于隔离租户，你将获得其全部权限。",
         ),
-        fields: &[NAME],
+        fields: &[
+            NAME,
+            Field::text("pool", ("Pool", "资源池")).hint((
+                "Optional. The queues and topics stay on the shards of this pool.",
+                "可选。队列和主题将放在该资源池的分片上。",
+            )),
+        ],
         operation: "save_namespace",
+        body: |it| Ok(json!({ "pool": it.optional("pool") })),
         new_by: Some("namespace"),
-        command: |it| it.line("vhost create {name}"),
+        command: |it| it.line("vhost create {name} --pool={pool}"),
         then: "access?tab=namespaces",
         ..GLOBAL
     },

@@ -2,7 +2,7 @@
 //! The actions on topics, queues, exchanges, groups, transactions, clients and nodes.
 
 use super::input::{Fault, Input, quoted, typed};
-use super::{ACTION, Action, Control, Field, NAME, Risk, WRITE_QUEUES};
+use super::{ACTION, Action, Control, Field, NAME, POOL, Risk, WRITE_QUEUES};
 use ops::text::moment::{PositionArg, read_position, write_rfc3339};
 use serde_json::{Value, json};
 
@@ -38,11 +38,17 @@ pub static ACTIONS: &[Action] = &[
         fields: &[
             NAME,
             PARTITIONS,
+            Field::text("pool", ("Pool", "资源池")).hint((
+                "Optional, for administrators. The partitions go to the shards of this pool.",
+                "可选，仅限管理员。分区将放在该资源池的分片上。",
+            )),
             SETTINGS.hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。")),
         ],
         operation: "create_topic",
         body: topic_change,
-        command: |it| it.line("topic create {name} --partitions={partitions} --config={settings} --vhost={ns}"),
+        command: |it| {
+            it.line("topic create {name} --partitions={partitions} --pool={pool} --config={settings} --vhost={ns}")
+        },
         then: "topic?name",
         ..ACTION
     },
@@ -471,7 +477,8 @@ pub static ACTIONS: &[Action] = &[
 ];
 
 fn topic_change(input: &Input) -> Result<Value, Fault> {
-    let settings = input.pairs("settings", |value| value.into())?;
+    let mut settings = input.pairs("settings", |value| value.into())?;
+    settings.extend(input.optional("pool").map(|pool| (POOL.to_owned(), pool.into())));
     Ok(json!({ "partition_count": input.number("partitions")?, "settings": settings }))
 }
 

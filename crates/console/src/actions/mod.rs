@@ -34,6 +34,8 @@ use serde_json::Value;
 
 /// The topic setting that keeps RocketMQ's producers on the first queues.
 pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
+/// The topic setting that names a pool of shards.
+pub const POOL: &str = "placement.pool";
 const CONFIRM: &str = "confirm";
 
 pub struct Action {

@@ -198,6 +198,7 @@ fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace>
         .text(NAME, |it| html! { a href=(view.link("", &[("ns", &it.name)])) { (text::name(&it.name)) } })
         .text(("Description", "描述"), |it| text::name(&it.description))
         .text(LIMITS, |it| limits(&it.limits))
+        .text(("Pool", "资源池"), |it| text::name(it.pool.as_deref().unwrap_or_default()))
         .number(("Shard", "分片"), |it| it.shard)
         .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
 }

@@ -100,6 +100,12 @@ pub const TABLE: &[Definition] = &[
         "Acts. A record younger than this is not compacted away.",
     ),
     Definition::kept("min.insync.replicas", Some("1"), Kind::Int(1, INT)),
+    Definition::new(
+        "placement.pool",
+        Some(""),
+        Kind::Word,
+        "Acts. New partitions go to the shards of this pool; empty means the vhost's pool. Only administrators set it.",
+    ),
     Definition::kept("preallocate", Some("false"), Kind::Bool),
     Definition::kept("remote.log.copy.disable", Some("false"), Kind::Bool),
     Definition::kept("remote.log.delete.on.disable", Some("false"), Kind::Bool),

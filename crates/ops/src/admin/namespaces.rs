@@ -15,7 +15,8 @@ use kernel::auth::access::is_administrator;
 use kernel::auth::facts::{self, FactKey};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::queue::QueueError;
-use kernel::{Command, Reply};
+use kernel::{Command, Reply, pools};
+use model::format::Format;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,6 +42,9 @@ pub struct Namespace {
     pub tracing: bool,
     /// The shard that owns the namespace's queues, exchanges and groups.
     pub shard: u32,
+    /// The pool of that shard, whose shards get the namespace's topics. Null for the shards without a pool.
+    #[serde(default)]
+    pub pool: Option<String>,
     /// The namespace's limits.
     pub limits: Limits,
 }
@@ -57,6 +61,10 @@ pub struct NamespaceChange {
     pub default_queue_type: Option<String>,
     /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
     pub tracing: Option<bool>,
+    /// The shard of a new namespace's queues, exchanges and groups. By default the shard with the fewest namespaces.
+    pub shard: Option<u32>,
+    /// The pool whose shards get a new namespace and its topics. An existing namespace cannot move.
+    pub pool: Option<String>,
 }
 
 impl Row for Namespace {
@@ -72,6 +80,7 @@ fn row(scope: Scope) -> Namespace {
         default_queue_type: setting(DEFAULT_QUEUE_TYPE),
         tracing: setting(TRACING).is_some_and(|value| value == "true"),
         shard: scope.shard().0,
+        pool: scope.host.layout().pool(scope.shard()).map(ToString::to_string),
         limits: Limited::Namespace(&scope.name).limits(&scope.host.catalog().access),
     }
 }
@@ -106,7 +115,13 @@ impl Admin {
         }
         let tags = change.tags.as_ref().map(|tags| tags.join(","));
         let tracing = change.tracing.map(|tracing| tracing.to_string());
+        let shard = change.shard.map(|shard| shard.to_string());
+        if shard.is_some() || change.pool.is_some() {
+            self.require_format(Format::V4, "choosing the shard or the pool of a namespace")?;
+        }
         let given = [
+            (pools::SHARD, &shard),
+            (pools::POOL, &change.pool),
             (DESCRIPTION, &change.description),
             (TAGS, &tags),
             (TRACING, &tracing),

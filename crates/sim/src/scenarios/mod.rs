@@ -90,6 +90,9 @@ pub fn suited(bug: Bug) -> &'static str {
         Bug::TransferSentEarly
         | Bug::TransferConfirmedEarly
         | Bug::TransferTakenTwice
+        | Bug::NewOwnerNotSubscribed
+        | Bug::ForeignPartitionsDropped
+        | Bug::OnlyMetaReconciles
         | Bug::BoundBeforeOwnersKnow
         | Bug::ActedLater => "shards",
         Bug::AnnouncedLengthReserved | Bug::LengthUnchecked => "kafka",

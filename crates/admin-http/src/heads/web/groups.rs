@@ -36,7 +36,7 @@ async fn visible_ledgers(scope: &Scope, id: Option<&str>, leases_max: u32) -> Ve
     let (group, action) = (id.map(|id| lease::scoped(id, SCOPE)), LedgerAction::Describe { leases_max });
     let describe = Command::Ledgers(Box::new(Manage { group, partitions: Vec::new(), action }));
     let has_owner = |shard: &ShardId| !catalog.nodes().is_cluster() || catalog.nodes().owner(*shard).is_some();
-    let shards = (0..catalog.shard_count()).map(ShardId).filter(has_owner);
+    let shards = catalog.shards_of(scope.ctx.namespace).filter(has_owner);
     let commands = shards.map(|shard| (shard, describe.clone())).collect();
     let mut found = Vec::new();
     let is_visible = |ledger: &LedgerFigures| {

@@ -42,10 +42,10 @@ async fn managed(asked: Asked) -> Result<Vec<LedgerFigures>, Refusal> {
     figures.map_err(|error| errors::share_offsets(&error))
 }
 
-/// Applies `action` to the group's ledgers on every shard, and returns the ledgers that remain.
+/// Applies `action` to the group's ledgers on every shard of the namespace, and returns the ledgers that remain.
 pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> Result<Ledgers, Refusal> {
-    let shards = (0..task.catalog().shard_count()).map(ShardId);
-    let asked: Vec<Asked> = shards.map(|shard| manage(task, group, shard, Vec::new(), action)).collect();
+    let shards: Vec<ShardId> = task.catalog().shards_of(task.ctx.namespace).collect();
+    let asked: Vec<Asked> = shards.into_iter().map(|shard| manage(task, group, shard, Vec::new(), action)).collect();
     let mut ledgers = Ledgers::new();
     for one in asked {
         for figures in managed(one).await? {

@@ -2,6 +2,7 @@
 //! Vhosts on different shards of the real binary.
 
 use crate::admin_http::management::{GUEST, ask};
+use crate::node::cluster_members::{cli, column, until};
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::process::{Node, TestDir, polylog};
 use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueDeclare};
@@ -76,6 +77,30 @@ fn each_vhost_lives_on_its_own_shard_and_survives_a_kill_and_a_stop() {
     check(&node);
     assert_eq!(node.terminate(), 0);
     check(&start(&dir));
+}
+
+#[test]
+fn a_vhost_on_a_chosen_shard_spreads_its_topics_and_its_deletion_empties_every_shard() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    assert_eq!(cli(&node, "vhost create two --shard 2").0, 0);
+    assert_eq!(column(&node, "namespaces", "shard"), json!([0, 2]));
+    assert!(cli(&node, "vhost create two --shard 1").1.contains("cannot move"));
+    assert!(cli(&node, "vhost create other --pool fast").1.contains("polylog shard add"));
+    must(&node, r#"PUT permissions/two/guest {"configure":".*","write":".*","read":".*"}"#);
+    let create = |options: &str| {
+        let line = format!("topic create t --partitions 3 --vhost two --api {} {options}", node.http);
+        polylog().args(line.split_whitespace()).output().unwrap()
+    };
+    assert!(String::from_utf8_lossy(&create("--pool fast").stderr).contains("polylog shard add"));
+    assert!(create("").status.success());
+    let partitions =
+        |node: &Node| [0, 1, 2].map(|shard| node.figure(&format!(r#"polylog_partitions{{shard="{shard}"}}"#)));
+    node.kill();
+    let node = start(&dir);
+    assert_eq!(partitions(&node), [1; 3]);
+    must(&node, "DELETE vhosts/two");
+    until(json!([0, 0, 0]), || json!(partitions(&node)));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Records cross shards on every path, while the disk fails, the process crashes and single shards restart.
 //!
-//! The run uses two shards more than the setup asks for, and both topics have partitions on every shard.
+//! The run uses two shards more than the setup asks for. The source grows onto further shards while it is bound.
+//! Every second run has its home on shard 1, while the other home creates and deletes topics (`neighbour.rs`).
 //!
 //! ```text
 //! append -> source -> bindings -> queue, sink        route, delay, dead letter, coordinator's act -> sink
@@ -9,6 +10,7 @@
 
 mod committer;
 mod judge;
+mod neighbour;
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
 use super::kernel::plan::draw_options;
@@ -23,19 +25,22 @@ use committer::{COMMITTER, Committer, route};
 use judge::{Found, Path, Sent};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
-use kernel::command::{DeclareTopic, Isolation, Publish, Read, TopicSettings};
-use kernel::error::{CoordinatorError, DeclareError, PublishError};
+use kernel::command::{AlterTopic, DeclareTopic, Isolation, Publish, Read, TopicSettings};
+use kernel::error::{AlterError, CoordinatorError, DeclareError, DeleteError, PublishError};
 use kernel::log::read::Walk;
 use kernel::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueError, QueueSettings, Route};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply, queue_ledger};
 use model::batch::{Record, Records, inflate};
 use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
+use neighbour::Neighbour;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CLIENT: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
 const PARTITIONS: usize = 4;
+/// The source begins with this many partitions, which leave a shard out.
+const FIRST_PARTITIONS: u32 = 2;
 const SOURCE: &str = "source";
 const SINK: &str = "sink";
 const QUEUE: &str = "queue";
@@ -47,12 +52,20 @@ enum Step {
     Send(Path),
     /// Binds the source, and appends to every partition as soon as the bindings are confirmed.
     Bind,
+    /// Adds the source's other partitions, and appends to every partition.
+    Grow,
+    /// The other home creates a topic, and deletes its previous topic without waiting for the owners.
+    Neighbour,
     Restart(ShardId),
     Trouble(Trouble),
 }
 
 struct Run {
     world: World,
+    /// The namespace of the records, and its cell.
+    client: Ctx,
+    home: ShardId,
+    neighbour: Neighbour,
     /// The last ticket, which is also the id of a record.
     ticket: u64,
     sent: BTreeMap<u64, Sent>,
@@ -73,6 +86,8 @@ pub fn run(setup: &Setup) -> Outcome {
         let path = rng.pick(&[append, append, append, Path::Route, Path::Delay, Path::DeadLetter, Path::Act]);
         let step = match options.odds.trouble(&mut rng) {
             _ if number == 10 => Step::Bind,
+            _ if number == 30 => Step::Grow,
+            _ if number % 16 == 15 => Step::Neighbour,
             Some(trouble) => Step::Trouble(trouble),
             None if rng.percent(5) => Step::Restart(ShardId(rng.below(shard_count.into()) as u32)),
             None => Step::Send(path),
@@ -80,13 +95,32 @@ pub fn run(setup: &Setup) -> Outcome {
         Planned { gap_us: rng.magnitude(gap_bits), step }
     });
     let world = World::new(setup.seed, options.settings.clone(), options.knobs.clone());
-    let run = Run { world, ticket: 0, sent: BTreeMap::new(), is_bound: false, answer: None };
+    let run = Run {
+        world,
+        client: CLIENT,
+        home: ShardId::META,
+        neighbour: Neighbour::default(),
+        ticket: 0,
+        sent: BTreeMap::new(),
+        is_bound: false,
+        answer: None,
+    };
     drive::play(setup, &options, plan.collect(), run, |run, plan| {
         run.start()?;
+        run.settle_homes(setup.seed % 4 < 2)?;
         run.declare()?;
         run.carry_out(plan)?;
         run.finish()
     })
+}
+
+fn settings() -> TopicSettings {
+    TopicSettings { retention_ms: None, ..TopicSettings::default() }
+}
+
+fn declare(id: u8, name: &str, partition_count: u32) -> Command {
+    let (topic, name) = (TopicId([id; 16]), name.into());
+    Command::DeclareTopic(DeclareTopic { topic, name, partition_count, settings: settings(), validate_only: false })
 }
 
 fn id_of(record: Option<Record<'_>>) -> Result<u64, String> {
@@ -96,7 +130,7 @@ fn id_of(record: Option<Record<'_>>) -> Result<u64, String> {
 impl Run {
     fn submit(&mut self, shard: ShardId, command: Command) {
         (self.ticket, self.answer) = (self.ticket + 1, None);
-        self.world.process().submit(shard, &CLIENT, Ticket(self.ticket), command);
+        self.world.process().submit(shard, &self.client, Ticket(self.ticket), command);
     }
 
     /// Repeats a command, across crashes, until `accept` takes a reply.
@@ -113,19 +147,17 @@ impl Run {
     }
 
     fn change(&mut self, command: &Command) -> Checked {
-        self.insist(ShardId::META, command, |reply| match reply {
+        self.insist(self.home, command, |reply| match reply {
+            Reply::Altered(Ok(_) | Err(AlterError::Changed)) => Some(()),
+            Reply::Deleted(Ok(()) | Err(DeleteError::NotFound)) => Some(()),
             Reply::Declared(Ok(_) | Err(DeclareError::Exists)) | Reply::Queue(Ok(_)) | Reply::Done(Ok(_)) => Some(()),
             _ => None,
         })
     }
 
     fn declare(&mut self) -> Checked {
-        for (id, name) in [(1, SOURCE), (2, SINK)] {
-            let (topic, name, partition_count) = (TopicId([id; 16]), name.into(), PARTITIONS as u32);
-            let settings = TopicSettings { retention_ms: None, ..TopicSettings::default() };
-            let declare = DeclareTopic { topic, name, partition_count, settings, validate_only: false };
-            self.change(&Command::DeclareTopic(declare))?;
-        }
+        self.change(&declare(1, SOURCE, FIRST_PARTITIONS))?;
+        self.change(&declare(2, SINK, PARTITIONS as u32))?;
         let ledger = Arc::new(queue_ledger::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
         let dead_letter = Some(DeadLetter { topic: SINK.into(), key: None });
         let expiring = QueueSettings { ledger, dead_letter, ..QueueSettings::default() };
@@ -145,17 +177,31 @@ impl Run {
         (0..PARTITIONS).try_for_each(|index| self.send(Path::Append { index }))
     }
 
-    fn placement(&mut self, topic: &str, index: usize) -> Result<Placement, String> {
-        let found = self.world.process().catalog().by_name(&CLIENT, topic);
-        Ok(found.ok_or_else(|| format!("the topic {topic} is lost"))?.partitions[index])
+    fn grow(&mut self) -> Checked {
+        self.change(&Command::AlterTopic(AlterTopic {
+            topic: TopicId([1; 16]),
+            seen: settings(),
+            seen_partition_count: FIRST_PARTITIONS,
+            settings: settings(),
+            partition_count: PARTITIONS as u32,
+            validate_only: false,
+        }))?;
+        (0..PARTITIONS).try_for_each(|index| self.send(Path::Append { index }))
+    }
+
+    fn placements(&mut self, topic: &str) -> Result<Arc<[Placement]>, String> {
+        let found = self.world.process().catalog().by_name(&self.client, topic);
+        Ok(found.ok_or_else(|| format!("the topic {topic} is lost"))?.partitions.clone())
     }
 
     fn send(&mut self, path: Path) -> Checked {
         let id = self.ticket + 1;
-        let to_cell = |route| (ShardId::META, Command::Route(Box::new(route)));
+        let home = self.home;
+        let to_cell = |route| (home, Command::Route(Box::new(route)));
         let (shard, command) = match path {
             Path::Append { index } => {
-                let Placement { partition, shard, .. } = self.placement(SOURCE, index)?;
+                let placements = self.placements(SOURCE)?;
+                let Placement { partition, shard, .. } = placements[index % placements.len()];
                 let Route { batch, origin, .. } = route(SOURCE, id);
                 let publish = Publish {
                     partition,
@@ -176,7 +222,7 @@ impl Run {
             Path::DeadLetter => to_cell(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
             Path::Act => {
                 let input = [&id.to_le_bytes()[..], SINK.as_bytes()].concat().into();
-                (ShardId::META, Command::PublishVia { which: COMMITTER, input })
+                (home, Command::PublishVia { which: COMMITTER, input })
             }
         };
         self.sent.insert(id, Sent { path, was_bound: self.is_bound, is_accepted: None });
@@ -194,18 +240,18 @@ impl Run {
         // A queue retries a failed read after a second.
         self.run_for(10_000_000)?;
         let list = Command::Coordinator { which: COMMITTER, input: Bytes::new() };
-        let noted = self.insist(ShardId::META, &list, |reply| match reply {
+        let noted = self.insist(self.home, &list, |reply| match reply {
             Reply::Coordinated(Ok(ids)) => Some(ids.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()),
             _ => None,
         })?;
-        let mut read = |topic| (0..PARTITIONS).map(|index| self.read(topic, index)).collect::<Result<_, _>>();
+        self.check_leftovers()?;
+        let mut read = |topic| self.placements(topic)?.iter().map(|at| self.read(*at)).collect::<Result<_, _>>();
         let (source, sink) = (read(SOURCE)?, read(SINK)?);
         let found = Found { source, sink, queue: self.take_all()?, noted };
         judge::judge(&self.sent, &found)
     }
 
-    fn read(&mut self, topic: &str, index: usize) -> Result<Vec<u64>, String> {
-        let Placement { partition, shard, .. } = self.placement(topic, index)?;
+    fn read(&mut self, Placement { partition, shard, .. }: Placement) -> Result<Vec<u64>, String> {
         let mut ids = Vec::new();
         loop {
             let (from, isolation) = (Offset(ids.len() as u64), Isolation::High);
@@ -231,7 +277,7 @@ impl Run {
         let take = Command::Take { queue: QUEUE.into(), no_ack: true };
         let accept = |reply| if let Reply::Taken(taken) = reply { taken.ok() } else { None };
         let mut ids = Vec::new();
-        while let Some(taken) = self.insist(ShardId::META, &take, accept)? {
+        while let Some(taken) = self.insist(self.home, &take, accept)? {
             ids.push(id_of(Record::of(&taken.delivery.record, 0))?);
         }
         Ok(ids)
@@ -264,6 +310,8 @@ impl Drive for Run {
         match step {
             Step::Send(path) => self.send(path),
             Step::Bind => self.bind(),
+            Step::Grow => self.grow(),
+            Step::Neighbour => self.churn(),
             Step::Restart(_) if self.world.is_cluster() => Ok(()),
             Step::Restart(shard) if self.world.restart_shard(shard) => Ok(()),
             Step::Restart(_) => self.die(Death::Kill),

@@ -67,6 +67,8 @@ pub fn read(body: Body<'_>) -> NamespaceChange {
         // Some releases of RabbitMQ export an unset type as this word.
         default_queue_type: text("default_queue_type").filter(|name| name != "undefined"),
         tracing: None,
+        shard: None,
+        pool: None,
     }
 }
 
