@@ -8,6 +8,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{Original, OriginalOf};
 use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::live_state::Parting;
 use model::{Now, Ticket};
 
 pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";
@@ -17,6 +18,10 @@ pub(crate) struct Traces;
 impl Coordinator for Traces {
     fn which(&self) -> u8 {
         CoordinatorNumber::AmqpTraces as u8
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn original_of(&self) -> Option<OriginalOf> {

@@ -3,6 +3,7 @@
 //!
 //! A meter has rings of time slots, from fine to coarse. A period's oldest slot counts in proportion to its overlap.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use contract::settings::DAY;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ const RINGS: [Ring; 4] = [
 ];
 const SLOT_COUNT: usize = 53;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Meter {
     total: u64,
     /// The time at which the first events began.

@@ -19,6 +19,7 @@ use crate::catalog::Catalog;
 use crate::command::{Command, Ctx};
 use crate::drops::{DropReason, Dropped};
 use crate::lease::FilterOf;
+use crate::live_state::{Arrival, Parting};
 use crate::origin::Origin;
 use crate::payer::Payer;
 use crate::queue::{Route, Shedding};
@@ -30,6 +31,7 @@ use model::batch::{Batch, Marker};
 use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 /// The memory of a note beside its bytes: an entry in a map, and two allocations.
@@ -93,6 +95,19 @@ pub trait Coordinator: Any + Send {
     fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
         Decision::default()
     }
+    /// Ends the coordinator's work for a planned move. Returns the volatile state that a client could miss.
+    ///
+    /// Each open request must be in that state or get its reply here, or else its sender waits for ever.
+    fn hand_over(&self) -> Parting;
+
+    /// Takes the nonempty state of the former owner's `hand_over`, after the replay and before any other input.
+    ///
+    /// # Errors
+    /// The state is malformed. Every holder is then gone.
+    fn take_over(&mut self, _arrival: Arrival, _state: &[u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// The memory of all durable and volatile state, which counts as declared memory. Must be cheap.
     fn held_bytes(&self) -> u64 {
         0

@@ -16,6 +16,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::entry::Entry;
 use crate::format::v1::fields::Fields;
+use crate::live_state::Parting;
 use bytes::Bytes;
 use model::{Now, PartitionId, Ticket};
 use std::collections::BTreeMap;
@@ -66,6 +67,10 @@ fn queue_of(key: &[u8]) -> PartitionId {
 impl Coordinator for DelayCounts {
     fn which(&self) -> u8 {
         DELAY_COUNTS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// The queues write the notes, so a request changes nothing.

@@ -16,6 +16,7 @@
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::footprint::Tally;
+use crate::live_state::Parting;
 use crate::payer::Payer;
 use bytes::Bytes;
 use model::{Now, Ticket};
@@ -136,6 +137,10 @@ impl Coordinator for Holdings {
         HOLDINGS
     }
 
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
     /// The journal writes the notes, so a request changes nothing.
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
         Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
@@ -170,4 +175,14 @@ impl Coordinator for Holdings {
 /// False for the notes that belong to the node: users and grants, transfers between shards, and the payers themselves.
 pub(crate) fn has_payers(which: u8) -> bool {
     !matches!(which, crate::auth::ACCESS | crate::outbox::OUTBOX | HOLDINGS)
+}
+
+/// The charge for a piece of a coordinator's volatile state: its key, the coordinator's own bytes, and the payer.
+pub(crate) type Charge = (Vec<u8>, u64, Option<Payer>);
+
+impl Holdings {
+    pub(crate) fn volatile_charges(&self, which: u8) -> Vec<Charge> {
+        let volatile = self.books.get(&which).into_iter().flat_map(|book| &book.by_life[Life::Volatile as usize]);
+        volatile.map(|(key, held)| (key.to_vec(), held.bytes - Holdings::price(key, 0), held.payer.clone())).collect()
+    }
 }

@@ -14,6 +14,7 @@
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
+use crate::live_state::Parting;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{NamespaceId, Now, Ticket, TopicId};
@@ -165,6 +166,10 @@ impl Jobs {
 impl Coordinator for Jobs {
     fn which(&self) -> u8 {
         JOBS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

@@ -86,6 +86,15 @@ pub struct Acquire {
     pub reads_uncommitted: bool,
 }
 
+impl Acquire {
+    /// Compiles a filter that has come from another node. Returns false if no compiler accepts the filter.
+    pub fn compile_filter(&mut self, mut compilers: impl Iterator<Item = FilterOf>) -> bool {
+        let Some(source) = self.filter.as_ref().and_then(Filter::uncompiled) else { return true };
+        self.filter = compilers.find_map(|compile| compile(source));
+        self.filter.is_some()
+    }
+}
+
 /// The shape of the records in a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Form {

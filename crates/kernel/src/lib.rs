@@ -28,6 +28,7 @@ pub mod jobs;
 mod journal;
 pub mod lease;
 pub mod live_queue;
+pub mod live_state;
 pub mod log;
 pub mod origin;
 pub mod outbox;

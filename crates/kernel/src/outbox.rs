@@ -21,10 +21,12 @@ pub use crate::format::v1::transfer::{Stage, Step, Transfer};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::Fields;
+use crate::live_state::{Arrival, Parting};
 use crate::reply::Reply;
 use bytes::Bytes;
 use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 
 /// The coordinator number of the outbox, as stored.
 pub const OUTBOX: u8 = 130;
@@ -173,6 +175,18 @@ impl Outbox {
 impl Coordinator for Outbox {
     fn which(&self) -> u8 {
         OUTBOX
+    }
+
+    fn hand_over(&self) -> Parting {
+        let lines = self.held.iter().flat_map(|(shards, line)| line.iter().map(move |held| (shards, held)));
+        Parting::of(&lines.map(|(shards, held)| (shards, held.number, &held.reply)).collect::<Vec<_>>())
+    }
+
+    fn take_over(&mut self, _arrival: Arrival, state: &[u8]) -> io::Result<()> {
+        for (shards, number, reply) in borsh::from_slice::<Vec<_>>(state)? {
+            self.held.entry(shards).or_default().push_back(HeldReply { number, after: Lsn(0), reply });
+        }
+        Ok(())
     }
 
     /// The journal writes the notes, so a request changes nothing.

@@ -13,6 +13,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::error::Full;
 use crate::format::v1::fields::{Fields, put_text};
+use crate::live_state::Parting;
 use crate::room::{Bound, Room};
 use bytes::Bytes;
 use model::{NamespaceId, Now, Ticket};
@@ -75,6 +76,10 @@ impl Recalls {
 impl Coordinator for Recalls {
     fn which(&self) -> u8 {
         RECALLS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// The queues write the notes, so a request changes nothing.

@@ -5,7 +5,9 @@
 //!
 //! The smallest `BTreeMap` has room for eleven entries. Most queues have one consumer, and most holders have one queue.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::collections::BTreeMap;
+use std::io;
 
 /// Behaves like a `BTreeMap`. The map becomes a tree with its second entry, and stays a tree until it is empty.
 #[derive(Clone, Debug)]
@@ -89,6 +91,20 @@ impl<K: Ord, V> SmallMap<K, V> {
 
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
         self.iter().next()
+    }
+}
+
+impl<K: Ord + BorshSerialize, V: BorshSerialize> BorshSerialize for SmallMap<K, V> {
+    fn serialize<W: io::Write>(&self, out: &mut W) -> io::Result<()> {
+        self.iter().collect::<Vec<_>>().serialize(out)
+    }
+}
+
+impl<K: Ord + BorshDeserialize, V: BorshDeserialize> BorshDeserialize for SmallMap<K, V> {
+    fn deserialize_reader<R: io::Read>(input: &mut R) -> io::Result<SmallMap<K, V>> {
+        let mut map = SmallMap::default();
+        Vec::<(K, V)>::deserialize_reader(input)?.into_iter().for_each(|(key, value)| map.insert(key, value));
+        Ok(map)
     }
 }
 

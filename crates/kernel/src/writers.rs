@@ -17,6 +17,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::error::WriterError;
 use crate::format::v1::fields::Fields;
+use crate::live_state::Parting;
 use crate::log::transactions::OPEN_BYTES;
 use crate::transaction::{Identity, Marker, Status};
 use bytes::Bytes;
@@ -285,6 +286,10 @@ impl Writers {
 impl Coordinator for Writers {
     fn which(&self) -> u8 {
         WRITERS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// The shard writes the notes, so a request changes nothing.

@@ -275,6 +275,14 @@ pub enum Bug {
     SuccessorAnswersEarly,
     /// An owner releases its shard while log objects are in flight.
     ReleasedWithPutsUnderWay,
+    /// A planned move forgets the consumers and leases of durable queues.
+    MoveForgetsLeases,
+    /// A planned move seals its shard while the peers' acknowledgements are on their way.
+    MoveSealsAtOnce,
+    /// A holder that has ended during a planned move gets no `Gone`.
+    MovedHolderNeverGone,
+    /// A shard's live state stays in the bucket, and a later owner takes the state again.
+    LiveStateUsedTwice,
     /// A segment loses its local copy before the bucket has the segment.
     EvictedBeforeCopied,
     /// A checkpoint reaches the bucket before the segments that the checkpoint names.
@@ -303,7 +311,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 145] = [
+    pub const ALL: [Bug; 149] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -437,6 +445,10 @@ impl Bug {
         Bug::SleeperDelivers,
         Bug::SuccessorAnswersEarly,
         Bug::ReleasedWithPutsUnderWay,
+        Bug::MoveForgetsLeases,
+        Bug::MoveSealsAtOnce,
+        Bug::MovedHolderNeverGone,
+        Bug::LiveStateUsedTwice,
         Bug::EvictedBeforeCopied,
         Bug::CheckpointCopiedBeforeSegments,
         Bug::EpochOfCloneAccepted,
@@ -587,6 +599,10 @@ impl Bug {
             | Bug::AbortedFed
             | Bug::FedAtAppend
             | Bug::OwedOvertaken
+            | Bug::MoveForgetsLeases
+            | Bug::MoveSealsAtOnce
+            | Bug::MovedHolderNeverGone
+            | Bug::LiveStateUsedTwice
             | Bug::WillDelayIgnored => None,
         }
     }

@@ -10,6 +10,7 @@ use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListU
 use crate::state::{self, Key, Space};
 use bytes::Bytes;
 use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::live_state::Parting;
 use kernel::room::Room;
 use kernel::{Command, Ctx};
 use model::{NamespaceId, Now, Ticket};
@@ -67,6 +68,10 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
 impl Coordinator for Registry {
     fn which(&self) -> u8 {
         SCHEMAS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// Each request checks its own rights, which depend on the state.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::Access;
 use kernel::coordinator::{Coordinator, Decision, LogRoom, Note};
+use kernel::live_state::Parting;
 use kernel::room::{Bound, Room};
 use model::{NamespaceId, Now, Ticket, TopicId};
 use sql_api::NO_WORKER;
@@ -212,6 +213,11 @@ fn written(key: &Key, definition: &Definition) -> Option<[String; 3]> {
 impl Coordinator for SqlJobs {
     fn which(&self) -> u8 {
         SQL_JOBS
+    }
+
+    /// The workers come back with their next heartbeats, and keep their jobs until then.
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

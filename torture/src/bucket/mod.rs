@@ -6,6 +6,7 @@
 mod cut;
 mod faults;
 mod log_stores;
+mod moves;
 mod sessions;
 mod upgrade;
 
@@ -21,6 +22,7 @@ pub const SUITE: Suite = Suite {
         ("log-store", log_stores::one),
         ("cluster", faults::cluster),
         ("upgrade", upgrade::roll),
+        ("moves", moves::rpc),
         ("cut", cut::cut),
     ],
 };

@@ -68,6 +68,19 @@ pub enum Message {
     },
     /// Replaces the [`Message::Answer`] to a read, for a peer that keeps batches.
     SharedRead(SharedRead),
+    /// A planned move begins. The receiver keeps its further requests, and answers with `Paused`.
+    Moving(Tenure),
+    /// The sender has sent its last request to this owner.
+    Paused(Tenure),
+    /// Like `Closed`, but the bucket holds the shard's live state, so the sessions may wait for the next owner.
+    Moved(Tenure),
+    /// Like `Serving`, with the live state of the previous epoch. The receiver answers with `Attach`.
+    Resumed(Tenure),
+    /// These holders of the sender have missed nothing, and go on. The sender's other holders are gone.
+    Attach {
+        tenure: Tenure,
+        holders: Vec<HolderId>,
+    },
 }
 
 /// One shard under one owner.

@@ -32,6 +32,7 @@ use gateway::Gateway;
 use hosting::{Hosting, Phase};
 use kernel::auth::Access;
 use kernel::coordinator::Coordinator;
+use kernel::live_state::Holders;
 use kernel::shard::ShardMessage;
 use kernel::{Catalog, Command, Ctx, Effect, Reply};
 use model::nodes::NodeTable;
@@ -290,6 +291,12 @@ impl Router {
     pub fn handle_timeout(&mut self, now: Now) {
         self.gateway.handle_timeout(now, &mut self.port);
         self.hosting.release_held(now, &mut self.port);
+        while let Some(node) = self.hosting.unattached_node(now) {
+            match self.port.peers.contains(&node) {
+                true => self.disconnect(now, node, "the peer did not attach its sessions after a shard's move"),
+                false => self.hosting.link_down(&mut self.port, node),
+            }
+        }
         while let Some(peer) = self.hosting.overdue_peer(now) {
             self.disconnect(now, peer, "the peer's commands waited too long for room or for newer access tables");
         }
@@ -305,6 +312,34 @@ impl Router {
         self.hosting.open(Tenure { shard, epoch });
     }
 
+    /// Takes the holders that a shard has inherited. Call this right after [`Router::shard_opened`].
+    pub fn shard_inherited(&mut self, shard: ShardId, holders: Holders) {
+        self.hosting.inherit(shard, holders);
+    }
+
+    /// Asks all nodes to keep their further commands. Returns false if the shard does not serve, or has no peer.
+    pub fn shard_moving(&mut self, now: Now, shard: ShardId) -> bool {
+        let has_begun = self.hosting.begin_move(&mut self.port, shard);
+        self.settle(now);
+        has_begun
+    }
+
+    /// True once the shard has got the last command of every node, after [`Router::shard_moving`].
+    pub fn is_paused(&self, shard: ShardId) -> bool {
+        self.hosting.is_paused(shard)
+    }
+
+    /// The holders that have had no `Gone`. Ask together with [`Router::shard_releasing`].
+    pub fn holders(&self, shard: ShardId) -> Holders {
+        self.hosting.holders(shard)
+    }
+
+    /// Like [`Router::shard_closed`], for a shard that has left its live state. The sessions stay attached.
+    pub fn shard_moved(&mut self, now: Now, shard: ShardId) {
+        self.hosting.close(&mut self.port, shard, true);
+        self.settle(now);
+    }
+
     /// A hand-over begins. The shard gets no further command, but must still run the commands that it has got.
     pub fn shard_releasing(&mut self, now: Now, shard: ShardId) {
         self.hosting.seal(&mut self.port, shard);
@@ -313,7 +348,7 @@ impl Router {
 
     /// A shard was released or lost. The router answers the shard's open commands and ignores its further effects.
     pub fn shard_closed(&mut self, now: Now, shard: ShardId) {
-        self.hosting.close(&mut self.port, shard);
+        self.hosting.close(&mut self.port, shard, false);
         self.settle(now);
     }
 
@@ -324,7 +359,7 @@ impl Router {
             Effect::Wake { holder, watch } => self.answer(now, shard, holder, Event::Wake(watch)),
             Effect::Deliver { holder, deliveries } => self.answer(now, shard, holder, Event::Records(deliveries)),
             Effect::Notice { holder, notice } => self.answer(now, shard, holder, Event::Notice(notice)),
-            Effect::Catalog(part) => self.publish(shard, part),
+            Effect::Catalog(part) => self.publish(now, shard, part),
             Effect::Send { shard: to, message } => self.send_to_shard(shard, to, message),
             Effect::Fatal(_) => {
                 self.shard_closed(now, shard);
@@ -342,15 +377,15 @@ impl Router {
         self.hosting.answer(now, &mut self.port, (shard, self.replicas.version(shard)), holder, event);
     }
 
-    fn publish(&mut self, shard: ShardId, part: Catalog) {
+    fn publish(&mut self, now: Now, shard: ShardId, part: Catalog) {
         let Some((tenure, _)) = self.hosting.get(shard) else { return };
         let access_version = self.port.access_version;
         self.replicas.publish(&mut self.port, tenure, part);
-        self.catalog_changed(access_version);
+        self.catalog_changed(now, access_version);
     }
 
     /// Passes new access tables on, and starts the shards and commands that waited for a catalog.
-    fn catalog_changed(&mut self, access_version_before: Version) {
+    fn catalog_changed(&mut self, now: Now, access_version_before: Version) {
         if !self.has_access() {
             return;
         }
@@ -358,7 +393,7 @@ impl Router {
             match phase {
                 Phase::Opening if self.replicas.version(tenure.shard).epoch == tenure.epoch => {
                     self.mail_access(tenure.shard);
-                    self.hosting.serve(&mut self.port, tenure.shard);
+                    self.hosting.serve(now, &mut self.port, tenure.shard);
                     self.gateway.reachable().into_iter().for_each(|peer| self.resync(tenure.shard, peer));
                 }
                 Phase::Serving if self.port.access_version != access_version_before => self.mail_access(tenure.shard),
@@ -409,10 +444,10 @@ impl Router {
         self.link_down(now, peer);
         self.port.peers.insert(peer);
         self.port.offer_to_keep(peer);
-        for (tenure, phase) in self.hosting.all() {
+        for (tenure, _) in self.hosting.all() {
             self.replicas.send_snapshot(&mut self.port, peer, tenure);
-            if phase == Phase::Serving {
-                self.port.send(peer, Message::Serving(tenure));
+            if let Some(greeting) = self.hosting.greeting(tenure.shard, peer) {
+                self.port.send(peer, greeting);
             }
         }
     }
@@ -493,7 +528,20 @@ impl Router {
         }
         let port = &mut self.port;
         match message {
-            Message::Serving(tenure) => self.owner_announced(now, node, tenure),
+            Message::Serving(tenure) => {
+                if self.gateway.serving(now, port, node, tenure) {
+                    self.resync_all(tenure);
+                }
+            }
+            Message::Resumed(tenure) => {
+                if self.gateway.resumed(now, port, node, tenure) {
+                    self.resync_all(tenure);
+                }
+            }
+            Message::Moving(tenure) => self.gateway.pause(now, port, node, tenure),
+            Message::Paused(tenure) => self.hosting.paused(node, tenure),
+            Message::Moved(tenure) => self.gateway.moved(now, port, tenure),
+            Message::Attach { tenure, holders } => self.hosting.attach(port, node, tenure, &holders),
             Message::Sealed { tenure, started } => self.gateway.sealed(now, port, tenure, started),
             Message::Closed(tenure) => self.gateway.closed(now, port, tenure),
             Message::Request(request) => {
@@ -506,7 +554,7 @@ impl Router {
             Message::Catalog { shard, version, update } => {
                 let access_version = port.access_version;
                 self.replicas.receive(port, shard, version, &update);
-                self.catalog_changed(access_version);
+                self.catalog_changed(now, access_version);
                 self.port.send(node, Message::Applied { shard, version });
             }
             Message::Applied { shard, version } => {
@@ -518,11 +566,9 @@ impl Router {
         }
     }
 
-    fn owner_announced(&mut self, now: Now, node: NodeId, tenure: Tenure) {
-        if self.gateway.serving(now, &mut self.port, node, tenure) {
-            let serving = self.hosting.all().into_iter().filter(|(_, phase)| *phase == Phase::Serving);
-            serving.for_each(|(local, _)| self.resync(local.shard, tenure));
-        }
+    fn resync_all(&mut self, tenure: Tenure) {
+        let serving = self.hosting.all().into_iter().filter(|(_, phase)| *phase == Phase::Serving);
+        serving.for_each(|(local, _)| self.resync(local.shard, tenure));
     }
 
     fn receive_for_shard(&mut self, (node, from): (NodeId, Tenure), to: Tenure, message: ShardMessage) {

@@ -21,6 +21,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Action, Resource};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Note};
 use kernel::error::Full;
+use kernel::live_state::Parting;
 use kernel::queue::{QueueError, Routed};
 use kernel::room::Room;
 use kernel::{Command, Ctx, Reply};
@@ -156,6 +157,10 @@ impl Deduplicator {
 impl Coordinator for Deduplicator {
     fn which(&self) -> u8 {
         WHICH
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// A duplicate causes no act, and must not reach a caller who may not send.

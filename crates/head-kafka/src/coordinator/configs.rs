@@ -23,6 +23,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{self, Action};
 use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::live_state::Parting;
 use kernel::refusal::Values;
 use kernel::room::{self, Room};
 use model::{NamespaceId, Now, Ticket};
@@ -268,6 +269,10 @@ fn read_key(key: &[u8]) -> Option<Key> {
 impl Coordinator for Configs {
     fn which(&self) -> u8 {
         CONFIGS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn follower(&self) -> Option<u8> {

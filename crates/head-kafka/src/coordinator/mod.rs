@@ -62,6 +62,7 @@ use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
+use kernel::live_state::Parting;
 use kernel::room::{Bound, Room};
 use kernel::transaction::Marker;
 use kernel::{Catalog, Ctx};
@@ -511,6 +512,16 @@ pub fn machines(groups: &GroupSettings) -> Vec<Box<dyn Coordinator>> {
 impl Coordinator for Groups {
     fn which(&self) -> u8 {
         GROUPS
+    }
+
+    /// The notes hold the members. A member that waits in a rebalance looks for its coordinator, and joins again.
+    fn hand_over(&self) -> Parting {
+        let (mut out, code) = (Decision::default(), ErrorCode::NotCoordinator);
+        for (id, member) in self.stored.from(0).flat_map(|(_, group)| &group.live).flat_map(|live| live.members()) {
+            member.join.into_iter().for_each(|to| answer(&mut out, to, &refused_join(id.clone(), code)));
+            member.sync.into_iter().for_each(|to| answer(&mut out, to, &refused_sync(code)));
+        }
+        Parting { state: Vec::new(), replies: out.replies }
     }
 
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

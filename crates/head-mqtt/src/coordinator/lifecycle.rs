@@ -20,6 +20,7 @@ use crate::topic::{self, DOLLAR_EXCHANGE, EXCHANGE};
 use crate::wire::properties::WILL_DELAY;
 use crate::wire::{Reader, Reason};
 use crate::{errors, record};
+use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::auth::{Principal, Sender};
 use kernel::coordinator::{Acted, PaidBy};
 use kernel::payer::Payer;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 const WILL_RETRY_MS: u64 = 1_000;
 
 /// The connection of a session.
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Online {
     holder: HolderId,
     /// The open [`Verb::Watch`].

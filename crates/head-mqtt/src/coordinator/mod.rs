@@ -18,6 +18,7 @@ mod full_disk;
 mod inspecting;
 mod lifecycle;
 mod limits;
+mod moving;
 mod notes;
 mod presence;
 mod publishing;
@@ -30,11 +31,13 @@ pub mod verb;
 
 use crate::wire::Reason;
 use crate::{Settings, topic};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Note, Unconverted};
 use kernel::drops::{DropReason, Dropped};
+use kernel::live_state::{Arrival, Parting, renew_ctx};
 use kernel::queue::{QueueSettings, Shedding};
 use kernel::room::Room;
 use kernel::{Command, Ctx};
@@ -43,6 +46,7 @@ use model::time::JumpGuard;
 use model::{HolderId, NamespaceId, Now, Ticket};
 use notes::{CENSUS, EVENTS, Key, PRESENCE, PURGE, RETAINED, SESSION, SHARE, SWEEP, SYSTEM, WILL};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use store::{Store, Table};
@@ -55,8 +59,9 @@ const TIMERS_MAX: usize = 128;
 const TIMER_BYTES_MAX: usize = 256 * 1024;
 
 /// A verb that awaits its answer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Request {
+    #[borsh(serialize_with = "kernel::live_state::write_ctx", deserialize_with = "kernel::live_state::read_ctx")]
     ctx: Ctx,
     ticket: Ticket,
     input: Bytes,
@@ -280,6 +285,15 @@ impl Coordinator for Sessions {
         WHICH
     }
 
+    fn hand_over(&self) -> Parting {
+        Parting::of(&self.capture())
+    }
+
+    fn take_over(&mut self, arrival: Arrival, state: &[u8]) -> io::Result<()> {
+        self.restore(arrival, borsh::from_slice(state)?);
+        Ok(())
+    }
+
     /// Every user of a namespace may have sessions there. Permissions concern topics.
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
@@ -291,6 +305,7 @@ impl Coordinator for Sessions {
 
     fn set_access(&mut self, access: &Arc<Access>) {
         self.access = access.clone();
+        self.arrivals.values_mut().for_each(|request| renew_ctx(&mut request.ctx, access));
         self.rights_changed();
     }
 

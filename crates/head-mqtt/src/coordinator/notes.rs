@@ -23,6 +23,7 @@ use crate::subscription::Subscription;
 use crate::topic;
 use crate::wire::decode::Options;
 use crate::wire::{Put, Reader};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{BufMut, Bytes};
 use model::NamespaceId;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ const HAS_SENDER: u8 = 255;
 /// Ends the user of a session. UTF-8 never has this byte.
 const HAS_MORE: u8 = 255;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub struct Key(pub Bytes);
 
 impl Key {
@@ -159,7 +160,7 @@ impl SessionNote {
 }
 
 /// A connection as its events describe it. The note exists while the client's last stored event is `connected`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct PresenceNote {
     pub link: Link,
     pub connected_ms: u64,

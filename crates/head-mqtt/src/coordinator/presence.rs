@@ -19,6 +19,7 @@ use super::{Sequel, Sessions, TIMER_BYTES_MAX, TIMERS_MAX};
 use crate::message::Message;
 use crate::wire::{Reason, Version};
 use crate::{record, topic};
+use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::coordinator::{Acted, DECISION_CHAIN_MAX, PaidBy};
 use kernel::drops::{DropReason, Dropped};
 use kernel::payer::Payer;
@@ -32,10 +33,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The pause before another attempt to route an event on a full shard.
 const RETRY_MS: u64 = 250;
-/// The reason for a connection that ended with the coordinator: in a crash, or when the vhost changed its node.
+/// The reason for a connection that ended with the coordinator: in a crash, or when the node of the vhost failed.
 const SERVER_LOST: &str = "server_lost";
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Events {
     /// Only a namespace with waiting events has an entry.
     backlogs: BTreeMap<NamespaceId, Backlog>,
@@ -44,7 +45,7 @@ pub(super) struct Events {
     pub bytes: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct Backlog {
     events: VecDeque<Event>,
     /// The shard has refused an event, and a timer starts the next round.
@@ -52,7 +53,7 @@ struct Backlog {
     has_dropped: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Event {
     /// The key of the client's presence note.
     key: Key,
@@ -60,17 +61,17 @@ pub(super) struct Event {
     change: Option<Change>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Change {
     client: PresenceNote,
     at_ms: u64,
     kind: Kind,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) enum Kind {
     Connected { clean_start: bool, expiry_s: u32 },
-    Disconnected { reason: &'static str },
+    Disconnected { reason: Box<str> },
 }
 
 impl Kind {
@@ -93,7 +94,7 @@ impl Kind {
             (Some(Reason::UNSPECIFIED | Reason::IMPLEMENTATION_SPECIFIC), _) => "internal_error",
             (Some(_), _) => "protocol_error",
         };
-        Kind::Disconnected { reason }
+        Kind::Disconnected { reason: reason.into() }
     }
 }
 
@@ -134,8 +135,8 @@ impl Change {
                 fields["clean_start"] = clean_start.into();
                 fields["expiry_interval"] = expiry_s.into();
             }
-            Kind::Disconnected { reason } => {
-                fields["reason"] = reason.into();
+            Kind::Disconnected { ref reason } => {
+                fields["reason"] = (**reason).into();
                 fields["disconnected_at"] = self.at_ms.into();
             }
         }
@@ -259,7 +260,7 @@ impl Sessions {
         if event.is_connect() {
             self.events.push_front(event);
         }
-        let kind = Kind::Disconnected { reason: SERVER_LOST };
+        let kind = Kind::Disconnected { reason: SERVER_LOST.into() };
         Event { key, change: Some(Change { client, at_ms: self.now.wall_ms, kind }) }
     }
 

@@ -202,3 +202,18 @@ impl Store {
         }
     }
 }
+
+/// The volatile notes and the timers, on their way to the shard's next owner.
+pub type MovedStore = (BTreeMap<Key, Box<[u8]>>, BTreeSet<(u64, Key)>);
+
+impl Store {
+    pub fn hand_over(&self) -> MovedStore {
+        (self.table(Table::Volatile).clone(), self.timers.clone())
+    }
+
+    /// The carried timers replace those of the replay, which takes every connection for lost.
+    pub fn take_over(&mut self, (notes, timers): MovedStore) {
+        notes.iter().for_each(|(key, value)| self.set(Table::Volatile, &key.0, Some(value)));
+        self.timers = timers;
+    }
+}

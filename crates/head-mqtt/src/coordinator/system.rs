@@ -13,6 +13,7 @@ use super::{Request, Sequel, Sessions};
 use crate::message::Message;
 use crate::wire::Reason;
 use crate::{record, topic};
+use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::coordinator::{Acted, PaidBy};
 use kernel::payer::Payer;
 use kernel::survey::{QueueMeasure, Survey};
@@ -27,7 +28,7 @@ const CENSUS_NAMES: [&str; 5] =
 const WINDOW_MINUTES: [f64; 3] = [1.0, 5.0, 15.0];
 
 /// The figures of one namespace since the node started.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Figures {
     pub connected: i64,
     connected_max: i64,
@@ -44,7 +45,7 @@ pub(super) struct Figures {
 }
 
 /// A count of the messages in the queues of sessions and shares, while the count is under way.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Census {
     /// The next session or share. `None` after the last one.
     next: Option<Key>,
@@ -78,7 +79,7 @@ const LOAD_NAMES: [(&str, Load); 9] = [
 ];
 
 /// Exponential moving averages of amounts for each minute. The averages need no timer: each use first lets them decay.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct Loads {
     at_s: u64,
     averages: [[f64; WINDOW_MINUTES.len()]; Load::Connects as usize + 1],

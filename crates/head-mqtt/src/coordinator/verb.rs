@@ -122,7 +122,7 @@ pub struct Opened {
 }
 
 /// The traffic of one direction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Flow {
     pub packets: u64,
     pub bytes: u64,
@@ -130,7 +130,7 @@ pub struct Flow {
     pub payload_bytes: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Traffic {
     pub received: Flow,
     pub sent: Flow,

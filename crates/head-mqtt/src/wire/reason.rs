@@ -3,8 +3,9 @@
 //!
 //! Source: MQTT 5.0, section 2.4; MQTT 3.1.1, section 3.2.2.3.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 /// A reason code of MQTT 5.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Reason(pub u8);
 
 impl Reason {

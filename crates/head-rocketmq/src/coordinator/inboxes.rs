@@ -10,8 +10,10 @@ use crate::clients::{Inquiry, Push};
 use crate::copies;
 use crate::errors::Error;
 use crate::message::Message;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::auth::Action;
+use kernel::live_state::Arrival;
 use kernel::room::Bound;
 use model::{HolderId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +26,7 @@ const ENTRY_BYTES: usize = 128;
 /// The time that a client has for its answer.
 const CALL_MS: u64 = 10_000;
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Inboxes {
     by_holder: BTreeMap<HolderId, Inbox>,
     waiting_bytes: usize,
@@ -33,7 +35,7 @@ pub(super) struct Inboxes {
     last_push: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 struct Inbox {
     listener: Option<Ticket>,
     /// Each push has a number, under which its sender pays.
@@ -41,6 +43,7 @@ struct Inbox {
     bytes: usize,
 }
 
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct Call {
     asker: (HolderId, Ticket),
     target: HolderId,
@@ -48,6 +51,11 @@ pub(super) struct Call {
 }
 
 impl Inboxes {
+    /// Converts the times after a planned move.
+    pub fn arrive(&mut self, arrival: Arrival) {
+        self.calls.values_mut().for_each(|call| call.due_us = arrival.mono_us(call.due_us));
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.waiting_bytes + (self.by_holder.len() + self.calls.len()) * ENTRY_BYTES
     }

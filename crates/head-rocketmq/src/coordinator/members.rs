@@ -9,12 +9,15 @@ use super::notes::{Key, Volatile};
 use super::{Caller, Registry};
 use crate::clients::{Client, Consumer, Push, Selection, Style, Subscription};
 use crate::errors::Error;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Action, Resource};
+use kernel::live_state::Arrival;
 use model::{HolderId, NamespaceId, Now};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 /// Clients renew a lock every 20 s, and trust a lock for 30 s.
 const LOCK_MS: u64 = 60_000;
@@ -28,7 +31,7 @@ pub(super) type ClientKey = (HolderId, NamespaceId, String);
 /// Namespace, group, topic and queue.
 type LockKey = (NamespaceId, String, String, u32);
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub(super) enum Role {
     /// The name is the client's own id.
     Itself,
@@ -36,7 +39,7 @@ pub(super) enum Role {
     Consumer,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Members {
     clients: BTreeMap<ClientKey, Member>,
     by_name: BTreeMap<(NamespaceId, Role, String), BTreeSet<ClientKey>>,
@@ -46,14 +49,18 @@ pub(super) struct Members {
     pub changed_bytes: BTreeMap<Bytes, u64>,
 }
 
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct Member {
     /// The rights at the last heartbeat.
+    #[borsh(serialize_with = "kernel::live_state::write_ctx", deserialize_with = "kernel::live_state::read_ctx")]
     pub ctx: Ctx,
+    #[borsh(serialize_with = "write_client", deserialize_with = "read_client")]
     client: Client,
     seen_us: u64,
     bytes: usize,
 }
 
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
 struct Lock {
     client_id: String,
     until_us: u64,
@@ -70,6 +77,12 @@ impl Member {
 }
 
 impl Members {
+    /// Converts the times after a planned move.
+    pub fn arrive(&mut self, arrival: Arrival) {
+        self.clients.values_mut().for_each(|member| member.seen_us = arrival.mono_us(member.seen_us));
+        self.locks.values_mut().for_each(|lock| lock.until_us = arrival.mono_us(lock.until_us));
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
@@ -346,6 +359,14 @@ fn lock_key((namespace, group, topic, queue): &LockKey) -> Bytes {
 
 fn lock_bytes((_, group, topic, _): &LockKey, client_id: &str) -> usize {
     LOCK_BYTES + group.len() + topic.len() + client_id.len()
+}
+
+fn write_client(client: &Client, out: &mut impl io::Write) -> io::Result<()> {
+    serde_json::to_vec(client)?.serialize(out)
+}
+
+fn read_client(input: &mut impl io::Read) -> io::Result<Client> {
+    Ok(serde_json::from_slice(&Vec::<u8>::deserialize_reader(input)?)?)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use super::{Caller, Registry, allowed};
 use crate::errors::Error;
 use crate::meter::{Meter, Rates};
 use crate::traffic::{EVENT_COUNT, QUEUE_BYTES, REPORT_MS, Reading, Report, SEND_CLASS_COUNT, Traffic};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::auth::{Action, Resource};
 use model::NamespaceId;
@@ -21,7 +22,7 @@ const READER_BYTES: usize = size_of::<Reader>() + 512;
 /// Namespace, group and topic id.
 type ReaderKey = (NamespaceId, String, [u8; 16]);
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Meters {
     namespaces: BTreeMap<NamespaceId, Box<Totals>>,
     readers: BTreeMap<ReaderKey, Box<Reader>>,
@@ -30,14 +31,14 @@ pub(super) struct Meters {
     pub changed_bytes: BTreeMap<Bytes, u64>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 struct Totals {
     events: [Meter; EVENT_COUNT],
     send_classes: [Meter; SEND_CLASS_COUNT],
     send_ms_max: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
 struct Reader {
     delivered: Meter,
     delivered_bytes: Meter,

@@ -35,10 +35,12 @@ use kernel::auth::{Access, Action, OriginalOf, Resource};
 use kernel::coordinator::{Acted, Coordinator, Decision, Intent, Note};
 use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
+use kernel::live_state::{Arrival, Parting};
 use kernel::room::Room;
 use model::{HolderId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
 /// The interval between looks for silent clients, expired locks and unanswered calls.
@@ -217,6 +219,33 @@ impl Registry {
 impl Coordinator for Registry {
     fn which(&self) -> u8 {
         NUMBER
+    }
+
+    fn hand_over(&self) -> Parting {
+        // The notes hold the half messages. The other fields belong to the node, or to one decision.
+        let Registry {
+            members,
+            inboxes,
+            meters,
+            purges,
+            sweep_us,
+            notes: _,
+            halves: _,
+            declared: _,
+            access: _,
+            clock: _,
+            room: _,
+            out: _,
+        } = self;
+        Parting::of(&(members, inboxes, meters, purges, sweep_us))
+    }
+
+    fn take_over(&mut self, arrival: Arrival, state: &[u8]) -> io::Result<()> {
+        (self.members, self.inboxes, self.meters, self.purges, self.sweep_us) = borsh::from_slice(state)?;
+        self.members.arrive(arrival);
+        self.inboxes.arrive(arrival);
+        self.sweep_us = self.sweep_us.map(|due_us| arrival.mono_us(due_us));
+        Ok(())
     }
 
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {

@@ -6,13 +6,14 @@
 use super::notes::{Key, Kind};
 use super::{Caller, Registry, allowed, verbs};
 use crate::errors::Error;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use kernel::auth::Principal;
 use model::{HolderId, NamespaceId, Ticket};
 
 const SLICE_NOTES_MAX: usize = 1024;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Purge {
     namespace: NamespaceId,
     holder: HolderId,

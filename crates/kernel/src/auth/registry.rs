@@ -19,6 +19,7 @@ use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
+use crate::live_state::Parting;
 use crate::pools::{self, Fill, ShardTable};
 use crate::room::Room;
 use crate::system;
@@ -385,6 +386,10 @@ fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
 impl Coordinator for Registry {
     fn which(&self) -> u8 {
         ACCESS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// The right to alter a namespace covers the rules of that namespace. Every other fact belongs to the node.

@@ -16,12 +16,14 @@
 
 mod senders;
 
+pub(crate) use senders::MovedSenders;
 pub use senders::{Senders, Share};
 
 use crate::command::{Command, Ctx};
 use crate::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
 use crate::queue::QueueError;
 use crate::reply::Reply;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, Now, PartitionId, ShardId, Ticket};
 use std::collections::VecDeque;
 
@@ -53,7 +55,7 @@ fn parked_bytes(command: &Command) -> u64 {
 }
 
 /// The records of one holder that stay in order among each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub enum Stream {
     Partition(PartitionId),
     /// All records whose destinations the shard chooses.
@@ -71,7 +73,7 @@ impl Stream {
 }
 
 /// Why admission refuses a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Refusal {
     Full(Full),
     StorageFull,

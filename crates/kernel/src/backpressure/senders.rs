@@ -18,6 +18,7 @@
 
 use super::{Refusal, Stream, batch_bytes, parked_bytes};
 use crate::command::Command;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::HolderId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,5 +144,30 @@ impl Senders {
         if !self.shares.contains_key(&holder) {
             self.fences.remove(&holder);
         }
+    }
+}
+
+/// The standing of the senders on its way to the shard's next owner.
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(crate) struct MovedSenders {
+    paced: BTreeSet<HolderId>,
+    paused: BTreeSet<HolderId>,
+    fences: BTreeMap<HolderId, BTreeMap<Stream, Refusal>>,
+}
+
+impl Senders {
+    /// The shares follow from the parked commands, which the next owner admits again.
+    pub(crate) fn hand_over(&self) -> MovedSenders {
+        let Senders { paced, paused, fences, shares: _, unpaced_bytes: _ } = self;
+        MovedSenders { paced: paced.clone(), paused: paused.clone(), fences: fences.clone() }
+    }
+
+    pub(crate) fn take_over(MovedSenders { paced, paused, fences }: MovedSenders) -> Senders {
+        Senders { paced, paused, fences, ..Senders::default() }
+    }
+
+    /// Lifts the fences of the unpaced holders that have no parked command.
+    pub(crate) fn forget_idle(&mut self) {
+        self.fences.retain(|holder, _| self.paced.contains(holder) || self.shares.contains_key(holder));
     }
 }

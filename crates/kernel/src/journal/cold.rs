@@ -17,6 +17,7 @@ use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Verifie
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use crate::trace;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::planted::{Bug, any_planted, planted};
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, StorageError};
@@ -61,7 +62,7 @@ pub(super) enum FetchPurpose {
 }
 
 /// A scratch file that holds records of a volatile queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct ScratchFile {
     pub queue: PartitionId,
     /// The file's number.

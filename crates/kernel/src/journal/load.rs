@@ -11,9 +11,11 @@
 use crate::config::ShardConfig;
 use crate::error::OpenError;
 use crate::format::v1::segment::SegmentIndex;
+use crate::journal::Inheritance;
 use crate::segments::checkpoint::{CheckpointFiles, LoadedCheckpoints};
 use crate::segments::read_blob::{self, Listing, Reading};
 use crate::segments::segment_index::SegmentIndexes;
+use model::format::Format;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +33,7 @@ pub struct Loaded {
     /// Unreferenced blobs.
     pub(super) leftovers: Vec<BlobName>,
     pub(super) segment_next: u64,
+    pub(crate) inheritance: Inheritance,
 }
 
 impl Loaded {
@@ -95,6 +98,7 @@ pub struct Loader {
     is_in_bucket: bool,
     listing_due: Option<BlobKind>,
     stage: Stage,
+    inheritance: Inheritance,
 }
 
 enum Stage {
@@ -107,13 +111,18 @@ enum Stage {
 impl Loader {
     pub fn new(config: &ShardConfig) -> Loader {
         let ShardConfig { shard, is_in_bucket, .. } = *config;
-        Loader { shard, is_in_bucket, listing_due: Some(BlobKind::Checkpoint), stage: Stage::Listing }
+        let may_inherit = is_in_bucket && config.format.allows(Format::V4);
+        let inheritance = if may_inherit { Inheritance::of(shard) } else { Inheritance::default() };
+        Loader { shard, is_in_bucket, listing_due: Some(BlobKind::Checkpoint), stage: Stage::Listing, inheritance }
     }
 
     /// The next operation to submit. The driver drains this after every [`Loader::handle`].
     pub fn poll_op(&mut self) -> Option<(BlobTag, BlobOp)> {
         if let Some(kind) = self.listing_due.take() {
             return Some((LISTING, BlobOp::List { shard: self.shard, kind }));
+        }
+        if let Some(op) = self.inheritance.poll_op() {
+            return Some(op);
         }
         match &mut self.stage {
             Stage::Checkpoints { files, .. } => files.poll_op(),
@@ -124,13 +133,18 @@ impl Loader {
 
     /// Takes the result of an operation. Results may come in any order.
     pub fn handle(&mut self, tag: BlobTag, done: BlobDone) {
+        if tag == Inheritance::TAG {
+            return self.inheritance.handle(done);
+        }
         let stage = std::mem::replace(&mut self.stage, Stage::Done(None));
         self.stage = self.advance(stage, tag, done).unwrap_or_else(|error| Stage::Done(Some(Err(error))));
     }
 
     /// Returns the result once. No operation is in flight by then, even after a failure.
     pub fn poll_loaded(&mut self) -> Option<Result<Loaded, OpenError>> {
-        if let Stage::Done(result) = &mut self.stage { result.take() } else { None }
+        let Stage::Done(result) = &mut self.stage else { return None };
+        let result = result.take_if(|_| self.inheritance.is_done())?;
+        Some(result.map(|loaded| Loaded { inheritance: std::mem::take(&mut self.inheritance), ..loaded }))
     }
 
     fn advance(&mut self, mut stage: Stage, tag: BlobTag, done: BlobDone) -> Result<Stage, OpenError> {
@@ -180,7 +194,8 @@ impl Loader {
         leftovers.extend(checkpoints.leftovers.iter().copied().chain(passed_over).map(checkpoint));
         let segment = |number| BlobName { shard: self.shard, kind: BlobKind::Segment, number };
         let closed = missing.into_iter().map(|number| (number, Corrupt::missing(segment(number)))).collect();
-        let loaded = Loaded { checkpoints, segments: Vec::new(), closed, leftovers, segment_next };
+        let inheritance = Inheritance::default();
+        let loaded = Loaded { checkpoints, segments: Vec::new(), closed, leftovers, segment_next, inheritance };
         Ok(Stage::Segments { loaded, indexes: SegmentIndexes::new(&live, self.is_in_bucket) })
     }
 }

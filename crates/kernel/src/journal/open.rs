@@ -54,7 +54,7 @@ pub(crate) fn open(
     now: Now,
 ) -> Result<Journal, OpenError> {
     check_reach(&config, &loaded, &wal)?;
-    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next } = loaded;
+    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
     let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
     let key_words = coordinators.iter().filter_map(|coordinator| coordinator.key_words()).collect();

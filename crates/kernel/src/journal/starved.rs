@@ -7,6 +7,7 @@
 use crate::command::{Command, Ctx};
 use crate::find::Find;
 use crate::queue_ledger::{ConsumerId, Handle, RecordState};
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) enum Starved {
 }
 
 /// The way in which a command wants records of a queue.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) enum Taking {
     Head { no_ack: bool },
     Peek { state: RecordState, after: Option<Handle> },

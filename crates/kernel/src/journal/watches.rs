@@ -70,6 +70,13 @@ impl Journal {
         }
     }
 
+    /// Fires every watch. The holders then set their watches again, at the shard's next owner.
+    pub(super) fn wake_watchers(&mut self) {
+        let watches = std::mem::take(&mut self.watches.by_holder);
+        self.watches.fired.extend(watches.into_iter().map(|(holder, _, watch)| (holder, watch)));
+        self.flush_wakes();
+    }
+
     /// Removes a disconnected holder's watches.
     pub(crate) fn unwatch(&mut self, holder: HolderId) {
         self.cold.forget(holder);

@@ -19,6 +19,7 @@ use crate::error::PublishError;
 use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
 use crate::reply::DescribedProducer;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::batch::{Header, sequence_plus};
 use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, ProducerEpoch, ProducerId};
@@ -184,7 +185,7 @@ pub(crate) fn record(producers: &mut PartitionProducers, header: &Header, append
 /// them, and the retry could never succeed.
 ///
 /// Volatile, because clients resend in order after a restart. Rejections beyond `GAPS_MAX` are not remembered.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub struct Gaps {
     by_producer: BTreeMap<(PartitionId, ProducerId), (ProducerEpoch, i32)>,
 }

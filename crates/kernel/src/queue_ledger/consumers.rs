@@ -33,7 +33,7 @@ pub fn room_bytes(bytes: u32) -> u32 {
 pub struct ConsumerId(pub u64);
 
 /// A consumer's delivery options.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Attach {
     pub consumer: ConsumerId,
     pub holder: HolderId,
@@ -60,7 +60,7 @@ pub enum AttachError {
     TooMany,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumer {
     pub(super) attach: Attach,
     pub(super) leases: u32,
@@ -85,9 +85,10 @@ impl Consumer {
 }
 
 /// A ledger's consumers and their rotation.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumers {
     by_id: SmallMap<ConsumerId, Consumer>,
+    #[borsh(skip)]
     row: SmallMap<(Reverse<i32>, u64), ConsumerId>,
     next: u64,
     active: Option<ConsumerId>,
@@ -276,6 +277,16 @@ impl Consumers {
             self.row.remove(&(priority, turn));
         }
         self.row.insert((priority, former), id);
+    }
+
+    /// Rebuilds the rotation after a move. A starving consumer asks the new owner for memory again.
+    pub(super) fn arrive(&mut self) {
+        for (id, consumer) in self.by_id.iter() {
+            if let Some(turn) = consumer.turn {
+                self.row.insert((Reverse(consumer.attach.priority), turn), *id);
+            }
+        }
+        self.by_id.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.feed(id));
     }
 
     /// Checks that the rotation and the consumers' recorded positions agree.

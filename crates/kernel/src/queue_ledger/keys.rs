@@ -10,8 +10,10 @@
 //! Invariants: no part is empty; ranges are sorted and do not touch; `len` is the number of keys. The representation
 //! depends on history, so equality compares keys.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::io;
 
 /// A bitmap is as large as 2,048 ranges. It converts back only below an eighth of that, to avoid flapping.
 const RANGES_MAX: usize = 2_048;
@@ -291,6 +293,22 @@ fn each_part(first: u64, end: u64, mut take: impl FnMut(u64, u16, u16)) {
         let start = if high == first >> 16 { first as u16 } else { 0 };
         let stop = if high == last >> 16 { last as u16 } else { u16::MAX };
         take(high, start, stop);
+    }
+}
+
+impl BorshSerialize for KeySet {
+    fn serialize<W: io::Write>(&self, out: &mut W) -> io::Result<()> {
+        self.ranges().collect::<Vec<_>>().serialize(out)
+    }
+}
+
+impl BorshDeserialize for KeySet {
+    fn deserialize_reader<R: io::Read>(input: &mut R) -> io::Result<KeySet> {
+        let mut keys = KeySet::default();
+        for (first, end) in Vec::<(u64, u64)>::deserialize_reader(input)? {
+            keys.insert(first, end);
+        }
+        Ok(keys)
     }
 }
 

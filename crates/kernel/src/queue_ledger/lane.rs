@@ -22,11 +22,12 @@
 use crate::queue_ledger::consumers::ConsumerId;
 use crate::queue_ledger::keys::KeySet;
 use crate::queue_ledger::outcome::SettleReason;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::HolderId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum LeaseOwner {
     /// A consumer. The lease lasts until it is settled or released, even if the consumer is detached.
     Consumer(ConsumerId, HolderId),
@@ -36,7 +37,7 @@ pub(super) enum LeaseOwner {
     Leaving(SettleReason),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Lease {
     pub(super) by: LeaseOwner,
     /// The grant number, which distinguishes leases of the same key.
@@ -45,7 +46,7 @@ pub(super) struct Lease {
 }
 
 /// The key states of one priority.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Lane {
     pub(super) floor: u64,
     pub(super) end: u64,
@@ -60,7 +61,7 @@ pub(super) struct Lane {
     pub(super) busy: Option<Box<KeyStates>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct KeyStates {
     pub(super) settled: KeySet,
     pub(super) failed: BTreeMap<u64, u32>,

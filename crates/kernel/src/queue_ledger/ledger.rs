@@ -28,6 +28,7 @@
 //! | `WAITING_MAX` | delayed retries | further retries are ready immediately |
 //! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
+use crate::live_state::Arrival;
 use crate::queue_ledger::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::queue_ledger::lane::{Lane, Lease, LeaseOwner};
 use crate::queue_ledger::outcome::{Outcome, SettleReason, push_settled};
@@ -211,7 +212,7 @@ pub struct Depth {
 }
 
 /// Volatile state that an idle ledger does not allocate.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct ActiveState {
     consumers: Consumers,
     /// Number of leases per holder.
@@ -225,8 +226,9 @@ struct ActiveState {
 }
 
 /// The delivery state machine of one queue.
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Ledger {
+    #[borsh(skip)]
     settings: Arc<Settings>,
     /// Highest priority first. Most queues have one lane.
     pub(super) lanes: Vec<(u8, Lane)>,
@@ -417,6 +419,20 @@ impl Ledger {
         // Clamp to the end, because future records were never delivered.
         self.lanes.iter_mut().for_each(|(_, lane)| lane.granted_before = lane.granted.min(lane.end));
         self.shrink_if_idle();
+    }
+
+    /// False if [`Ledger::recovered`] gives the same ledger: nobody consumes, and no record could seem delivered.
+    pub(crate) fn has_live_state(&self) -> bool {
+        self.busy.is_some() || self.lanes.iter().any(|(_, lane)| lane.floor < lane.granted.min(lane.end))
+    }
+
+    /// Completes a ledger that a planned move has carried.
+    pub(crate) fn arrive(&mut self, arrival: Arrival, settings: Arc<Settings>) {
+        (self.settings, self.wanted) = (settings, None);
+        if let Some(busy) = &mut self.busy {
+            busy.consumers.arrive();
+            busy.by_age.iter_mut().for_each(|(since_us, _)| *since_us = arrival.mono_us(*since_us));
+        }
     }
 
     // Consumers.

@@ -149,7 +149,7 @@ pub struct Arguments {
 }
 
 /// One binding.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Binding {
     pub source: TopicId,
     pub destination: Destination,

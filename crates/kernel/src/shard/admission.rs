@@ -9,7 +9,7 @@
 //! on a full disk they are refused. A long line or a refusal makes the sender pause (`backpressure/senders.rs`).
 
 use crate::auth::quotas::Measure;
-use crate::backpressure::{Admission, Admit, Parked, Refusal, Stream, batch_bytes};
+use crate::backpressure::{Admission, Admit, Parked, Refusal, Senders, Stream, batch_bytes};
 use crate::command::{Command, Ctx};
 use crate::effect::Effect;
 use crate::error::Full;
@@ -255,6 +255,15 @@ impl Gate {
                 journal.reply_now(ctx.holder, ticket, reply);
             }
         }
+    }
+
+    /// Takes the first parked command, whatever the command waits for.
+    pub(super) fn take(&mut self) -> Option<Parked> {
+        self.line.take()
+    }
+
+    pub(super) fn senders(&mut self) -> &mut Senders {
+        &mut self.line.senders
     }
 
     /// The first parked command does not fit into the tail.

@@ -20,6 +20,7 @@ mod admission;
 mod coordinators;
 mod inbox;
 mod leases;
+mod moving;
 mod placements;
 mod producers;
 mod queues;
@@ -61,6 +62,7 @@ use model::layout::Layout;
 use model::planted::{Bug, planted};
 use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
 use model::{Corrupt, HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
+use moving::Moving;
 use placements::{PlacementOps, Placements};
 use producers::{ProducerOps, Producers};
 use queues::{QueueOps, Queues, Screened, Taker};
@@ -83,6 +85,7 @@ pub struct Shard {
     joins: Joins,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
+    moving: Moving,
     /// The room in the log, as the coordinators know it.
     log_room: LogRoom,
 }
@@ -92,11 +95,12 @@ impl Shard {
     /// frame.
     pub fn open(
         config: ShardConfig,
-        loaded: Loaded,
+        mut loaded: Loaded,
         wal: WalOpened,
         coordinators: Vec<Box<dyn Coordinator>>,
         now: Now,
     ) -> Result<Shard, OpenError> {
+        let inheritance = std::mem::take(&mut loaded.inheritance);
         let journal = journal::open(config, loaded, wal, coordinators, now)?;
         let mut shard = Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
@@ -109,10 +113,12 @@ impl Shard {
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
             is_quiescing: false,
+            moving: Moving::default(),
             log_room: LogRoom::Ample,
             journal,
         };
         shard.queues().start_queues(now);
+        shard.inherit(now, inheritance);
         Ok(shard)
     }
 
@@ -137,6 +143,7 @@ impl Shard {
     pub fn set_access(&mut self, access: Arc<Access>) {
         let before = self.journal.replace_access(access);
         self.queues.with(&mut self.journal).unbind_denied(&before);
+        self.resume_inherited();
     }
 
     /// Tells how much fetch memory the shard may use without a reservation until the next call (`demand.rs`).
@@ -610,14 +617,14 @@ impl Shard {
     /// Handles a blob completion.
     pub fn handle_blob(&mut self, now: Now, tag: BlobTag, done: BlobDone) {
         if let Some(io) = self.journal.blob_done(now, tag, done) {
-            self.queues().handle_io(now, io);
+            self.handle_queue_io(now, io);
         }
     }
 
     /// Handles a finished block read.
     pub fn handle_blocks(&mut self, now: Now, tag: BlobTag, got: VerifiedBlocks) {
         if let Some(io) = self.journal.blocks_done(now, tag, got) {
-            self.queues().handle_io(now, io);
+            self.handle_queue_io(now, io);
         }
     }
 
@@ -638,7 +645,7 @@ impl Shard {
     /// Handles the deadline from `poll_timeout`.
     pub fn handle_timeout(&mut self, now: Now) {
         self.journal.tracer.set_time(now);
-        if self.journal.has_failed() || self.is_quiescing {
+        if self.journal.has_failed() || self.is_quiescing || self.moving.is_arriving() {
             return;
         }
         for alarm in self.journal.expire(now) {
@@ -663,6 +670,9 @@ impl Shard {
     /// immediately; otherwise the frame keeps collecting until the WAL is idle.
     pub fn finish(&mut self, now: Now) {
         self.journal.tracer.set_time(now);
+        if self.moving.is_under_way() && self.finish_moving(now) {
+            return;
+        }
         if self.is_quiescing {
             return self.wind_down(now);
         }
@@ -725,6 +735,9 @@ impl Shard {
 
     /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or sibling.
     pub fn is_quiet(&self) -> bool {
+        if let Some(has_left) = self.moving.has_left() {
+            return has_left;
+        }
         self.journal.has_failed()
             || (self.is_decided() && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
     }
@@ -736,8 +749,8 @@ impl Shard {
 
     /// The next deadline for `handle_timeout`, in monotonic microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
-        if self.journal.has_failed() || self.is_quiescing {
-            return None;
+        if self.journal.has_failed() || self.is_quiescing || self.moving.is_arriving() {
+            return self.moving.poll_timeout();
         }
         let coordinators =
             self.journal.state().coordinators.values().filter_map(|hosted| hosted.machine.poll_timeout());

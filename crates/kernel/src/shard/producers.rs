@@ -272,3 +272,15 @@ pub(super) fn needs_no_room(journal: &Journal, ctx: &Ctx, publish: &Publish) -> 
         )
     })
 }
+
+impl Producers {
+    /// Call this only while no scan runs. The next owner leases producer ids of its own.
+    pub(super) fn hand_over(&self) -> Gaps {
+        let Producers { gaps, ids: _, scanning: _, scanning_bytes: _, scan_next: _, duplicate_count: _ } = self;
+        gaps.clone()
+    }
+
+    pub(super) fn take_over(&mut self, gaps: Gaps) {
+        self.gaps = gaps;
+    }
+}

@@ -108,6 +108,17 @@ impl Routes {
         there && self.survives(source)
     }
 
+    /// The routed topics and the bindings that the log does not hold. The bindings are in order of their creation.
+    #[expect(clippy::type_complexity, reason = "two lists")]
+    pub(crate) fn volatile(&self) -> (Vec<(NamespaceId, Arc<RoutedTopic>)>, Vec<Arc<Binding>>) {
+        let topics = self.by_id.iter().filter(|(id, _)| !self.survives(**id)).map(|(_, topic)| topic.clone());
+        let bindings = self.by_id.keys().flat_map(|id| self.router.from(*id));
+        let mut bindings: Vec<Arc<Binding>> =
+            bindings.filter(|binding| !self.binding_survives(binding.source, binding.destination)).cloned().collect();
+        bindings.sort_by_key(|binding| binding.number);
+        (topics.collect(), bindings)
+    }
+
     /// True if the change must be logged.
     pub fn is_logged(&self, change: &RouteChange) -> bool {
         match change {

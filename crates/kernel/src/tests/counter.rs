@@ -3,6 +3,7 @@
 
 use crate::command::Ctx;
 use crate::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use crate::live_state::Parting;
 use crate::reply::Reply;
 use bytes::Bytes;
 use model::{Now, Ticket};
@@ -28,6 +29,10 @@ impl Counter {
 impl Coordinator for Counter {
     fn which(&self) -> u8 {
         COUNTER
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

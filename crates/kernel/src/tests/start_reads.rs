@@ -104,7 +104,7 @@ fn a_start_reads_64_pieces_at_a_time_and_waits_for_an_answer_at_most_10_times() 
 fn a_start_from_a_bucket_with_500_segments_takes_four_round_trips() {
     let mut store = stored(500);
     assert_eq!(load_from_bucket(&mut store), Ok(500));
-    assert_eq!(store.trips, [1, 33, 256, 249]);
+    assert_eq!(store.trips, [2, 33, 256, 249]);
 }
 
 #[test]

@@ -46,6 +46,8 @@ pub enum ShardEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Order {
     Serve,
+    /// Like `Release`, but a successor waits, and takes the live state.
+    Move,
     Release,
     Abandon,
 }
@@ -110,6 +112,11 @@ impl Host {
     /// Finishes the shard's started commands and ends its log, so that a successor need not wait for the lease.
     pub fn release(&self, shard: ShardId) {
         self.order(shard, Order::Release);
+    }
+
+    /// Like [`Host::release`], but the sessions go on at the successor.
+    pub fn hand_over(&self, shard: ShardId) {
+        self.order(shard, Order::Move);
     }
 
     /// Drops a shard that another node has claimed.

@@ -14,8 +14,9 @@ use super::host::Host;
 use crate::shards::jobs::{self, BlobTimer, Job, Jobs};
 use crate::shards::mailbox::Mail;
 use kernel::Effect;
+use kernel::live_state::is_local_scratch;
 use kernel::segments::Work;
-use model::storage::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs, WalDone, WalOp};
+use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp};
 use model::{Lsn, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use storage::bucket::owner::Owner;
@@ -49,7 +50,7 @@ impl ShardIo<'_> {
                 }
                 owner.submit_wal(op);
             }
-            Effect::Blob(tag, op) if is_scratch(&op) => self.start_scratch(tag, op),
+            Effect::Blob(tag, op) if is_local_scratch(&op) => self.start_scratch(tag, op),
             Effect::Blob(tag, op) => {
                 self.blobs.insert(tag, BlobTimer::start(node, &op));
                 owner.submit_blob(tag, op);
@@ -125,16 +126,5 @@ impl ShardIo<'_> {
 impl Drop for ShardIo<'_> {
     fn drop(&mut self) {
         self.blobs.values().for_each(|timer| timer.cancel(&self.host.node));
-    }
-}
-
-fn is_scratch(op: &BlobOp) -> bool {
-    match op {
-        BlobOp::Put { name, .. }
-        | BlobOp::PutPiece { name, .. }
-        | BlobOp::Get { name, .. }
-        | BlobOp::Delete { name } => name.kind == BlobKind::Scratch,
-        BlobOp::List { kind, .. } => *kind == BlobKind::Scratch,
-        BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => false,
     }
 }

@@ -19,8 +19,10 @@ use crate::shards::storage::OpenErrorText;
 use crate::shards::{damage, inventory};
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
+use kernel::live_state::Fallback;
 use kernel::shard::{Loaded, Loader, OpenError, ShardConfig, check_known};
 use kernel::{Effect, Shard};
+use model::format::Format;
 use model::storage::{BlobKind, WalOpened};
 use model::{NodeId, ShardId};
 use s3::{Driver, now_us};
@@ -36,6 +38,10 @@ use tokio::task::block_in_place;
 const SHORTEN_US_MAX: u64 = 2_000_000;
 /// A hand-over waits this long for the started commands. The router reports the remaining commands as in doubt.
 const QUIESCE_US_MAX: u64 = 10_000_000;
+/// A move waits this long until the bucket holds the overflow of the volatile queues. The shard serves meanwhile.
+const EXPORT_US_MAX: u64 = 20_000_000;
+/// A move waits this long for the peers' last commands. A later peer's busy sessions lose the shard.
+const PAUSE_US_MAX: u64 = 500_000;
 /// Other threads drain the shard too, so a hand-over checks its progress at this interval.
 const STEP_POLL_US: u64 = 2_000;
 
@@ -120,11 +126,13 @@ impl ShardTask<'_> {
             }
             self.turn(None).await?;
         }
+        let mut keeps_state = false;
         if matches!(self.stage, Stage::Open { has_expired: false, .. }) {
+            keeps_state = self.prepare_move().await?;
             self.shorten_log().await?;
         }
         if matches!(self.stage, Stage::Open { .. }) {
-            self.quiesce().await?;
+            self.quiesce(keeps_state).await?;
         }
         self.vacate();
         self.owner.release();
@@ -172,11 +180,46 @@ impl ShardTask<'_> {
         inventory::report(self.node, self.config.shard, blobs);
     }
 
-    async fn quiesce(&mut self) -> Result<(), End> {
+    /// Returns false if the shard leaves no live state.
+    async fn prepare_move(&mut self) -> Result<bool, End> {
+        if *self.order.borrow() != Order::Move || !self.config.format.allows(Format::V4) {
+            return Ok(false);
+        }
+        self.mailbox.send(self.node, Mail::PrepareMove);
+        let is_over = |task: &Self| *task.order.borrow() != Order::Move || task.has_reached(Shard::is_prepared);
+        self.serve_until(now_us() + EXPORT_US_MAX, is_over).await?;
+        let is_prepared = self.mailbox.with(self.node, Shard::is_prepared) == Some(true);
+        if !is_prepared {
+            self.report_fallback(Fallback::Overflow);
+        }
+        Ok(is_prepared)
+    }
+
+    async fn quiesce(&mut self, keeps_state: bool) -> Result<(), End> {
+        let (node, shard) = (self.node, self.config.shard);
         self.mailbox.is_served.send_replace(false);
-        self.node.router().releasing(self.node, self.config.shard);
-        self.mailbox.send(self.node, Mail::Quiesce);
-        self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await
+        let keeps_state = keeps_state && node.router().moving(node, shard);
+        if keeps_state {
+            self.serve_until(now_us() + PAUSE_US_MAX, |_| node.router().is_paused(shard)).await?;
+        }
+        let holders = node.router().releasing(node, shard);
+        self.mailbox.send(node, if keeps_state { Mail::QuiesceForMove(holders) } else { Mail::Quiesce });
+        self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await?;
+        match self.mailbox.with(node, Shard::left_state).filter(|_| keeps_state) {
+            Some(Ok(bytes)) => {
+                node.router().moved(node, shard);
+                tracing::info!(%shard, bytes, "the shard's live state is in the bucket");
+            }
+            Some(Err(why)) => self.report_fallback(why),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn report_fallback(&self, why: Fallback) {
+        self.node.metrics.move_fallbacks[why as usize].add(1);
+        let (shard, reason) = (self.config.shard, why.name());
+        tracing::warn!(%shard, reason, %why, "the shard moves without its sessions and non-durable queues");
     }
 
     /// Whether the shard has handled all its mail and meets the condition.
@@ -263,10 +306,13 @@ impl ShardTask<'_> {
         };
         let mut shard = block_in_place(open).map_err(|error| End::Damaged(describe(&error)))?;
         shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));
+        let inherited =
+            shard.take_inherited().and_then(|found| found.inspect_err(|why| self.report_fallback(*why)).ok());
+        self.node.metrics.live_states_taken.add(inherited.is_some().into());
         self.mailbox.occupy(shard, self.effect_sender.clone());
         *self.mailbox.trouble.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
-        self.node.router().opened(self.node, id, epoch);
+        self.node.router().opened(self.node, id, epoch, inherited.unwrap_or_default());
         self.mailbox.is_served.send_replace(true);
         inventory::collect(self.node, id);
         self.host.report(id, ShardEvent::Serving { epoch });

@@ -16,6 +16,7 @@ use crate::shards::mailbox::{Mail, ShardMailbox};
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
+use kernel::live_state::Holders;
 use kernel::{Effect, Reply};
 use model::format::Format;
 use model::nodes::NodeTable;
@@ -194,13 +195,38 @@ impl Forwarding {
     }
 
     /// The shard's mailbox takes mail from now on. Call this before the shard's first effect.
-    pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch) {
-        self.run(node, Drain::InTask, |state, now| state.router.shard_opened(now, shard, epoch));
+    pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch, inherited: Holders) {
+        self.run(node, Drain::InTask, |state, now| {
+            state.router.shard_opened(now, shard, epoch);
+            state.router.shard_inherited(shard, inherited);
+        });
     }
 
-    /// On return, the shard's mailbox has got its last command.
-    pub fn releasing(&self, node: &Arc<Node>, shard: ShardId) {
-        self.run(node, Drain::InTask, |state, now| state.router.shard_releasing(now, shard));
+    /// See [`Router::shard_moving`].
+    pub fn moving(&self, node: &Arc<Node>, shard: ShardId) -> bool {
+        let mut has_begun = false;
+        self.run(node, Drain::InTask, |state, now| has_begun = state.router.shard_moving(now, shard));
+        has_begun
+    }
+
+    /// See [`Router::is_paused`].
+    pub fn is_paused(&self, shard: ShardId) -> bool {
+        self.state.lock().router.is_paused(shard)
+    }
+
+    /// See [`Router::shard_moved`].
+    pub fn moved(&self, node: &Arc<Node>, shard: ShardId) {
+        self.run(node, Drain::InTask, |state, now| state.router.shard_moved(now, shard));
+    }
+
+    /// On return, the shard's mailbox has got its last command. Returns the holders that the shard knows.
+    pub fn releasing(&self, node: &Arc<Node>, shard: ShardId) -> Holders {
+        let mut holders = Holders::new();
+        self.run(node, Drain::InTask, |state, now| {
+            holders = state.router.holders(shard);
+            state.router.shard_releasing(now, shard);
+        });
+        holders
     }
 
     /// Answers the shard's open commands, and tells the shard's sessions of the loss.

@@ -277,7 +277,7 @@ impl Task {
             Action::Take { shard, after } => {
                 self.host.take(shard, Claimant { node_id, after, log_end: self.members.log_end(shard) });
             }
-            Action::Release(shard) => self.host.release(shard),
+            Action::Release(shard) => self.host.hand_over(shard),
             Action::Abandon(shard) => self.host.abandon(shard),
             Action::Superseded => self.node.failure.report(format!(
                 "a newer process runs as node {node_id}: give each process its own node.id and its own data_dir"

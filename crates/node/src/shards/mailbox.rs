@@ -87,6 +87,8 @@ pub enum Mail {
     Evicted(u64),
     /// Finish the commands that have started, for a hand-over.
     Quiesce,
+    PrepareMove,
+    QuiesceForMove(kernel::live_state::Holders),
 }
 
 impl Mail {
@@ -404,6 +406,8 @@ impl ShardMailbox {
                     Mail::Missing(blobs) => shard.handle_missing(&blobs),
                     Mail::Evicted(segment) => shard.mark_evicted(segment),
                     Mail::Quiesce => shard.quiesce(),
+                    Mail::PrepareMove => shard.prepare_move(),
+                    Mail::QuiesceForMove(holders) => shard.quiesce_for_move(now, holders),
                 }
                 if let Some(sender) = unweighed {
                     let before_us = std::mem::replace(&mut checked_us, node.clock.mono_us());

@@ -21,6 +21,7 @@ pub use protocol::ProtocolMetrics;
 use crate::admin::cluster::Cluster;
 use crate::alerts::AlertLevels;
 use crate::histogram::Histogram;
+use kernel::live_state::Fallback;
 use kernel::shard::ShardFigures;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -171,6 +172,10 @@ pub struct Metrics {
     pub connections_evicted: Counter,
     pub connections_limit: Gauge,
     pub connection_panics: Counter,
+    /// Shards that have opened with the live state of their former owner.
+    pub live_states_taken: Counter,
+    /// Planned moves without their live state, in the order of [`Fallback::ALL`].
+    pub move_fallbacks: [Counter; Fallback::ALL.len()],
     pub accept_failures: Counter,
     closed: [Counter; CLOSE_REASONS.len()],
     pub departures: departures::Departures,

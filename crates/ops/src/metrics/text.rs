@@ -9,6 +9,7 @@ use super::page::{Measure, Page, Samples, labelled, one, render};
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, Levels, Metrics};
 use crate::admin::cluster::{NodeWord, ShardWord};
 use kernel::drops::DropReason;
+use kernel::live_state::Fallback;
 use kernel::shard::ShardFigures;
 use std::fmt;
 use std::sync::Arc;
@@ -163,6 +164,11 @@ impl Scrape {
         let reads = levels().flat_map(|all| [("crossed", all.crossed_bytes), ("saved", all.saved_bytes)]);
         let help = "Records that this node read from other zones, by whether they crossed the link";
         page.counts("forward_zone_read", Measure::Bytes, help, labelled("outcome", reads))?;
+        let fallbacks = Fallback::ALL.map(|why| (why.name(), self.metrics.move_fallbacks[why as usize].get()));
+        let outcomes =
+            levels().flat_map(|_| [("kept", self.metrics.live_states_taken.get())].into_iter().chain(fallbacks));
+        let help = "Planned moves that kept their sessions and non-durable queues, and the reasons of the other moves";
+        page.counts("shard_handovers", Measure::Count, help, labelled("outcome", outcomes))?;
         let bytes = levels().flat_map(|all| [("waiting", all.waiting_bytes), ("in_flight", all.in_flight_bytes)]);
         let help = "Commands that wait for an owner, and unanswered records at other nodes";
         page.levels("forward_backlog", Measure::Bytes, help, labelled("state", bytes))

@@ -47,6 +47,7 @@ use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, encode_compacted, hosted_of, key_compacted};
 use kernel::format::v1::segment::{Run, SHARED, SegmentIndex, salvage_index};
+use kernel::live_state::Parting;
 use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::segments::checkpoint::{LoadedCheckpoints, load};
 use kernel::segments::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
@@ -1150,6 +1151,10 @@ struct NoteKeeper {
 impl Coordinator for NoteKeeper {
     fn which(&self) -> u8 {
         self.which
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn handle(&mut self, _now: Now, _ctx: &Ctx, _ticket: Ticket, _input: &Bytes) -> Decision {

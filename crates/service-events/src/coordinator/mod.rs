@@ -29,6 +29,7 @@ use bytes::Bytes;
 use followers::Followers;
 use kernel::auth::{Access, Principal};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::live_state::Parting;
 use kernel::room::Room;
 use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, Now, Ticket, TopicId};
@@ -137,6 +138,11 @@ impl Events {
 impl Coordinator for Events {
     fn which(&self) -> u8 {
         EVENTS
+    }
+
+    /// The followers run on the shard's own node, so the next owner starts new ones.
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     /// Each request checks its own rights, which depend on the state.

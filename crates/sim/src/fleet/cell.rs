@@ -35,6 +35,8 @@ pub enum Mail {
     Work(WorkDone),
     Checkpoint,
     Quiesce,
+    PrepareMove,
+    QuiesceForMove(kernel::live_state::Holders),
     /// Only makes the shard emit its first effects.
     Start,
 }
@@ -48,6 +50,8 @@ pub struct Cell {
     port: Ports,
     jobs: Jobs,
     stage: Stage,
+    /// The hand-over leaves the live state for a successor.
+    keeps_state: bool,
     /// The current step of a hand-over, and the step's deadline.
     hand_over: Option<(HandOver, u64)>,
 }
@@ -63,11 +67,13 @@ enum Stage {
 #[derive(Clone, Copy)]
 enum HandOver {
     Checkpoint { count_before: u64 },
+    Pause,
     Quiesce,
 }
 
 /// The deadlines of the two steps of a hand-over.
 const CHECKPOINT_US_MAX: u64 = 2_000_000;
+const PAUSE_US_MAX: u64 = 500_000;
 pub const QUIESCE_US_MAX: u64 = 10_000_000;
 
 impl Cell {
@@ -89,6 +95,7 @@ impl Cell {
             port: Ports::new(around, node),
             jobs: Jobs::new(around.bucket.port(node), nonce),
             stage: Stage::Empty,
+            keeps_state: false,
             hand_over: None,
         }
     }
@@ -118,6 +125,17 @@ impl Cell {
             }
             Some(_) => self.quiesce(now, router),
             None => self.vacate(now, router),
+        }
+    }
+
+    /// Like [`Cell::release`], but the sessions go on at the successor.
+    pub fn hand_over(&mut self, now: Now, router: &mut Router) {
+        let has_begun = self.hand_over.is_some();
+        self.release(now, router);
+        let may_keep = self.config.format.allows(model::format::Format::V4);
+        if !has_begun && may_keep && matches!(self.hand_over, Some((HandOver::Checkpoint { .. }, _))) {
+            self.keeps_state = true;
+            self.mailbox.push_back(Mail::PrepareMove);
         }
     }
 
@@ -162,6 +180,11 @@ impl Cell {
             (Event::Opened(log), _) => {
                 self.open(now, around, log)?;
                 router.shard_opened(now, self.config.shard, self.epoch());
+                if let Stage::Open(shard) = &mut self.stage
+                    && let Some(Ok(holders)) = shard.take_inherited()
+                {
+                    router.shard_inherited(self.config.shard, holders);
+                }
             }
             (Event::Wal(done), _) => {
                 if let WalDone::Durable { through } = done {
@@ -233,25 +256,39 @@ impl Cell {
         let is_done = match step {
             _ if !self.mailbox.is_empty() => false,
             HandOver::Checkpoint { count_before } => {
-                (shard.idle() || shard.figures().checkpoints > count_before) && !self.owner.is_trimming()
+                (shard.idle() || shard.figures().checkpoints > count_before)
+                    && !self.owner.is_trimming()
+                    && shard.is_prepared()
             }
+            HandOver::Pause => router.is_paused(self.config.shard),
             HandOver::Quiesce => shard.is_quiet(),
         };
         match step {
             _ if !is_done && now.mono_us < deadline_us => return false,
-            HandOver::Checkpoint { .. } => self.quiesce(now, router),
+            HandOver::Checkpoint { .. } => {
+                self.keeps_state = self.keeps_state && router.shard_moving(now, self.config.shard);
+                match self.keeps_state {
+                    true => self.hand_over = Some((HandOver::Pause, now.mono_us + PAUSE_US_MAX)),
+                    false => self.quiesce(now, router),
+                }
+            }
+            HandOver::Pause => self.quiesce(now, router),
             HandOver::Quiesce => self.vacate(now, router),
         }
         true
     }
 
     fn quiesce(&mut self, now: Now, router: &mut Router) {
+        let holders = router.holders(self.config.shard);
         router.shard_releasing(now, self.config.shard);
         self.hand_over = Some((HandOver::Quiesce, now.mono_us + QUIESCE_US_MAX));
-        self.mailbox.push_back(Mail::Quiesce);
+        self.mailbox.push_back(if self.keeps_state { Mail::QuiesceForMove(holders) } else { Mail::Quiesce });
     }
 
     fn vacate(&mut self, now: Now, router: &mut Router) {
+        if self.shard().is_some_and(|shard| shard.left_state().is_ok()) {
+            router.shard_moved(now, self.config.shard);
+        }
         (self.stage, self.hand_over) = (Stage::Vacated, None);
         router.shard_closed(now, self.config.shard);
         self.owner.release();
@@ -286,6 +323,8 @@ impl Mail {
             Mail::Work(done) => shard.handle_work(now, done),
             Mail::Checkpoint => shard.request_checkpoint(now),
             Mail::Quiesce => shard.quiesce(),
+            Mail::PrepareMove => shard.prepare_move(),
+            Mail::QuiesceForMove(holders) => shard.quiesce_for_move(now, holders),
             Mail::Start => {}
         }
     }

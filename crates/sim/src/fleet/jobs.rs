@@ -7,9 +7,10 @@ use super::Surroundings;
 use super::cell::Mail;
 use crate::bucket::Port;
 use kernel::Effect;
+use kernel::live_state::is_local_scratch;
 use kernel::log::read::BlockRead;
 use kernel::segments::Work;
-use model::storage::{BlobKind, BlobOp, BlobTag, Blobs};
+use model::storage::{BlobOp, BlobTag, Blobs};
 use std::collections::{BTreeMap, VecDeque};
 use storage::bucket::cache::ReadCache;
 use storage::bucket::owner::Owner;
@@ -37,7 +38,7 @@ impl Jobs {
     pub fn start(&mut self, now_us: u64, around: &mut Surroundings, owner: &mut Owner, effect: Effect) {
         match effect {
             Effect::Wal(op) => owner.submit_wal(op),
-            Effect::Blob(tag, op) if is_scratch(&op) => self.scratch.submit(tag, op),
+            Effect::Blob(tag, op) if is_local_scratch(&op) => self.scratch.submit(tag, op),
             Effect::Blob(tag, op) => owner.submit_blob(tag, op),
             Effect::Blocks(tag, read) => self.read(tag, read),
             Effect::Work(work) => self.work.push((now_us + around.rng.below(around.settings.work_us + 1), work)),
@@ -75,14 +76,5 @@ impl Jobs {
         let Some(BlobOp::Get { name, at, len }) = read.next_op() else { unreachable!("a read has blocks") };
         self.cache.get(tag, name, at, len);
         self.reads.insert(tag, read);
-    }
-}
-
-fn is_scratch(op: &BlobOp) -> bool {
-    use BlobOp::{Delete, Get, List, Put, PutPiece, Reserve, UseReserve};
-    match op {
-        Put { name, .. } | PutPiece { name, .. } | Get { name, .. } | Delete { name } => name.kind == BlobKind::Scratch,
-        List { kind, .. } => *kind == BlobKind::Scratch,
-        Reserve { .. } | UseReserve { .. } => false,
     }
 }

@@ -103,6 +103,18 @@ impl Fleet {
         self.has_suffered |= kind != Kind::HandOver;
     }
 
+    /// Makes planned moves the only mishap, and a frequent one.
+    pub fn only_hand_over(&mut self) {
+        (self.around.options.mishaps, self.around.options.mishap_percent) = (vec![Kind::HandOver], 10);
+    }
+
+    /// Moves a shard from its owner to the next node.
+    pub fn hand_over(&mut self, shard: ShardId) {
+        if let Some(owner) = self.owner(shard).map(|owner| owner.seat.node) {
+            self.strike(Kind::HandOver, (owner, (owner + 1) % self.slots.len()), shard, 0);
+        }
+    }
+
     /// Lets one mishap strike a node for `us`. A mishap between two nodes also hits the next node.
     pub fn afflict(&mut self, kind: Kind, victim: usize, us: u64) {
         self.strike(kind, (victim, (victim + 1) % self.slots.len()), ShardId::META, us);

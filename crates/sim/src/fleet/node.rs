@@ -204,7 +204,11 @@ impl Node {
                     let earlier = self.cells.insert(shard, Cell::claim(around, self.seat.node, shard, after));
                     assert!(earlier.is_none(), "a node takes a shard that the node holds");
                 }
-                Action::Release(shard) => self.release(shard),
+                Action::Release(shard) => {
+                    if let Some(cell) = self.cells.get_mut(&shard) {
+                        cell.hand_over(now, &mut self.router);
+                    }
+                }
                 Action::Abandon(shard) => self.close(now, around, shard, End::Lost),
                 Action::Superseded => return Err(Exit::IdInUse),
             }

@@ -12,6 +12,7 @@ pub mod kernel;
 pub mod leases;
 pub mod line;
 pub mod meta;
+pub mod moves;
 pub mod mqtt;
 pub mod nodes;
 pub mod queues;
@@ -54,6 +55,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("bucket", nodes::bucket),
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),
+    ("moves", moves::run),
     ("overload", streams::overload),
     ("cut", streams::cut),
     ("meta", meta::run),
@@ -68,6 +70,7 @@ pub fn named(name: &str) -> Option<Run> {
 pub fn suited(bug: Bug) -> &'static str {
     match bug {
         Bug::RottenBlockServed => "rot",
+        Bug::MoveForgetsLeases | Bug::MoveSealsAtOnce | Bug::MovedHolderNeverGone | Bug::LiveStateUsedTwice => "moves",
         // A shard's own fences leave almost no gap, so the gap must come from a connection.
         Bug::SequenceGapAccepted => "kafka",
         Bug::LeasedBeforeDurable

@@ -124,6 +124,11 @@ fn clients_of_any_node_lose_nothing_and_the_cluster_comes_to_rest() {
 }
 
 #[test]
+fn no_client_notices_a_planned_move() {
+    clean("moves", 1..3, 1);
+}
+
+#[test]
 fn overload_pauses_the_producers_of_every_protocol_on_every_node_and_keeps_their_order() {
     clean("overload", 0..2 * streams::PROTOCOL_COUNT + 1, 1);
 }

@@ -13,6 +13,7 @@
 //! <shard>/wal/<epoch>/<seq>     a log object
 //! <shard>/mark                  the head of a recent log object
 //! <shard>/ckpt/<epoch>-<count>  a checkpoint
+//! <shard>/scratch/...           the live state of a planned move
 //! <shard>/seg/<epoch>-<count>   a segment
 //! ```
 //! A log store holds log objects under the same keys, and its `.label`.

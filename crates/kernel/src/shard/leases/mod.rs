@@ -18,9 +18,12 @@ mod dead_letters;
 mod filling;
 mod holders;
 mod manage;
+mod moving;
 mod reader;
 mod resolve;
 mod waiting;
+
+pub(super) use moving::MovedLeases;
 
 use crate::auth::{Action, Principal, Resource};
 use crate::command::Ctx;

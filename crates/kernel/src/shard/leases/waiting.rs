@@ -10,6 +10,7 @@
 
 use crate::lease::{Acquire, Resolve, Resolved};
 use crate::shard::leases::reader::Stall;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ const GRACE_US: u64 = 5_000_000;
 type LedgerKey = (PartitionId, Arc<str>);
 
 /// A command in progress.
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct Job {
     pub holder: HolderId,
     pub ticket: Ticket,
@@ -36,7 +37,7 @@ pub(super) struct Job {
     pub task: Task,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) enum Task {
     /// A poll, with the partition of each source.
     Acquire(Box<Acquire>, Vec<PartitionId>),
@@ -117,6 +118,11 @@ impl Waiting {
 
     pub(super) fn is_empty(&self) -> bool {
         self.parked.is_empty()
+    }
+
+    /// All commands, the longest waiting first.
+    pub(super) fn jobs(&self) -> impl Iterator<Item = &Job> {
+        self.parked.values().map(|parked| &parked.job)
     }
 
     pub(super) fn has_room_for(&self, job: &Job) -> bool {

@@ -14,6 +14,7 @@ use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::shard::queues::{Outcome, QueueOps};
 use crate::survey::Flow;
 use crate::trace::{Event, Step};
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, PartitionId, Ticket};
 use std::borrow::Cow;
@@ -21,7 +22,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// A pending take or peek.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(in crate::shard) struct Taker {
     pub queue: PartitionId,
     pub holder: HolderId,

@@ -11,13 +11,14 @@
 use crate::queue::{Lease, Pool};
 use crate::queue_ledger::ConsumerId;
 use crate::small_map::SmallMap;
+use borsh::{BorshDeserialize, BorshSerialize};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::{HolderId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A consumer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub(super) struct ConsumerEntry {
     pub holder: HolderId,
     /// The holder's own id for the consumer.
@@ -27,7 +28,7 @@ pub(super) struct ConsumerEntry {
 }
 
 /// One holder's consumers, queues and pools.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Holder {
     /// Maps the holder's consumer ids to shard-wide numbers.
     pub consumers: SmallMap<ConsumerId, ConsumerId>,
@@ -39,7 +40,7 @@ pub(super) struct Holder {
 }
 
 /// A prefetch limit that several consumers share.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct CreditPool {
     records_max: u32,
     leases: BTreeSet<Lease>,
@@ -192,5 +193,25 @@ impl ConsumerTable {
         members.sort_unstable();
         let members = members.into_iter().filter_map(|(_, number)| Some((number, self.by_number.get(&number)?.queue)));
         members.map(|(consumer_entry, queue)| Pause { queue, consumer_entry, paused }).collect()
+    }
+}
+
+/// A [`ConsumerTable`] on its way to the next owner.
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(super) struct MovedConsumers {
+    by_number: BTreeMap<ConsumerId, ConsumerEntry>,
+    holders: BTreeMap<HolderId, Holder>,
+    number: u64,
+}
+
+impl ConsumerTable {
+    pub(super) fn hand_over(&self) -> MovedConsumers {
+        let ConsumerTable { by_number, holders, number } = self;
+        let (by_number, holders) = (by_number.clone().into_iter().collect(), holders.clone().into_iter().collect());
+        MovedConsumers { by_number, holders, number: *number }
+    }
+
+    pub(super) fn take_over(MovedConsumers { by_number, holders, number }: MovedConsumers) -> ConsumerTable {
+        ConsumerTable { by_number: by_number.into_iter().collect(), holders: holders.into_iter().collect(), number }
     }
 }

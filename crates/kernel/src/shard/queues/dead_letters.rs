@@ -35,6 +35,7 @@ use crate::shard::queues::intake::{OUTCOME_BYTES, QUEUED_BYTES_MAX, QueueBatch, 
 use crate::shard::queues::records::FoundRecord;
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -56,7 +57,7 @@ const UNVALIDATED_BYTES_MAX: usize = 4 * 1024 * 1024;
 const UNVALIDATED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct DeadLetterBacklog(BTreeMap<PartitionId, VecDeque<(Handle, SettleReason)>>);
 
 impl DeadLetterBacklog {

@@ -36,6 +36,7 @@ mod intake;
 mod leased;
 mod logs;
 mod moves;
+mod moving;
 mod owed;
 mod payloads;
 mod peek;
@@ -53,6 +54,7 @@ pub(super) use consume::Taker;
 pub(super) use copies::Screened;
 pub(super) use dead_letters::{GivenUp, Handover};
 pub(super) use leased::LeaseChanges;
+pub(super) use moving::MovedQueues;
 
 use crate::auth::{Action, Resource};
 use crate::backpressure::DELAY_MS_MAX;

@@ -21,6 +21,7 @@ use crate::origin::Origin;
 use crate::queue_ledger::{Meta, Outcome, RecordLookup, Records};
 use crate::record_meta::Times;
 use crate::shard::queues::payloads::Payloads;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Header};
 use model::{LeaderEpoch, Lsn, Offset, PartitionId};
@@ -502,5 +503,67 @@ impl VolatileRecords {
             self.batches = VecDeque::new();
         }
         gone
+    }
+}
+
+/// The records of a volatile queue on their way to the next owner.
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(super) struct MovedRecords {
+    batches: Vec<MovedBatch>,
+    next: u64,
+}
+
+#[derive(BorshSerialize, BorshDeserialize)]
+struct MovedBatch {
+    base: u64,
+    count: u32,
+    done: u32,
+    origin: Origin,
+    arrival_ms: u64,
+    rest: MovedStorage,
+}
+
+#[derive(BorshSerialize, BorshDeserialize)]
+enum MovedStorage {
+    /// An index into the batches of all queues, because a fan-out shares its batch.
+    Here(usize),
+    Away(ScratchFile),
+    Settled,
+}
+
+impl VolatileRecords {
+    /// Points the records of a scratch file to a copy of that file.
+    pub(super) fn replace_file(&mut self, copy: ScratchFile) {
+        let at = self.index(copy.from);
+        if let Some(batch) = self.batches.get_mut(at) {
+            batch.rest = BatchStorage::Away(copy);
+        }
+    }
+
+    pub(super) fn hand_over(&self, mut index_of: impl FnMut(&Bytes) -> usize) -> MovedRecords {
+        let VolatileRecords { batches, next, bytes: _ } = self;
+        let batches = batches.iter().map(|&VolatileBatch { base, count, done, origin, arrival_ms, ref rest }| {
+            let rest = match rest {
+                BatchStorage::Here(bytes) => MovedStorage::Here(index_of(bytes)),
+                BatchStorage::Away(file) => MovedStorage::Away(*file),
+                BatchStorage::Settled => MovedStorage::Settled,
+            };
+            MovedBatch { base, count, done, origin, arrival_ms, rest }
+        });
+        MovedRecords { batches: batches.collect(), next: *next }
+    }
+
+    pub(super) fn take_over(MovedRecords { batches, next }: MovedRecords, all: &[Bytes]) -> VolatileRecords {
+        let batches = batches.into_iter().map(|MovedBatch { base, count, done, origin, arrival_ms, rest }| {
+            let rest = match rest {
+                MovedStorage::Here(index) => all.get(index).cloned().map_or(BatchStorage::Settled, BatchStorage::Here),
+                MovedStorage::Away(file) => BatchStorage::Away(file),
+                MovedStorage::Settled => BatchStorage::Settled,
+            };
+            VolatileBatch { base, count, done, origin, arrival_ms, rest }
+        });
+        let mut held = VolatileRecords { batches: batches.collect(), next, bytes: 0 };
+        held.bytes = held.row_bytes() + held.in_memory().map(|batch| batch.len() as u64).sum::<u64>();
+        held
     }
 }

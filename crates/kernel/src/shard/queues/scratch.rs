@@ -11,18 +11,22 @@
 //! A queue's oldest records stay in memory, because they are delivered next. Records that are being written are served
 //! from the write buffer.
 //!
+//! Before a planned move, the files are *exported*: each file gets a copy in the bucket, and new files go there too.
+//! The next owner reads and deletes those copies in the bucket.
+//!
 //! Bounds: `PUTS_MAX` writes in flight and `ShardConfig::scratch_bytes_max` in total. At these limits, or if writes
 //! fail, memory fills up and publishes are rejected.
 
 use crate::journal::{QueueRead, ScratchFile};
+use crate::live_state::{Fallback, is_local_number};
 use crate::log::read::Walk;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::records::ColdRecords;
 use bytes::Bytes;
 use model::batch::{CRC_START, Header};
-use model::storage::StorageError;
+use model::storage::{StorageError, blob_number};
 use model::{Now, PartitionId, crc};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Target file size, capped at a sixteenth of the memory budget.
 const FILE_BYTES: u64 = 1024 * 1024;
@@ -43,6 +47,11 @@ pub(super) struct Scratch {
     /// Queues large enough to evict from.
     large: BTreeSet<PartitionId>,
     again_us: u64,
+    /// The local files that the export has not read yet.
+    unexported: VecDeque<ScratchFile>,
+    /// The numbers of the files that the export is reading.
+    exporting: BTreeSet<u64>,
+    has_unreadable_file: bool,
 }
 
 #[derive(Debug)]
@@ -188,6 +197,8 @@ impl QueueOps<'_> {
         let is_good =
             |bytes: &Bytes| Walk::of(bytes).all(|batch| batch.is_ok_and(|(at, header)| is_whole(bytes, at, header)));
         match got.ok().filter(is_good) {
+            // A ledger may read the same file. Both reads give the same bytes, so the export takes the first.
+            bytes if self.queues.scratch.exporting.remove(&away.number) => self.export(away, bytes),
             Some(bytes) => {
                 self.resume_with_records(now, away.queue, ColdRecords::new(away.from, Some(away.end), bytes))
             }
@@ -210,5 +221,66 @@ impl QueueOps<'_> {
                 }
             }
         }
+    }
+}
+
+// The export.
+impl QueueOps<'_> {
+    pub(in crate::shard) fn begin_export(&mut self) {
+        let files = self.queues.volatile.values().flat_map(|queue| queue.held.scratch_files());
+        let mut files: Vec<ScratchFile> = files.filter(|file| is_local_number(file.number)).collect();
+        files.sort_by_key(|file| file.number);
+        self.queues.scratch.unexported = files.into();
+        // The count 0 names the live state.
+        self.queues.scratch.number_next = blob_number(self.journal.epoch(), 1);
+    }
+
+    /// Starts the next reads. Returns true once the bucket holds every file.
+    pub(in crate::shard) fn continue_export(&mut self) -> Result<bool, Fallback> {
+        while let Scratch { going, unexported, exporting, .. } = &mut self.queues.scratch
+            && going.len() + exporting.len() < PUTS_MAX
+            && let Some(file) = unexported.pop_front_if(|file| !going.contains_key(&file.number))
+        {
+            if self.is_in_use(&file) {
+                self.queues.scratch.exporting.insert(file.number);
+                self.journal.get_scratch(file);
+            }
+        }
+        let Scratch { going, unexported, exporting, has_unreadable_file, .. } = &self.queues.scratch;
+        if *has_unreadable_file || going.values().any(|write| !write.is_asked) {
+            return Err(Fallback::Overflow);
+        }
+        Ok(going.is_empty() && unexported.is_empty() && exporting.is_empty())
+    }
+
+    /// Counts the files of a queue that a planned move has brought.
+    pub(super) fn count_scratch(&mut self, id: PartitionId, files: &[ScratchFile], held_bytes: u64) {
+        self.queues.scratch.bytes += files.iter().map(|file| u64::from(file.bytes)).sum::<u64>();
+        self.queues.scratch.is_large(id, held_bytes >= 2 * self.file_bytes());
+    }
+
+    fn is_in_use(&self, file: &ScratchFile) -> bool {
+        let found = self.queues.volatile.get(&file.queue).and_then(|queue| queue.held.away(file.from));
+        found.is_some_and(|found| found.number == file.number)
+    }
+
+    /// Writes a file's copy. The local file stays for any running read, and ends with the epoch.
+    fn export(&mut self, file: &ScratchFile, bytes: Option<Bytes>) {
+        if !self.is_in_use(file) {
+            return;
+        }
+        let (scratch, queue) = (&mut self.queues.scratch, self.queues.volatile.get_mut(&file.queue));
+        let Some((bytes, queue)) = bytes.zip(queue) else {
+            scratch.has_unreadable_file = true;
+            return;
+        };
+        let away = ScratchFile { number: scratch.number_next, ..*file };
+        queue.held.replace_file(away);
+        scratch.number_next += 1;
+        scratch.bytes -= u64::from(file.bytes);
+        self.queues.volatile_bytes += u64::from(file.bytes);
+        let write = PendingWrite { away, bytes, is_asked: false, is_wanted: false, is_settled: false };
+        scratch.going.insert(away.number, write);
+        self.write_scratch(away.number);
     }
 }

@@ -26,6 +26,7 @@ use crate::error::{CoordinatorError, WriterError};
 use crate::format::v1::entry::{Entry, put_bytes};
 use crate::holdings::Holdings;
 use crate::journal::{Journal, step_bytes};
+use crate::live_state::Arrival;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Step, Transfer};
 use crate::payer::Payer;
 use crate::reply::Reply;
@@ -36,6 +37,7 @@ use crate::transaction::{
     Answer, Identity, InTransaction, Marker, NAME_BYTES_MAX, PARTITIONS_MAX, Request, Status, Target, TransactionError,
 };
 use crate::writers::{Cause, Ending, Joined, Key, WRITERS, Writer, WriterName, Writers};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
@@ -73,7 +75,7 @@ pub(super) struct Transactions {
 /// Without `bumps`, consecutive transactions share an epoch, so a delayed request fits the next transaction too.
 /// Such a request comes from a connection that its client has abandoned. The cell therefore challenges each request of
 /// an unexpected holder once: a live client repeats the request, and a delayed copy cannot.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
 struct Live {
     deadline_us: u64,
     /// The holder that may end the open transaction.
@@ -85,7 +87,7 @@ struct Live {
 }
 
 /// A reply that waits until these shards have confirmed the transfers up to `number`.
-#[derive(Debug)]
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 struct Held {
     shards: Vec<ShardId>,
     number: u64,
@@ -540,5 +542,28 @@ impl TransactionOps<'_> {
             (Status::Open, Marker::Abort) => transactions.aborted_count += 1,
             (Status::Fresh | Status::Ended(_), _) => {}
         }
+    }
+}
+
+/// The transactions' part of a shard's live state.
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(super) struct MovedTransactions {
+    live: BTreeMap<ProducerId, Live>,
+    held: Vec<Held>,
+}
+
+impl Transactions {
+    pub(super) fn hand_over(&self) -> MovedTransactions {
+        MovedTransactions { live: self.live.clone(), held: self.held.clone() }
+    }
+
+    /// The deadlines come from the log, so a move never prolongs a transaction.
+    pub(super) fn take_over(&mut self, arrival: Arrival, MovedTransactions { live, held }: MovedTransactions) {
+        for (producer, moved) in live {
+            let own = self.live.entry(producer).or_default();
+            *own = Live { deadline_us: own.deadline_us, ..moved };
+        }
+        self.held = held.into_iter().map(|held| Held { until_us: arrival.mono_us(held.until_us), ..held }).collect();
+        self.has_confirmation = true;
     }
 }

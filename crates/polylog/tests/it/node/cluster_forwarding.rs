@@ -32,7 +32,7 @@ fn every_node_serves_the_shards_of_the_other_nodes() {
     nodes.rotate_left(owner);
     records_cross_between_protocols_and_nodes(&nodes);
     a_deleted_user_loses_an_idle_connection_on_another_node(&nodes);
-    a_move_closes_only_the_sessions_of_the_moved_shard(&nodes, (owner + 1) % 3);
+    a_move_keeps_sessions_deliveries_and_volatile_queues(&nodes, (owner + 1) % 3);
     a_dead_nodes_deliveries_return_to_their_queue(&mut nodes);
 }
 
@@ -174,16 +174,29 @@ fn a_deleted_user_loses_an_idle_connection_on_another_node([owner, second, third
     assert_is_forced_to_close(&mut ann);
 }
 
-fn a_move_closes_only_the_sessions_of_the_moved_shard(nodes: &[Node; 3], successor: usize) {
+fn a_move_keeps_sessions_deliveries_and_volatile_queues(nodes: &[Node; 3], successor: usize) {
     let mut sessions = nodes.each_ref().map(|node| AmqpClient::connect(node.amqp()));
     sessions.iter_mut().for_each(|session| assert_eq!(session.declare("kept"), 0));
     sessions[2].publish("kept", b"through a move");
-    let mut bystander = AmqpClient::connect_to(nodes[0].amqp(), "one");
-    bystander.declare("q");
+    must(&nodes[0], r#"PUT queues/%2F/volatile {"durable":false}"#);
+    sessions[2].publish("volatile", b"held");
+    sessions[2].publish("volatile", b"ready");
+    assert_eq!(sessions[0].get("volatile").unwrap().1, "held");
+    sessions[1].declare("consumed");
+    sessions[1].consume("consumed", true);
+    let mut subscriber = MqttClient::connect(&nodes[0], "id=clean");
+    assert_eq!(subscriber.ask("subscribe 1 moved:0"), "suback 1 00");
+    let kept = || nodes[1].figure(r#"polylog_shard_handovers_total{outcome="kept"}"#);
+    let before = kept();
     // A stalled store makes the node refuse an order for a moment.
     until(json!(0), || json!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0));
-    sessions.iter_mut().for_each(assert_is_forced_to_close);
-    bystander.publish("q", b"undisturbed");
+    until(json!(true), || json!(kept() > before));
+    assert_eq!(sessions[0].get("volatile").unwrap().1, "ready");
+    sessions[2].publish("consumed", b"after the move");
+    assert!(matches!(sessions[1].hear(), Received::Content(_, body) if body == "after the move"));
+    let mut publisher = MqttClient::connect(&nodes[2], "id=late");
+    publisher.say("publish moved hello");
+    assert_eq!(subscriber.hear(), "publish moved hello");
 }
 
 fn a_dead_nodes_deliveries_return_to_their_queue([first, _owner, third]: &mut [Node; 3]) {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use kernel::command::Origin;
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use kernel::live_state::Parting;
 use kernel::queue::Route;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
@@ -37,6 +38,10 @@ fn note(id: u64, is_kept: bool) -> Note {
 impl Coordinator for Committer {
     fn which(&self) -> u8 {
         COMMITTER
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
 use kernel::coordinator::{Coordinator, Decision, Note};
 use kernel::error::{CoordinatorError, LocateError, PublishError, ReadError, WriterError};
+use kernel::live_state::Parting;
 use kernel::transaction::{self, InTransaction, Marker, TransactionError};
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, Now, Offset, ProducerEpoch, ProducerId, ShardId, Ticket};
@@ -182,6 +183,10 @@ fn staging_key(producer: ProducerId) -> Bytes {
 impl Coordinator for Positions {
     fn which(&self) -> u8 {
         POSITIONS
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

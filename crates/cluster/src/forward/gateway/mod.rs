@@ -8,6 +8,8 @@
 //! 2. Once a command is dropped or in doubt, no later command starts until the session has taken the error replies.
 //! 3. The gateway answers `NotOwner` only to a command that has had no effect and never will.
 
+mod moving;
+
 use super::message::held_bytes;
 use super::{Event, Message, Output, Port, Request, Tenure};
 use kernel::auth::{Caller, Principal};
@@ -36,6 +38,14 @@ struct Lane {
     lost_us: u64,
     /// The owner still answers, but starts no further request.
     is_sealed: bool,
+    /// The owner has asked for a pause before a planned move.
+    is_paused: bool,
+    /// The streams outlast their owner until this time, for an owner with the live state.
+    kept_until_us: Option<u64>,
+    /// The next owner, whose announcement has overtaken the last answers of this owner.
+    heir: Option<moving::Heir>,
+    /// The requests up to this number went to earlier owners.
+    number_before: u64,
     number_last: u64,
     /// Unanswered records at an owner on another node.
     in_flight_bytes: usize,
@@ -87,15 +97,15 @@ impl Gateway {
 
     pub(super) fn owner(&self, shard: ShardId) -> Option<(NodeId, Tenure)> {
         let lane = self.lanes.get(shard.0 as usize)?;
-        Some((lane.owner?, lane.tenure()))
+        lane.latest_owner()
     }
 
     pub(super) fn reachable(&self) -> Vec<Tenure> {
-        self.lanes.iter().filter(|lane| lane.owner.is_some()).map(Lane::tenure).collect()
+        self.lanes.iter().filter_map(Lane::latest_owner).map(|(_, tenure)| tenure).collect()
     }
 
     pub(super) fn is_congested(&self, port: &Port) -> bool {
-        self.has_peer_above(port, peer_bytes_max(port))
+        self.has_peer_above(port, peer_bytes_max(port)) || self.is_move_crowded(port)
     }
 
     pub(super) fn has_backlog(&self, port: &Port) -> bool {
@@ -156,19 +166,16 @@ impl Gateway {
     /// Routes a shard's commands to `node`. Returns false for an owner that has been replaced.
     pub(super) fn serving(&mut self, now: Now, port: &mut Port, node: NodeId, tenure: Tenure) -> bool {
         let lane = self.lanes.get_mut(tenure.shard.0 as usize);
-        let Some(lane) = lane.filter(|lane| lane.epoch <= tenure.epoch) else { return false };
+        let Some(lane) = lane.filter(|lane| lane.latest_epoch() <= tenure.epoch) else { return false };
         lane.lose_owner(now, port);
-        (lane.epoch, lane.owner) = (tenure.epoch, Some(node));
-        while let Some((_, holder)) = lane.deadlines.first().copied() {
-            let waiting = lane.remove(port, holder).waiting;
-            waiting.into_iter().for_each(|submitted| lane.send(port, node, submitted));
-        }
+        lane.begin(port, node, tenure);
         true
     }
 
     pub(super) fn sealed(&mut self, now: Now, port: &mut Port, tenure: Tenure, started: u64) {
-        let Some(lane) = self.lane_of(tenure) else { return };
+        let Some(lane) = self.lane_for_news(now, port, tenure) else { return };
         lane.is_sealed = true;
+        let started = started.max(lane.number_before);
         for holder in lane.holders() {
             lane.take_back(now, port, holder, |number, _| number > started);
         }
@@ -179,13 +186,13 @@ impl Gateway {
     }
 
     pub(super) fn closed(&mut self, now: Now, port: &mut Port, tenure: Tenure) {
-        if let Some(lane) = self.lane_of(tenure) {
-            lane.lose_owner(now, port);
+        if let Some(lane) = self.lane_for_news(now, port, tenure) {
+            lane.give_up(now, port);
         }
     }
 
     pub(super) fn link_down(&mut self, now: Now, port: &mut Port, peer: NodeId) {
-        self.lanes.iter_mut().filter(|lane| lane.owner == Some(peer)).for_each(|lane| lane.lose_owner(now, port));
+        self.lanes.iter_mut().for_each(|lane| lane.link_down(now, port, peer));
     }
 
     pub(super) fn answer(&mut self, port: &mut Port, tenure: Tenure, holder: HolderId, event: Event) {
@@ -195,12 +202,16 @@ impl Gateway {
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let deadlines = self.lanes.iter().filter_map(|lane| lane.deadlines.first());
-        deadlines.map(|(until_us, _)| until_us.saturating_sub(self.wait_cut_us)).min()
+        let waits = deadlines.map(|(until_us, _)| until_us.saturating_sub(self.wait_cut_us));
+        waits.chain(self.lanes.iter().filter_map(|lane| lane.move_deadline_us(self.wait_cut_us))).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Now, port: &mut Port) {
         let due_us = now.mono_us + self.wait_cut_us;
         for lane in &mut self.lanes {
+            if lane.move_deadline_us(self.wait_cut_us).is_some_and(|until_us| until_us <= now.mono_us) {
+                lane.give_up(now, port);
+            }
             while let Some(&(_, holder)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= due_us) {
                 lane.fail(port, holder);
             }
@@ -228,7 +239,7 @@ impl Lane {
             port.figures.refused += 1;
             return replies.extend(submitted.answered(Reply::not_owner));
         }
-        if let Some(owner) = self.owner.filter(|_| !self.is_sealed) {
+        if let Some(owner) = self.owner.filter(|_| !self.is_sealed && !self.is_paused) {
             return self.send(port, owner, submitted);
         }
         port.figures.waiting_bytes += held_bytes(&submitted.command);
@@ -346,6 +357,7 @@ impl Lane {
             }
         }
         (self.owner, self.is_sealed, self.lost_us) = (None, false, now.mono_us);
+        (self.is_paused, self.kept_until_us, self.heir) = (false, None, None);
     }
 
     /// Fails all open commands of a holder.

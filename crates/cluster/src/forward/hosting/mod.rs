@@ -9,6 +9,8 @@
 //! 2. A request runs under access tables that are at least as recent as the sender's tables.
 //! 3. A shard gets `Gone` for every holder of a broken link, before any request of the next link.
 
+mod moving;
+
 use super::message::held_bytes;
 use super::replicas::Replicas;
 use super::{Event, Input, Message, Port, Request, Tenure, Version};
@@ -49,6 +51,10 @@ struct Hosted {
     changing: BTreeSet<(HolderId, Ticket)>,
     /// The replies to such commands, and the later events of the same holders.
     held: BTreeMap<HolderId, VecDeque<Held>>,
+    /// The nodes that have not attached their inherited holders yet.
+    awaited: BTreeMap<NodeId, moving::Awaited>,
+    /// The nodes that may still send requests before a planned move.
+    unpaused: BTreeSet<NodeId>,
 }
 
 /// A holder that has used the shard.
@@ -88,15 +94,17 @@ impl Hosting {
     }
 
     pub(super) fn open(&mut self, tenure: Tenure) {
-        let (guests, started, applied, changing, held) = Default::default();
-        let hosted = Hosted { tenure, phase: Phase::Opening, guests, started, applied, changing, held };
+        let (guests, started, applied, changing, held, awaited, unpaused) = Default::default();
+        let hosted =
+            Hosted { tenure, phase: Phase::Opening, guests, started, applied, changing, held, awaited, unpaused };
         self.shards.insert(tenure.shard, hosted);
     }
 
-    pub(super) fn serve(&mut self, port: &mut Port, shard: ShardId) {
+    pub(super) fn serve(&mut self, now: Now, port: &mut Port, shard: ShardId) {
         let Some(hosted) = self.shards.get_mut(&shard) else { return };
         hosted.phase = Phase::Serving;
-        port.announce(|_| Message::Serving(hosted.tenure));
+        hosted.begin_awaiting(now);
+        port.announce(|node| hosted.greeting(node));
     }
 
     pub(super) fn seal(&mut self, port: &mut Port, shard: ShardId) {
@@ -107,10 +115,14 @@ impl Hosting {
         }
     }
 
-    pub(super) fn close(&mut self, port: &mut Port, shard: ShardId) {
+    pub(super) fn close(&mut self, port: &mut Port, shard: ShardId, has_left_state: bool) {
         let Some(mut hosted) = self.shards.remove(&shard) else { return };
         hosted.release_held(u64::MAX, port);
-        port.announce(|_| Message::Closed(hosted.tenure));
+        // An awaited node has missed its events.
+        port.announce(|node| match has_left_state && !hosted.awaited.contains_key(&node) {
+            true => Message::Moved(hosted.tenure),
+            false => Message::Closed(hosted.tenure),
+        });
     }
 
     /// Starts a request, or lines the request up behind the peer's waiting requests.
@@ -186,6 +198,9 @@ impl Hosting {
         let Some(hosted) = self.shards.get_mut(&shard) else { return };
         let is_change = matches!(event, Event::Reply(ticket, _) if hosted.changing.remove(&(holder, ticket)));
         let Some(guest) = hosted.guests.get(&holder) else { return };
+        if let Some(awaited) = hosted.awaited.get_mut(&guest.node) {
+            return awaited.events.push((holder, event));
+        }
         let must_wait = is_change && !hosted.is_applied(port, catalog);
         if must_wait || hosted.held.contains_key(&holder) {
             let needs = if must_wait { catalog } else { Version::default() };
@@ -211,6 +226,12 @@ impl Hosting {
         for hosted in self.shards.values_mut() {
             hosted.started.remove(&peer);
             hosted.applied.remove(&peer);
+            // An opening shard takes no `Gone` yet, so its inherited holders stay awaited.
+            if hosted.phase == Phase::Opening {
+                continue;
+            }
+            hosted.awaited.remove(&peer);
+            hosted.unpaused.remove(&peer);
             let guests = hosted.guests.iter().filter(|(_, guest)| guest.node == peer);
             let holders: Vec<HolderId> = guests.map(|(holder, _)| *holder).collect();
             holders.into_iter().for_each(|holder| hosted.dismiss(port, holder));
@@ -224,7 +245,9 @@ impl Hosting {
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let held = self.shards.values().flat_map(|hosted| hosted.held.values()).filter_map(VecDeque::front);
-        held.map(|held| held.until_us).chain(self.deadlines().map(|(_, until_us)| until_us)).min()
+        held.map(|held| held.until_us)
+            .chain(self.deadlines().chain(self.attach_deadlines()).map(|(_, until_us)| until_us))
+            .min()
     }
 
     fn deadlines(&self) -> impl Iterator<Item = (NodeId, u64)> {
@@ -280,7 +303,5 @@ impl Hosted {
 /// Returns false if the command has a filter that no head can compile.
 fn compile_filter(filters: &[FilterOf], command: &mut Command) -> bool {
     let Command::Acquire(acquire) = command else { return true };
-    let Some(source) = acquire.filter.as_ref().and_then(|filter| filter.uncompiled()) else { return true };
-    acquire.filter = filters.iter().find_map(|compile| compile(source));
-    acquire.filter.is_some()
+    acquire.compile_filter(filters.iter().copied())
 }

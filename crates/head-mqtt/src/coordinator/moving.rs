@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries the connections and the clean sessions through a planned move, so that no will fires.
+//!
+//! Owns: which fields move. Must not know: how the state travels.
+
+use super::lifecycle::Online;
+use super::notes::Key;
+use super::presence::Events;
+use super::store::MovedStore;
+use super::system::Figures;
+use super::{Request, Sessions};
+use borsh::{BorshDeserialize, BorshSerialize};
+use kernel::live_state::Arrival;
+use model::{HolderId, NamespaceId};
+use std::collections::BTreeMap;
+
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(super) struct Moved {
+    store: MovedStore,
+    online: BTreeMap<Key, Online>,
+    arrivals: BTreeMap<Key, Request>,
+    holders: BTreeMap<HolderId, Key>,
+    figures: BTreeMap<NamespaceId, Figures>,
+    events: Events,
+}
+
+impl Sessions {
+    pub(super) fn capture(&self) -> Moved {
+        let Sessions {
+            store,
+            online,
+            arrivals,
+            holders,
+            figures,
+            events,
+            // A bucket is never full.
+            full_disk: _,
+            // The first access tables start a sweep.
+            access: _,
+            withheld: _,
+            has_seen_rights: _,
+            // These fields belong to one decision.
+            decision: _,
+            decision_bytes: _,
+            sequels: _,
+            chain_index: _,
+            room: _,
+            // Each node has its own clocks and settings.
+            now: _,
+            jump_guard: _,
+            shares_client_ids: _,
+            retained_bytes_max: _,
+            sys_interval_ms: _,
+            queue_settings: _,
+            settings: _,
+        } = self;
+        let (online, arrivals, holders) = (online.clone(), arrivals.clone(), holders.clone());
+        Moved { store: store.hand_over(), online, arrivals, holders, figures: figures.clone(), events: events.clone() }
+    }
+
+    pub(super) fn restore(&mut self, arrival: Arrival, moved: Moved) {
+        let Moved { store, online, arrivals, holders, figures, events } = moved;
+        self.store.take_over(store);
+        (self.online, self.arrivals, self.holders) = (online, arrivals, holders);
+        (self.figures, self.events, self.now) = (figures, events, arrival.now);
+    }
+}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The timed leases' part of a shard's live state. The log holds the leases themselves.
+//!
+//! Owns: the waiting commands across a planned move. Must not know: how the state travels.
+
+use super::holders::Holders;
+use super::reader::Stall;
+use super::waiting::{Job, Task, Wait};
+use super::{LeaseOps, Leases};
+use crate::lease::LeaseError;
+use crate::live_state::Arrival;
+use borsh::{BorshDeserialize, BorshSerialize};
+
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(in crate::shard) struct MovedLeases {
+    jobs: Vec<Job>,
+    holders: Holders,
+}
+
+impl Leases {
+    pub(in crate::shard) fn hand_over(&self) -> MovedLeases {
+        let Leases { waiting, holders, cache: _ } = self;
+        MovedLeases { jobs: waiting.jobs().cloned().collect(), holders: holders.clone() }
+    }
+}
+
+impl LeaseOps<'_> {
+    /// Each command gets a turn, in which the command finds its place again.
+    pub(in crate::shard) fn take_over(&mut self, arrival: Arrival, MovedLeases { jobs, holders }: MovedLeases) {
+        self.leases.holders = holders;
+        for mut job in jobs {
+            job.until_us = arrival.mono_us(job.until_us);
+            if self.compile_filter(&mut job.task) {
+                let number = self.leases.waiting.next_number();
+                self.leases.waiting.park(number, job, Wait::Stalled(Stall::Yield));
+            } else {
+                self.give_up(job, Some(LeaseError::Invalid));
+            }
+        }
+    }
+
+    /// Returns false if no head can compile the poll's filter.
+    fn compile_filter(&self, task: &mut Task) -> bool {
+        let Task::Acquire(acquire, _) = task else { return true };
+        let coordinators = self.journal.state().coordinators.values();
+        acquire.compile_filter(coordinators.filter_map(|hosted| hosted.machine.filter_of()))
+    }
+}
