@@ -20,13 +20,13 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Subcommand, Debug)]
 pub enum LogStoreCommand {
-    /// List the fast stores that hold the log, with their states
-    List(Api),
+    /// Show the fast stores that hold the log, with their states
+    Status(Api),
 }
 
 impl LogStoreCommand {
     pub fn run(&self) -> Result<(), CommandError> {
-        let LogStoreCommand::List(api) = self;
+        let LogStoreCommand::Status(api) = self;
         let all: LogStores = parse(api.call("log stores", "GET", "log-stores", None)?)?;
         Output::new(api.json).document_or_texts(&all, std::iter::once_with(|| text(&all)))
     }

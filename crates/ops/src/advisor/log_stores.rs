@@ -22,5 +22,5 @@ pub fn weak_log(node: &NodeLogStores) -> Option<Finding> {
     };
     let (object, figures) = (Object::global(ObjectKind::Storage, "bucket"), [("failing", failing), ("stores", all)]);
     let finding = Finding::new(Code::WeakLog, severity, object, &figures, evidence);
-    Some(finding.mended(remedy, command::line("log-store list", &[], &[])))
+    Some(finding.mended(remedy, command::line("log-store status", &[], &[])))
 }
