@@ -164,8 +164,11 @@ impl LogStores {
         }
         if let Some(why) = nodes.iter().find_map(|(_, node)| node.obstacle.clone()) {
             all.note(LogStoresWord::Changing, why);
-        } else if let Some(ids) = ids(&|node| !node.waiting_shards.is_empty()) {
-            all.note(LogStoresWord::Changing, format!("shards of {ids} do not write to all log stores yet"));
+        } else if let Some(ids) = ids(&|node| !node.waiting_shards.is_empty() && node.failing_count() == 0) {
+            all.note(
+                LogStoresWord::Changing,
+                format!("shards of {ids} do not use all log stores yet. A store that has failed rests for a while"),
+            );
         }
         let (first_id, first) = nodes[0];
         if let Some(ids) = ids(&|node| node.urls() != first.urls()) {

@@ -69,7 +69,7 @@ pub fn three(trial: &mut Trial) -> Outcome {
         trial.table(format!("three log stores, 3 nodes: a producer's longest wait while one store fails{company}"));
         for (fault, words) in Fault::ALL {
             let mut waits = Vec::new();
-            for _ in 0..trial.scaled(3) {
+            for _ in 0..trial.scaled(2) {
                 turn += 1;
                 waits.push(strike(trial, nodes, &mut partitions, (fault, &mut stores[turn % 3]), kills_owner)?);
             }

@@ -168,8 +168,7 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
             disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
             is_disk_full: about::is_disk_full(&pages),
             failing_log_stores: (!log_stores.stores.is_empty()).then(|| log_stores.failing_count() as u64),
-            is_bucket_failing: log_stores.is_failing()
-                || node.metrics.bucket.get().is_some_and(|it| it.trouble(Instant::now()).is_some()),
+            is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.trouble(Instant::now()).is_some()),
             backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
             certificate_expiry_ms: offers.iter().filter_map(Offer::expiry_ms).min(),
             is_unfit: node.unfitness().is_some(),

@@ -13,8 +13,8 @@ const TITLE: Words = ("Log stores", "日志存储");
 pub fn card(view: &View, all: &LogStores) -> Markup {
     let Some((tone, verdict)) = verdict(all) else {
         let sentence = (
-            "No node has a log store in bucket.log_url. Each acknowledgement waits for the bucket.",
-            "没有节点在 bucket.log_url 中配置日志存储，每次确认都要等待对象存储。",
+            "Each acknowledgement waits for the bucket. Name a fast store in bucket.log_url to shorten that wait.",
+            "每次确认都要等待对象存储。在 bucket.log_url 中配置高速存储，可以缩短等待。",
         );
         return parts::card(view.t(TITLE), html! {}, html! { p.nothing { (view.t(sentence)) } });
     };

@@ -54,6 +54,8 @@ struct Seen {
     /// The start of the unanswered read of the id.
     asked: Option<Instant>,
     put_us: Option<u64>,
+    /// The start of the next mean, with the number and the total time of all earlier puts.
+    window: (Instant, (u64, u64)),
 }
 
 impl LogStores {
@@ -63,7 +65,7 @@ impl LogStores {
     /// Most stores refuse the node, or are foreign. The text names a store and the remedy.
     pub async fn start(node: &Arc<Node>, main: &Store, cluster_id: [u8; 16]) -> Result<Arc<LogStores>, String> {
         let unknown = Err(LogStoreError::Away("no answer yet. Check the store, its endpoint and the network".into()));
-        let unseen = Seen { id: None, verdict: unknown, asked: None, put_us: None };
+        let unseen = Seen { id: None, verdict: unknown, asked: None, put_us: None, window: (Instant::now(), (0, 0)) };
         let watch_one = |store: &Store| Watched { store: store.clone(), seen: Mutex::new(unseen.clone()) };
         let watched = main.logs().iter().map(watch_one).collect();
         let stores = Arc::new(LogStores { node: node.clone(), uses: Mutex::default(), cluster_id, watched });
@@ -138,7 +140,11 @@ impl LogStores {
         if !self.node.format.allows(Format::V4) || (found.is_some() && found == known && !do_puts_fail) {
             return Ok(found);
         }
-        let id = store.adopt_log(self.cluster_id, PATIENCE_US)?;
+        let id = store.adopt_log(self.cluster_id, PATIENCE_US);
+        // The probe's puts wait for each other, and say nothing about the store's speed.
+        self.watched[at].end_window();
+        seen.lock().put_us = None;
+        let id = id?;
         if known.is_some_and(|known| known != id) {
             tracing::warn!(%store, "the log store has lost its objects, and joins again under a new id");
         }
@@ -165,14 +171,11 @@ impl LogStores {
 
 /// Ends with the last handle of the stores.
 fn watch(stores: &Weak<LogStores>, at: usize) {
-    let (mut window_began, mut before) = (Instant::now(), (0, 0));
     while let Some(stores) = stores.upgrade() {
         stores.note(at, stores.check(at));
-        let Watched { store, seen } = &stores.watched[at];
-        if window_began.elapsed() >= PUT_WINDOW {
-            let (count, sum_us) = store.metrics().of(RequestKind::Put).duration.total_us();
-            seen.lock().put_us = (sum_us - before.1).checked_div(count - before.0);
-            (window_began, before) = (Instant::now(), (count, sum_us));
+        let (began, _) = stores.watched[at].seen.lock().window;
+        if began.elapsed() >= PUT_WINDOW {
+            stores.watched[at].end_window();
         }
         drop(stores);
         std::thread::sleep(CHECK_PAUSE);
@@ -180,8 +183,14 @@ fn watch(stores: &Weak<LogStores>, at: usize) {
 }
 
 impl Watched {
+    fn end_window(&self) {
+        let (totals, mut seen) = (self.store.metrics().of(RequestKind::Put).duration.total_us(), self.seen.lock());
+        let (_, (count, sum_us)) = std::mem::replace(&mut seen.window, (Instant::now(), totals));
+        seen.put_us = (totals.1 - sum_us).checked_div(totals.0 - count);
+    }
+
     fn describe(&self, shard_count: u32) -> NodeLogStore {
-        let (Seen { id, verdict, asked, put_us }, metrics) = (self.seen.lock().clone(), self.store.metrics());
+        let (Seen { id, verdict, asked, put_us, .. }, metrics) = (self.seen.lock().clone(), self.store.metrics());
         let (state, trouble) = match verdict {
             Err(LogStoreError::Foreign(why)) => (LogStoreWord::Foreign, Some(why)),
             Err(LogStoreError::Unusable(why)) => (LogStoreWord::Unusable, Some(why)),
@@ -198,7 +207,7 @@ impl Watched {
             state,
             trouble,
             shard_count,
-            put_us,
+            put_us: put_us.filter(|_| state.is_usable()),
             failures: metrics.failure_count(),
             monthly_request_cents: metrics.monthly_request_cents(Instant::now()),
         }

@@ -15,7 +15,7 @@ pub fn weak_log(node: &NodeLogStores) -> Option<Finding> {
         ),
         (_, 0) => return None,
         _ => (
-            Severity::Serious,
+            Severity::Warning,
             format!("This node cannot use {failing} of {all} log stores."),
             "Bring the store back, or replace its entry in bucket.log_url. An empty store joins by itself.",
         ),

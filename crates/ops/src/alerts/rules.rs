@@ -77,7 +77,7 @@ series! {
     DiskHoursLeft "disk_hours_left" true,
     /// 1 while a node refuses publishes for lack of space.
     DiskFull "disk_full" true,
-    /// 1 while a node's requests to the bucket, or to most of its log stores, keep failing.
+    /// 1 while a node's requests to the bucket keep failing.
     BucketFailing "bucket_failing" true,
     /// The log stores that a node cannot use.
     LogStoresFailing "log_stores_failing" true,

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 #[derive(Subcommand)]
 pub enum Command {
     /// Verify every file and checksum of a stopped broker's data directory or bucket; read-only
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url"]))]
     Fsck {
         /// A data directory, or s3://NAME/PREFIX
         dir: PathBuf,
@@ -35,7 +35,7 @@ pub enum Command {
         format: Format,
     },
     /// List the losses of a damaged directory or bucket, and save the intact data
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url"]))]
     Salvage {
         /// The damaged data directory, which stays unchanged, or a cluster's s3://NAME/PREFIX
         dir: PathBuf,

@@ -222,6 +222,9 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
     if !settings.bucket_url.is_empty() && !settings.storage.uses_bucket() {
         tracing::warn!("no data reaches bucket.url: set --storage to tiered or bucket");
     }
+    if !loaded.log_addresses.is_empty() && settings.storage != StorageMode::Bucket {
+        tracing::warn!("no data reaches bucket.log_url: only storage = bucket uses log stores");
+    }
     let storage = match settings.storage {
         StorageMode::Bucket => Storage::open_bucket(&wanted, Store::open(&settings.store_options())?)?,
         _ => Storage::open(&wanted)?,

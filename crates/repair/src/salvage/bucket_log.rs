@@ -91,7 +91,7 @@ pub(super) fn read(
 
 /// Joins the objects of the bucket and of the log stores. One of three log stores may be away.
 ///
-/// The bucket's object decides its place. Among the log stores, intact frames win, because they may be acknowledged.
+/// The bucket's object decides its place. Any intact copy of frames counts, because those frames may be acknowledged.
 fn read_everywhere(
     store: &Store,
     identity: Identity,
@@ -107,7 +107,16 @@ fn read_everywhere(
             Err(error) => spare_count = spare_count.checked_sub(1).ok_or(error)?,
         }
     }
-    all.extend(read_objects(store, identity, start)?);
+    let in_bucket = read_objects(store, identity, start)?;
+    // Without this check, a forgotten flag would give up a log that is intact.
+    let names_stores = |object: &Object| object.head.is_some_and(|head| !head.stores.is_empty());
+    if store.logs().is_empty() && in_bucket.values().any(names_stores) {
+        return Err(CannotRun(format!(
+            "shard {} keeps its log in log stores. Name them with --log-url, or name an empty store if all are lost",
+            start.shard
+        )));
+    }
+    all.extend(in_bucket);
     Ok(all)
 }
 

@@ -211,7 +211,7 @@ impl Cluster<'_> {
             let times = objects::list(self.store, prefix)?.into_iter().filter_map(|key| self.store.modified_ms(&key));
             Ok(times.max().and_then(write_rfc3339))
         };
-        let from = newest(&names::blobs(shard, BlobKind::Checkpoint))?.unwrap_or_else(|| "the start".to_owned());
+        let from = newest(&names::blobs(shard, BlobKind::Checkpoint))?.unwrap_or_else(|| "its first frame".to_owned());
         let to = newest(names::NODES)?.unwrap_or_else(|| "now".to_owned());
         Ok(format!(". A lost log store takes the shard's changes from shortly before {from} until about {to}"))
     }

@@ -2,3 +2,4 @@
 //! Tests of the bucket's client inside the real binary.
 
 mod bad_buckets;
+mod log_stores;
