@@ -54,7 +54,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             disk_full: figures.values().any(|figures| figures.storage_full),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
             log_stores: pages.metrics.log_stores.seen.lock().clone(),
-            shards: figures.iter().map(|(number, figures)| shard(pages, *number, figures)).collect(),
+            shards: figures.iter().map(|(number, figures)| shard(*number, figures)).collect(),
         },
         memory: MemoryShape {
             resident_bytes: machine::resident_bytes(),
@@ -89,14 +89,14 @@ fn load(pages: &Pages) -> LoadShape {
     }
 }
 
-fn shard(pages: &Pages, number: u32, figures: &ShardFigures) -> ShardShape {
+fn shard(number: u32, figures: &ShardFigures) -> ShardShape {
     ShardShape {
         shard: number,
         partitions: figures.partitions,
         applied_lsn: figures.applied.0,
         durable_lsn: figures.durable.0,
         tail_bytes: figures.tail_bytes,
-        tail_bytes_max: pages.about.tail_bytes_max,
+        tail_bytes_max: figures.tail_bytes_max,
         segment_count: figures.segment_count,
         segment_bytes: figures.segment_bytes,
         segment_live_bytes: figures.segment_live_bytes,

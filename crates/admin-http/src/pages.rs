@@ -43,8 +43,6 @@ pub struct About {
     pub storage: StorageMode,
     /// `None` for in-memory storage.
     pub data_dir: Option<PathBuf>,
-    /// Limit per shard.
-    pub tail_bytes_max: u64,
     /// Pays for request heads, bodies and answers.
     pub memory: Budget,
     pub limits: Limits,

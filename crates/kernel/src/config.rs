@@ -102,6 +102,32 @@ impl Default for ShardConfig {
     }
 }
 
+/// One shard's part of the node's budgets, which changes as the node gains and loses shards.
+///
+/// Each field replaces the field of [`ShardConfig`] with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budgets {
+    pub tail_bytes_max: u64,
+    pub read_ahead_bytes_max: u64,
+    pub queue_cache_bytes_max: u64,
+    pub lease_bytes_max: u64,
+    pub scratch_bytes_max: u64,
+    pub producers_max: u32,
+}
+
+impl ShardConfig {
+    pub fn set_budgets(&mut self, budgets: Budgets) {
+        Budgets {
+            tail_bytes_max: self.tail_bytes_max,
+            read_ahead_bytes_max: self.read_ahead_bytes_max,
+            queue_cache_bytes_max: self.queue_cache_bytes_max,
+            lease_bytes_max: self.lease_bytes_max,
+            scratch_bytes_max: self.scratch_bytes_max,
+            producers_max: self.producers_max,
+        } = budgets;
+    }
+}
+
 /// The use of a budget that the shards of a node share, because a fixed part could be smaller than one message.
 #[derive(Clone, Debug, Default)]
 pub struct SharedUsage(Arc<AtomicU64>);

@@ -14,6 +14,8 @@ pub struct ShardFigures {
     /// Memory of declared objects and of the coordinators' state.
     pub declared_bytes: u64,
     pub tail_bytes: u64,
+    /// The shard's present part of the node's tail.
+    pub tail_bytes_max: u64,
     pub tail_batches: u64,
     /// Memory of the transfers that other shards have not confirmed yet.
     pub outbox_bytes: u64,

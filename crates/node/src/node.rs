@@ -153,7 +153,8 @@ impl Node {
     /// The fetch memory that one shard may use in its next drain without a reservation.
     pub fn spare_bytes(&self) -> u64 {
         let window_bytes = self.forwarding.get().map_or(u64::MAX, |forwarding| forwarding.window_bytes());
-        self.fetch_memory.spare_bytes().min(window_bytes) / self.shards.len() as u64
+        self.fetch_memory.spare_bytes().min(window_bytes)
+            / self.shards.held_count.load(std::sync::atomic::Ordering::Relaxed).max(1) as u64
     }
 
     /// The reason why this member of a cluster cannot serve new clients, if there is one.

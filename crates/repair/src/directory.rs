@@ -22,7 +22,7 @@ use storage::local::blobs::file_of;
 use storage::local::wal::slot::{self, SlotPage};
 
 /// Number of shards to probe if the identity is unreadable.
-const SHARDS_MAX: u32 = 64;
+const SHARDS_MAX: u32 = cluster::layout::SHARDS_MAX;
 
 pub struct Directory {
     pub path: PathBuf,

@@ -5,16 +5,19 @@
 
 use super::objects::{self, Stored, overwrite};
 use super::{CannotRun, Finding};
+use cluster::layout;
 use model::ShardId;
+use model::layout::Layout;
 use s3::{Purpose, Store};
 use secrets::{keys, random};
 use storage::bucket::identity::{ClusterName, KeyPrint, Shared, is_intact};
 use storage::bucket::names;
+use storage::bucket::store::Answer;
 use storage::bucket::store::Request;
 use storage::identity::Identity;
 
 /// The most shards of a cluster.
-const SHARDS_MAX: u32 = 64;
+const SHARDS_MAX: u32 = layout::SHARDS_MAX;
 const KEYS_LOST: &str = "no access key or token can be verified without the original key";
 
 /// The place of the master key, as the settings say.
@@ -26,6 +29,7 @@ pub enum KeyPlace {
 }
 
 pub struct SharedValues {
+    /// Has the newest layout's number of shards.
     pub identity: Identity,
     /// The bucket's master key, or the new key that replaces a lost one.
     pub master_key: Option<[u8; 32]>,
@@ -53,8 +57,41 @@ impl SharedValues {
         if let stored @ Stored::Damaged = read::<ClusterName>(store)? {
             values.add_optional(names::CLUSTER_NAME, stored.fault());
         }
+        values.check_layout(store)?;
         values.check_key(store, place)?;
         Ok(values)
+    }
+
+    /// Raises the number of shards to that of the newest layout, which a heartbeat may know better than the listing.
+    fn check_layout(&mut self, store: &Store) -> Result<(), CannotRun> {
+        let number_of = |key: &String| u64::from_str_radix(key.strip_prefix(layout::PREFIX)?, 16).ok();
+        let listed: Vec<u64> = objects::list(store, layout::PREFIX)?.iter().filter_map(number_of).collect();
+        let reads = objects::list(store, names::NODES)?.iter().map(|key| objects::get(key)).collect();
+        let announced = objects::ask_all(store, reads)?.into_iter().map(|answer| match answer {
+            Answer::Object { bytes, .. } => cluster::members::layout_number(&bytes),
+            _ => 0,
+        });
+        let newest = announced.chain(listed.last().copied()).max().unwrap_or(0);
+        let mut intact = Layout::first(self.identity.shard_count);
+        for number in listed.into_iter().rev() {
+            let stored = objects::fetch(store, &layout::key(number), |bytes| layout::decode(&bytes, number))?;
+            if let Some((found, _)) = stored.intact() {
+                intact = found;
+                break;
+            }
+        }
+        if intact.number < newest {
+            let count = intact.shard_count().max(infer_identity(store)?.shard_count);
+            intact.shards.resize(count as usize, Default::default());
+            intact.number = newest;
+            let key = layout::key(newest);
+            let consequence =
+                "no node will take a shard; the claims still tell the shards, but not their pools and pins";
+            let mend = Request::Overwrite { key: key.clone(), parts: layout::encode(&intact, 0) };
+            self.add(&key, "the object is missing or damaged", consequence, mend);
+        }
+        self.identity.shard_count = self.identity.shard_count.max(intact.shard_count());
+        Ok(())
     }
 
     fn check_key(&mut self, store: &Store, place: KeyPlace) -> Result<(), CannotRun> {

@@ -70,8 +70,22 @@ pub async fn move_shard(node: &Node, shard: ShardId, to: NodeId) -> Result<()> {
 }
 
 pub async fn change_layout(node: &Node, edit: Edit) -> Result<Arc<Layout>> {
-    let alone = || AdminError::conflict("this node runs alone; a cluster needs storage = \"bucket\"");
-    node.peers.get().ok_or_else(alone)?.change_layout(node, edit).await.map_err(|error| match error {
+    let alone =
+        "this node runs alone, and gains shards at a start with a larger --shards; pools and pins need a cluster";
+    let peers = node.peers.get().ok_or_else(|| AdminError::conflict(alone))?;
+    let active = peers.view().nodes.into_values().filter(|node| node.state == NodeState::Active);
+    let room: u64 = active.map(|node| u64::from(node.profile.shards_max)).sum();
+    let within_memory = move |layout: &Layout| {
+        let next = edit(layout)?;
+        let count = next.shard_count();
+        if count > layout.shard_count() && u64::from(count) > room {
+            return Err(format!(
+                "the active nodes have memory for {room} shards, not {count}. Add nodes or memory first"
+            ));
+        }
+        Ok(next)
+    };
+    peers.change_layout(node, Box::new(within_memory)).await.map_err(|error| match error {
         ChangeError::Refused(_) | ChangeError::Damaged(_) => AdminError::conflict(error.to_string()),
         ChangeError::Store(_) => AdminError::unavailable(error.to_string()),
     })

@@ -22,6 +22,7 @@ use ops::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, SavedTrigger,
 use ops::admin::events::shapes::{TriggerReplay, TriggerTest, Webhook, WebhookAttempts, WebhookRotation, WebhookTest};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
+use ops::admin::growth::{ShardAddition, ShardsAdded};
 use ops::admin::history::{Busiest, History};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
@@ -106,6 +107,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     resume_node: POST "/v1/nodes/{id}/resume", Administer, [] = call.admin()?.resume_node(call.name()).await;
     /// Lists the shards with their owners.
     shards: GET "/v1/shards", Monitor, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
+    /// Adds shards to a cluster, up to 1,024. Existing partitions stay on their shards.
+    add_shards: POST "/v1/shards", Administer, [] (addition: ShardAddition) -> ShardsAdded =
+        call.admin()?.add_shards(&addition).await;
     /// Hands a shard to another node, and answers when that node serves the shard.
     move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;

@@ -48,6 +48,19 @@ pub enum NodeCommand {
 pub enum ShardCommand {
     /// List the shards with their owners
     List(Api),
+    /// Add shards to a running cluster, for good; existing partitions stay where they are
+    Add {
+        /// The number of new shards
+        count: u32,
+        /// Reserve the new shards for the topics and vhosts of this pool
+        #[arg(long, value_name = "NAME")]
+        pool: Option<String>,
+        /// Add only if the cluster has this many shards, so that a script can safely repeat the command
+        #[arg(long, value_name = "COUNT")]
+        from: Option<u32>,
+        #[command(flatten)]
+        api: Api,
+    },
     /// Hand a shard to another node; balancing then rests for 10 minutes, or until a node joins
     Move {
         /// The shard's number
@@ -82,6 +95,11 @@ impl ShardCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
             ShardCommand::List(api) => api.list("shards", "", SHARDS),
+            ShardCommand::Add { count, pool, from, api } => {
+                let body = json!({ "count": count, "pool": pool, "from": from });
+                let added = api.call("shards", "POST", "shards", Some(&body))?;
+                api.report(&added, std::iter::once(format!("the cluster now has {} shards", added["shard_count"])))
+            }
             ShardCommand::Move { shard, to, api } => {
                 let subject = format!("shard {shard}");
                 api.call(&subject, "POST", &format!("shards/{shard}/move"), Some(&json!({ "node": to })))?;

@@ -196,6 +196,11 @@ impl Members {
         &self.layout
     }
 
+    /// The number of a newer layout that this node has not read. The node takes no shard meanwhile.
+    pub fn unread_layout(&self) -> Option<u64> {
+        Some(self.own.status.layout).filter(|number| *number > self.layout.number)
+    }
+
     /// Returns the machine for an edit. The driver checks the format gate, and gives the result to `handle_layout`.
     pub fn change_layout(&self, nonce: u64, patience_us: u64, edit: Edit) -> Change {
         Change::new(nonce, patience_us, self.layout.clone(), self.own.status.layout, edit)
@@ -415,6 +420,7 @@ impl Members {
 
     fn refresh_status(&mut self, now_us: u64) {
         self.own.status.is_cut_off = self.pulse.is_cut_off(now_us);
+        self.own.count_shards();
         let layouts = self.roster.peers.values().map(|peer| peer.object.status.layout);
         self.own.status.layout = layouts.fold(self.own.status.layout, u64::max);
         self.own.status.hears = self.roster.heard(now_us);
@@ -478,6 +484,7 @@ impl Members {
                 let own = self.own.status.shard_mut(shard);
                 (own.hold, own.epoch) = (Hold::Opening, ShardEpoch(own.claim.epoch.0.saturating_add(1)));
                 self.actions.push_back(Action::Take { shard, after: own.claim.epoch });
+                self.own.count_shards();
             }
         }
         for (shard, to) in plan.hand_overs {
@@ -492,7 +499,7 @@ impl Members {
         let is_free = own.claim.epoch == ShardEpoch(0)
             || (!self.roster.is_looking_up(own.claim.node) && survey.nodes.get(&own.claim.node).is_none_or(has_spoken));
         // A newer layout may give the shard to another pool.
-        let is_current = self.layout.number == self.own.status.layout;
+        let is_current = self.unread_layout().is_none();
         is_current && is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
     }
 
@@ -542,7 +549,7 @@ impl Members {
             self.unsent.push_back((Purpose::List, Request::List { prefix: names::NODES.to_owned(), after: None }));
         }
         // The look at the next number finds a layout whose author died before its next beat.
-        let is_behind = self.layout.number < self.own.status.layout;
+        let is_behind = self.unread_layout().is_some();
         if now_us >= self.layout_due_us + if is_behind || self.layout_due_us == 0 { 0 } else { LIST_US } {
             self.layout_due_us = now_us + BEAT_US;
             let number = self.own.status.layout.max(self.layout.number + 1);

@@ -25,5 +25,5 @@ pub use config::Config;
 pub use joining::{JoinError, Joining};
 pub use machine::{Action, Closed, Members, OrderError};
 pub(crate) use status::checksum_line;
-pub use status::{Incarnation, Listener, Message, Profile, Status, log_ends, versions_in};
+pub use status::{Incarnation, Listener, Message, Profile, Status, layout_number, log_ends, versions_in};
 pub use view::{NodeState, NodeView, ShardState, ShardView, View};

@@ -42,6 +42,8 @@ pub struct Profile {
     pub incarnation: Incarnation,
     /// Empty without a zone.
     pub zone: String,
+    /// The node has memory for this many shards. 0 stands for any number.
+    pub shards_max: u32,
     /// The machine and the directory of the process. A process prefers the id that its home had before.
     pub home: String,
     /// Names an exclusive lock that the process holds. An earlier process with the same lock has certainly ended.
@@ -82,6 +84,9 @@ pub struct Status {
     /// The node has long lacked a link to a node that outranks it, and therefore gives up its shards.
     #[serde(default)]
     pub(super) is_isolated: bool,
+    /// The node has no memory for a further shard.
+    #[serde(default)]
+    pub(super) is_full: bool,
     /// The highest number of a layout that the node knows to exist.
     #[serde(default)]
     pub(super) layout: u64,
@@ -184,6 +189,11 @@ impl Status {
         self.shards.get(shard.0 as usize).unwrap_or_else(|| &*UNKNOWN)
     }
 
+    /// No login works without shard 0, so a full node still takes that shard.
+    pub(super) fn has_room_for(&self, shard: ShardId) -> bool {
+        !self.is_full || shard == ShardId::META || self.shard(shard).hold.is_held()
+    }
+
     pub(super) fn shard_mut(&mut self, shard: ShardId) -> &mut ShardStatus {
         &mut self.shards[shard.0 as usize]
     }
@@ -191,8 +201,13 @@ impl Status {
 
 /// The highest durable frame of each shard, as the object of a heartbeat records it. Empty for a damaged object.
 pub fn log_ends(heartbeat: &[u8], shard_count: u32) -> Vec<Lsn> {
-    let shards = NodeObject::decode(heartbeat, shard_count).into_iter().flat_map(|object| object.status.shards);
-    shards.map(|shard| Lsn(shard.durable)).collect()
+    let shards = NodeObject::decode(heartbeat, 0).into_iter().flat_map(|object| object.status.shards);
+    shards.take(shard_count as usize).map(|shard| Lsn(shard.durable)).collect()
+}
+
+/// The highest number of a layout that the object of a heartbeat knows. 0 for a damaged object.
+pub fn layout_number(heartbeat: &[u8]) -> u64 {
+    NodeObject::decode(heartbeat, 0).map_or(0, |object| object.status.layout)
 }
 
 /// The versions of a heartbeat's process, and whether that process has said goodbye. `None` for a damaged object.
@@ -231,11 +246,18 @@ impl NodeObject {
             is_settled: false,
             is_cut_off: false,
             is_isolated: false,
+            is_full: false,
             layout: 0,
             hears: Vec::new(),
             shards: vec![ShardStatus::default(); shard_count as usize],
         };
         NodeObject { profile: Arc::new(profile), status }
+    }
+
+    /// Renews `is_full` after a change of the held shards.
+    pub fn count_shards(&mut self) {
+        let held_count = self.status.shards.iter().filter(|shard| shard.hold.is_held()).count() as u32;
+        self.status.is_full = (1..=held_count).contains(&self.profile.shards_max);
     }
 
     pub fn encode(&self) -> Vec<Bytes> {

@@ -96,8 +96,12 @@ impl<'a> Survey<'a> {
     /// The nodes that may take the shard. Draining nodes are the last resort.
     pub fn candidates(&self, shard: ShardId) -> Vec<NodeId> {
         let in_stage = |stage| -> Vec<NodeId> {
-            let fits =
-                |of: &Status| of.placed_stage() == stage && !of.is_cut_off && of.shard(shard).hold != Hold::Failed;
+            let fits = |of: &Status| {
+                of.placed_stage() == stage
+                    && !of.is_cut_off
+                    && of.shard(shard).hold != Hold::Failed
+                    && of.has_room_for(shard)
+            };
             self.nodes.keys().copied().filter(|id| fits(self.status(*id))).collect()
         };
         let active = in_stage(Stage::Active);
@@ -157,7 +161,9 @@ impl<'a> Survey<'a> {
         if !self.shards().all(|shard| !self.is_pinned(shard) && self.holder(shard).is_none_or(rests)) {
             return None;
         }
-        let (from, to) = loads.next_move(|from, to| self.status(to).is_settled && self.are_linked(from, to))?;
+        let (from, to) = loads.next_move(|from, to| {
+            self.status(to).is_settled && !self.status(to).is_full && self.are_linked(from, to)
+        })?;
         // Shard 0 moves last, because shard 0 holds the default namespace and so has the most connections.
         let shard = self.shards().rev().find(|shard| self.server(*shard) == Some(from))?;
         (from == self.local).then_some((shard, to))

@@ -460,6 +460,24 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "add-shards",
+        title: ("Add shards", "增加分片"),
+        effect: (
+            "New partitions and vhosts use the new shards, and existing ones stay. No shard can be removed.",
+            "新的分区和虚拟主机会使用新分片，已有的保持不动。分片无法删除。",
+        ),
+        fields: &[
+            Field::text("count", ("Number of new shards", "新分片数量")).required(),
+            Field::text("pool", ("Pool", "资源池")),
+        ],
+        operation: "add_shards",
+        body: |it| Ok(json!({ "count": it.number("count")?, "pool": it.optional("pool") })),
+        is_global: true,
+        command: |it| it.line("shard add {count} --pool={pool}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
         id: "move-shard",
         title: ("Move", "迁移"),
         effect: (

@@ -31,11 +31,16 @@ pub struct Facts {
 impl Facts {
     pub async fn ask(view: &View<'_>) -> Result<Facts> {
         let cluster: ClusterFigures = view.ask("cluster").get().await?;
+        // The most shards of a cluster fill two pages.
+        let mut shards = view.ask("shards").with("limit", ROWS_MAX).list::<ClusterShard>().await?;
+        if let Some(after) = shards.next_after {
+            shards.rows.extend(view.ask("shards").with("after", after).rows::<ClusterShard>().await?);
+        }
         Ok(Facts {
             log_stores: cluster.log_stores(),
             figures: cluster.nodes,
             nodes: view.ask("nodes").with("limit", ROWS_MAX).rows().await?,
-            shards: view.ask("shards").with("limit", ROWS_MAX).rows().await?,
+            shards: shards.rows,
         })
     }
 
@@ -136,6 +141,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .number(("In memory", "内存中"), |it| text::maybe(local(it.id), |it| text::bytes(it.tail_bytes)))
         .number(("In segments", "段文件"), |it| text::maybe(local(it.id), |it| text::bytes(it.segment_bytes)))
         .actions(|it| action("move-shard", it.id));
+    let add_shards = html! { @if own.storage.mode == "bucket" { (button(view, "add-shards", &[])) } };
     let listeners = Table::new(view, &own.listeners)
         .text(
             ("Protocol", "协议"),
@@ -151,7 +157,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (upgrade)
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (loads(view, &facts.figures))
-        (parts::card(view.t(("Shards", "分片")), html! {}, html! { (shards) }))
+        (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }

@@ -159,7 +159,7 @@ pub struct Parked {
 /// The FIFO of parked commands, and its limits.
 #[derive(Debug)]
 pub struct Admission {
-    tail_bytes_max: u64,
+    pub tail_bytes_max: u64,
     parked: VecDeque<Parked>,
     /// The requests to coordinators, which leave before all other parked commands.
     notes: VecDeque<Parked>,

@@ -127,6 +127,11 @@ impl Journal {
         &self.config
     }
 
+    pub(crate) fn set_budgets(&mut self, budgets: crate::config::Budgets) {
+        self.config.set_budgets(budgets);
+        self.cold.ahead.bytes_max = budgets.read_ahead_bytes_max;
+    }
+
     pub(crate) fn epoch(&self) -> ShardEpoch {
         self.epoch
     }
@@ -269,6 +274,7 @@ impl Journal {
             topics: self.state.topics.catalog.topic_count() as u64,
             producers: self.state.producer_count,
             tail_bytes: self.tail_bytes(),
+            tail_bytes_max: self.config.tail_bytes_max,
             outbox_bytes: self.outbox().backlogs.values().map(|backlog| backlog.bytes).sum(),
             declared_bytes: self.declared_bytes(),
             tail_batches: self.tail.batches(),

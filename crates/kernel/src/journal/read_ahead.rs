@@ -64,7 +64,7 @@ pub(super) struct ReadAhead {
     places: BTreeMap<ReaderPosition, (u64, PrefetchState)>,
     by_age: BTreeSet<(u64, ReaderPosition)>,
     bytes: u64,
-    bytes_max: u64,
+    pub(super) bytes_max: u64,
 }
 
 impl ReadAhead {

@@ -43,6 +43,10 @@ pub(super) struct Gate {
 }
 
 impl Gate {
+    pub(super) fn set_tail_bytes_max(&mut self, tail_bytes_max: u64) {
+        self.line.tail_bytes_max = tail_bytes_max;
+    }
+
     pub(super) fn new(tail_bytes_max: u64) -> Gate {
         Gate {
             line: Admission::new(tail_bytes_max),

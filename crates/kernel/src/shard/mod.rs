@@ -28,7 +28,8 @@ mod transactions;
 mod waiting_room;
 
 pub use crate::config::{
-    BUCKET_BYTES, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig, SharedUsage,
+    BUCKET_BYTES, Budgets, DeclaredBudget, MERGED_BYTES_MAX, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig,
+    SharedUsage,
 };
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
@@ -144,6 +145,13 @@ impl Shard {
         let before = self.journal.replace_access(access);
         self.queues.with(&mut self.journal).unbind_denied(&before);
         self.resume_inherited();
+    }
+
+    /// Takes a new part of the node's budgets. Above a smaller part, the shard spills, evicts or refuses.
+    pub fn set_budgets(&mut self, budgets: Budgets) {
+        self.journal.set_budgets(budgets);
+        self.gate.set_tail_bytes_max(budgets.tail_bytes_max);
+        self.leases.set_bytes_max(budgets.lease_bytes_max as usize);
     }
 
     /// Tells how much fetch memory the shard may use without a reservation until the next call (`demand.rs`).

@@ -8,9 +8,11 @@
 use super::reads::BucketReads;
 use super::shard_task;
 use crate::node::Node;
+use crate::shards::budgets;
+use crate::shards::mailbox::Mail;
 use cluster::members::Closed;
 use contract::settings::Values;
-use kernel::shard::ShardConfig;
+use kernel::shard::{Budgets, ShardConfig};
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use parking_lot::Mutex;
 use s3::Store;
@@ -62,6 +64,8 @@ pub struct Resources {
     pub cluster_id: [u8; 16],
     /// The shards of layout 0. All shards differ only in their number.
     pub configs: Vec<ShardConfig>,
+    /// The totals, which the held shards divide.
+    pub budgets: Budgets,
     /// Configures the heads' coordinators.
     pub values: Values,
     /// The pause between two checks of a shard's inventory.
@@ -76,6 +80,8 @@ pub struct Host {
     pub(super) resources: Resources,
     /// The highest frame of each shard that became durable on this node.
     log_ends: Vec<AtomicU64>,
+    /// Each held shard's part of the budgets. Budgets and layouts are mailed under this lock, which keeps their order.
+    part: Mutex<Budgets>,
     orders: Mutex<BTreeMap<ShardId, watch::Sender<Order>>>,
     events: mpsc::UnboundedSender<(ShardId, ShardEvent)>,
 }
@@ -85,7 +91,8 @@ impl Host {
     pub fn new(node: Arc<Node>, resources: Resources) -> (Arc<Host>, mpsc::UnboundedReceiver<(ShardId, ShardEvent)>) {
         let (events, receiver) = mpsc::unbounded_channel();
         let log_ends = (0..cluster::layout::SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
-        (Arc::new(Host { node, resources, log_ends, orders: Mutex::default(), events }), receiver)
+        let part = Mutex::new(budgets::part(resources.budgets, node.shards.len() as u32));
+        (Arc::new(Host { node, resources, log_ends, part, orders: Mutex::default(), events }), receiver)
     }
 
     /// Starts to claim and open the shard, unless this node has a task for the shard already.
@@ -122,6 +129,37 @@ impl Host {
     /// Drops a shard that another node has claimed.
     pub fn abandon(&self, shard: ShardId) {
         self.order(shard, Order::Abandon);
+    }
+
+    /// Divides the budgets among the shards that the node holds now.
+    pub fn divide_budgets(&self) {
+        let (held, table) = (self.shards(), &self.node.shards);
+        table.held_count.store(held.len(), Ordering::Relaxed);
+        let due = budgets::member_part(self.resources.budgets, held.len() as u32, table.len() as u32);
+        let mut part = self.part.lock();
+        if std::mem::replace(&mut *part, due) != due {
+            for mailbox in held.into_iter().filter_map(|shard| self.node.shard(shard)) {
+                mailbox.put(Mail::Budgets(due));
+                mailbox.drain_soon(&self.node);
+            }
+        }
+    }
+
+    /// Passes the node's newest layout to the held shards.
+    pub fn spread_layout(&self) {
+        let (held, _order) = (self.shards(), self.part.lock());
+        for mailbox in held.into_iter().filter_map(|shard| self.node.shard(shard)) {
+            mailbox.put(Mail::Layout(self.node.shards.layout()));
+            mailbox.drain_soon(&self.node);
+        }
+    }
+
+    /// Tells a shard that has just entered its mailbox about the changes during its opening.
+    pub(super) fn brief(&self, shard: ShardId) {
+        let part = self.part.lock();
+        let mailbox = &self.node.shards[shard.0 as usize];
+        mailbox.put(Mail::Layout(self.node.shards.layout()));
+        mailbox.put(Mail::Budgets(*part));
     }
 
     /// The shards that this node is opening, serving or releasing.

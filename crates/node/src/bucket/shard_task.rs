@@ -310,6 +310,7 @@ impl ShardTask<'_> {
             shard.take_inherited().and_then(|found| found.inspect_err(|why| self.report_fallback(*why)).ok());
         self.node.metrics.live_states_taken.add(inherited.is_some().into());
         self.mailbox.occupy(shard, self.effect_sender.clone());
+        self.host.brief(id);
         *self.mailbox.trouble.lock() = None;
         self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
         self.node.router().opened(self.node, id, epoch, inherited.unwrap_or_default());

@@ -31,7 +31,6 @@ use crate::net::unsent::Unsent;
 use crate::net::visitors::{self, Visitor};
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
-use crate::shards::mailbox::ShardMailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::{Close, Stream};
 use kernel::Catalog;
@@ -722,7 +721,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn mailbox_full(&self) -> bool {
-        self.node.shards.iter().any(ShardMailbox::is_full)
+        self.node.shards.has_full_mailbox()
             || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
     }
 

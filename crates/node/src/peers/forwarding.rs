@@ -12,7 +12,7 @@ use crate::net::loops::Sleeper;
 use crate::net::mailbox::ConnectionMail;
 use crate::node::Node;
 use crate::settings::Loaded;
-use crate::shards::mailbox::{Mail, ShardMailbox};
+use crate::shards::mailbox::Mail;
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
@@ -354,7 +354,7 @@ impl State {
 
     /// A full mailbox holds the peers back as it holds back the node's own connections.
     fn check_links(&mut self, node: &Node, now: Now) {
-        let is_mailbox_full = node.shards.iter().any(ShardMailbox::is_full);
+        let is_mailbox_full = node.shards.has_full_mailbox();
         for (peer, wire) in &self.wires {
             let is_full = is_mailbox_full || wire.link.queued_bytes() > LINK_BYTES_MAX;
             if wire.is_full.swap(is_full, Ordering::Relaxed) != is_full {

@@ -61,6 +61,7 @@ struct Published {
     view: View,
     is_drained: bool,
     has_left: bool,
+    unread_layout: Option<u64>,
 }
 
 struct Task {
@@ -135,7 +136,10 @@ impl Peers {
 
     /// Names a node that holds shards but exchanges no beats with this node.
     pub fn trouble(&self) -> Option<String> {
-        let view = &self.published.borrow().view;
+        let Published { view, unread_layout, .. } = &*self.published.borrow();
+        if let Some(key) = unread_layout.map(cluster::layout::key) {
+            return Some(format!("takes no shard until it has read `{key}`; if this lasts, run `polylog fsck`"));
+        }
         let holds_shards = |id: NodeId| view.shards.iter().any(|shard| shard.node == Some(id));
         let (id, _) = view.nodes.iter().find(|(id, node)| !node.is_reachable && holds_shards(**id))?;
         Some(format!("cannot reach node {id}, which holds shards"))
@@ -234,11 +238,19 @@ impl Task {
             while let Some(action) = self.members.poll_action() {
                 self.act(action);
             }
+            self.host.divide_budgets();
             tokio::select! {
                 () = self.driver.turn(&mut self.members) => {}
                 Some(heard) = heard.recv() => self.handle_heard(heard),
                 Some((shard, event)) = events.recv() => self.handle_event(shard, event),
                 Some(call) = calls.recv() => call(&mut self.members, now_us()),
+            }
+            // A step visits every shard, so one step serves all inputs that have arrived.
+            for _ in 0..heard.len() {
+                heard.try_recv().into_iter().for_each(|heard| self.handle_heard(heard));
+            }
+            while let Ok((shard, event)) = events.try_recv() {
+                self.handle_event(shard, event);
             }
         }
     }
@@ -293,7 +305,9 @@ impl Task {
         if self.node.shards.len() < table.shards.len() {
             self.node.router().grow(table.shards.len() as u32);
         }
-        self.node.shards.follow(members.layout(), table.shards.len());
+        if self.node.shards.follow(members.layout(), table.shards.len()) {
+            self.host.spread_layout();
+        }
         if *self.node.catalog.load().nodes() != table {
             let before = self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
             if before.nodes().is_stranded() != table.is_stranded() {
@@ -304,7 +318,12 @@ impl Task {
                 }
             }
         }
-        let new = Published { view: members.view(), is_drained: members.is_drained(), has_left: members.has_left() };
+        let new = Published {
+            view: members.view(),
+            is_drained: members.is_drained(),
+            has_left: members.has_left(),
+            unread_layout: members.unread_layout(),
+        };
         if *self.published.borrow() != new {
             log_changes(&self.published.borrow().view, &new.view);
             self.mesh.follow(&new.view);

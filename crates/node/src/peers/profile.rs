@@ -30,6 +30,7 @@ pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listen
     Profile {
         link_version: versions.link,
         format_max: versions.format.0,
+        shards_max: crate::shards::budgets::shards_max(crate::budget::divide(settings).limits.total_bytes_max),
         zone: settings.node_zone.clone(),
         home: format!("{}:{}", host_name(), directory.display()),
         lock: machine::lock_name(&directory).unwrap_or_default(),

@@ -20,9 +20,10 @@ contract::declare_settings! {
         "Storage backend. local = files in data_dir, synced before each acknowledgement; tiered = the same, with old \
          segments and a backup in bucket.url; bucket = objects in bucket.url, shared by any number of nodes; \
          memory = all data is lost on exit.";
-    shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 64 }, "auto", Some(("shards", "N")),
-        "Number of shards, each with its own write-ahead log. Fixed when the data directory or the cluster is \
-         created. auto = 1, or 4 in a bucket. Records that a binding moves between shards are written once more.";
+    shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 1024 }, "auto", Some(("shards", "N")),
+        "Number of shards, each with its own write-ahead log. A larger number grows a data directory, and `polylog \
+         shard add` grows a cluster. \
+         auto = 1, or 4 in a bucket. Records that a binding moves between shards are written once more.";
     insecure_allow_anonymous: bool = "insecure_allow_anonymous",
         Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
         "Let clients on other machines act without credentials, as the user ANONYMOUS.";

@@ -556,7 +556,7 @@ mod tests {
         );
         assert_eq!(
             with_env("POLYLOG_SHARDS", "many"),
-            "environment: POLYLOG_SHARDS: shards must be a whole number (auto, or 1 to 64), not \"many\""
+            "environment: POLYLOG_SHARDS: shards must be a whole number (auto, or 1 to 1024), not \"many\""
         );
         let flags = vec![("storage", "tape".to_owned())];
         let error = load(HEADS, &Sources { flags, ..Sources::default() }).unwrap_err();

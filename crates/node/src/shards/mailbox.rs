@@ -38,7 +38,7 @@ use model::{HolderId, ShardId, Ticket};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 use storage::tiered::Tier;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -70,6 +70,9 @@ pub enum Mail {
     },
     /// The meta shard has published new access tables.
     Access(Arc<Access>),
+    Layout(Arc<model::layout::Layout>),
+    /// The node has gained or lost shards.
+    Budgets(kernel::shard::Budgets),
     Wal(WalDone),
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, VerifiedBlocks),
@@ -176,6 +179,8 @@ pub struct ShardMailbox {
     id: ShardId,
     mailbox: Mutex<VecDeque<Mail>>,
     mailbox_bytes: AtomicUsize,
+    /// All mailboxes of a node count here how many of their bounds they exceed.
+    excess_count: Arc<AtomicIsize>,
     /// The shard stands still with more than `STILL_MAIL_MAX` items.
     is_crowded: AtomicBool,
     token: Mutex<Option<Occupant>>,
@@ -213,9 +218,10 @@ enum Stopped {
 
 impl ShardMailbox {
     /// Wraps an opened shard after `hello`, or makes a vacant mailbox.
-    pub fn new(id: ShardId, shard: Option<Shard>) -> ShardMailbox {
+    pub fn new(id: ShardId, shard: Option<Shard>, excess_count: Arc<AtomicIsize>) -> ShardMailbox {
         ShardMailbox {
             id,
+            excess_count,
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
             is_crowded: AtomicBool::new(false),
@@ -241,7 +247,7 @@ impl ShardMailbox {
     pub fn set_lease(&self, end_us: u64) {
         if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
             tenure.lease_end_us = end_us;
-            self.is_crowded.store(false, Ordering::Relaxed);
+            self.set_crowded(false);
             // `with` drains only for mail, and a shard that stood still has effects to route and a timer to set.
             self.put(Mail::Timeout);
         }
@@ -252,10 +258,25 @@ impl ShardMailbox {
         self.token.lock().take().map(|occupant| occupant.shard)
     }
 
+    fn take_bytes(&self, bytes: usize) {
+        let before = self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.count_excess(before > MAILBOX_BYTES_MAX, before - bytes > MAILBOX_BYTES_MAX);
+    }
+
+    fn set_crowded(&self, is_crowded: bool) {
+        self.count_excess(self.is_crowded.swap(is_crowded, Ordering::Relaxed), is_crowded);
+    }
+
+    fn count_excess(&self, was_above: bool, is_above: bool) {
+        if was_above != is_above {
+            self.excess_count.fetch_add(if is_above { 1 } else { -1 }, Ordering::Relaxed);
+        }
+    }
+
     fn drop_mail(&self) {
-        self.is_crowded.store(false, Ordering::Relaxed);
+        self.set_crowded(false);
         let mails = std::mem::take(&mut *self.mailbox.lock());
-        self.mailbox_bytes.fetch_sub(mails.iter().map(Mail::bytes).sum(), Ordering::Relaxed);
+        self.take_bytes(mails.iter().map(Mail::bytes).sum());
     }
 
     /// Adds mail and drains, unless another thread holds the token.
@@ -266,7 +287,9 @@ impl ShardMailbox {
 
     /// Adds mail without draining. Call `drain` after the last item.
     pub fn put(&self, mail: Mail) {
-        self.mailbox_bytes.fetch_add(mail.bytes(), Ordering::Relaxed);
+        let bytes = mail.bytes();
+        let before = self.mailbox_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.count_excess(before > MAILBOX_BYTES_MAX, before + bytes > MAILBOX_BYTES_MAX);
         self.mailbox.lock().push_back(mail);
     }
 
@@ -376,7 +399,7 @@ impl ShardMailbox {
             let mut mailbox = self.mailbox.lock();
             // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
             if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= s3::now_us()) {
-                self.is_crowded.store(mailbox.len() > STILL_MAIL_MAX, Ordering::Relaxed);
+                self.set_crowded(mailbox.len() > STILL_MAIL_MAX);
                 break Stopped::NoLease;
             }
             take_turn(&mut mailbox, &mut mails);
@@ -395,6 +418,8 @@ impl ShardMailbox {
                     Mail::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
                     Mail::Message { from, message } => shard.handle_message(now, from, message),
                     Mail::Access(access) => shard.set_access(access),
+                    Mail::Layout(layout) => shard.set_layout(now, layout),
+                    Mail::Budgets(budgets) => shard.set_budgets(budgets),
                     Mail::Wal(done) => shard.handle_wal(now, done),
                     Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
                     Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
@@ -419,7 +444,7 @@ impl ShardMailbox {
                 }
             }
             drop(turn);
-            self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.take_bytes(bytes);
             if crate::process::logging::audit::WAITING.has_entries() && self.id == ShardId::META && tenure.is_none() {
                 node.append_audit_entries(shard, now);
             }

@@ -4,6 +4,7 @@
 //! Must not know: sockets, protocols.
 
 pub mod asker;
+pub mod budgets;
 pub mod damage;
 pub mod directory_watch;
 pub mod disk_usage;

@@ -11,7 +11,7 @@
 //! Invariant: a start reads all shards before its first write, so the refusal of a newer format changes nothing.
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
-use super::volume;
+use super::{budgets, volume};
 use crate::bucket::affiliation;
 use crate::bucket::tiering::Completion;
 use crate::heads::Heads;
@@ -21,11 +21,11 @@ use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{
-    BUCKET_BYTES, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, QUEUE_CACHE_BYTES_MAX, SHARED_BYTES_MIN,
-    ShardConfig, check_known,
+    BUCKET_BYTES, Budgets, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig,
+    check_known,
 };
 use model::base64;
-use model::format::FormatGate;
+use model::format::{Format, FormatGate};
 use model::limits::BLOCK_BYTES;
 use model::storage::{BlobKind, Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
 use model::{ShardEpoch, ShardId};
@@ -43,8 +43,6 @@ use storage::local::wal::{LocalWal, SlotPreparation, WalOptions};
 use storage::memory::{MemoryStorage, MemoryWal};
 use storage::tiered::{self, stub::WithStubs};
 
-/// Minimum memory tail per shard. A smaller spill is not worth a file.
-const SHARD_TAIL_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// The default ignores the CPU count. Topics feed bound queues only within a shard, and a server must behave like a
 /// laptop.
 const SHARDS_DEFAULT: u32 = 1;
@@ -58,8 +56,10 @@ const SCRATCH_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 pub struct StorageSettings {
     pub mode: StorageMode,
     pub data_dir: PathBuf,
-    /// The requested count, which must match an existing directory.
+    /// The requested count. A directory with fewer shards grows.
     pub shards: Option<u32>,
+    /// The memory limit suffices for this many shards.
+    pub shards_max: u32,
     /// Total for all shards.
     pub tail_bytes_max: u64,
     /// Total for all shards.
@@ -177,6 +177,10 @@ impl Storage {
     /// # Errors
     /// The directory is unusable. The message is meant for the operator.
     pub fn open(settings: &StorageSettings) -> Result<Storage, String> {
+        if let Some(wanted) = settings.shards.filter(|wanted| *wanted > settings.shards_max) {
+            let most = settings.shards_max;
+            return Err(format!("this node has memory for {most} shards, not {wanted}. Raise memory.bytes_max"));
+        }
         if settings.mode == StorageMode::Memory {
             return Ok(Storage {
                 cluster_id: base64::write_id(&random::bytes::<16>()),
@@ -197,12 +201,12 @@ impl Storage {
             identity.format = identity.format.min(settings.versions.format);
         }
         settings.versions.admit_format(identity.format).map_err(|why| format!("data directory {dir}: {why}"))?;
-        check_shard_count(settings, &identity, &format!("data directory {dir}"))?;
+        let shard_count = grown_count(settings, &identity).map_err(|why| format!("data directory {dir}: {why}"))?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
             format: FormatGate::new(identity.format),
             settings: settings.clone(),
-            shard_count: identity.shard_count,
+            shard_count,
             back_end: BackEnd::Local { identity, disk, _lock: lock },
         })
     }
@@ -223,7 +227,9 @@ impl Storage {
         let purpose = Purpose::Bucket { shard_count, format: settings.versions.format };
         let identity = store.connect(purpose).map_err(|error| error.to_string())?;
         settings.versions.admit_format(identity.format).map_err(|why| format!("cannot use {store}: {why}"))?;
-        check_shard_count(settings, &identity, &format!("the cluster in {store}"))?;
+        if settings.shards.is_some_and(|wanted| wanted != identity.shard_count) {
+            tracing::info!("the setting `shards` counts only for a new cluster; `polylog shard add` adds shards");
+        }
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
@@ -249,7 +255,8 @@ impl Storage {
     /// The directory's identity and a disk handle, if segments move to a bucket.
     pub fn tiered(&self) -> Option<(Identity, RealDisk)> {
         let BackEnd::Local { identity, disk, .. } = &self.back_end else { return None };
-        (self.mode() == StorageMode::Tiered).then(|| (*identity, disk.another()))
+        (self.mode() == StorageMode::Tiered)
+            .then(|| (Identity { shard_count: self.shard_count, ..*identity }, disk.another()))
     }
 
     pub fn has_local_log(&self) -> bool {
@@ -278,7 +285,9 @@ impl Storage {
             wals.push(wal);
         }
         if let BackEnd::Local { identity, disk, .. } = &mut self.back_end {
-            *identity = identity::finish(disk, *identity).map_err(|error| error.to_string())?;
+            // New shards count only once their logs exist, so a crash before this write leaves the earlier count.
+            let grown = Identity { shard_count: self.shard_count, ..*identity };
+            *identity = identity::finish(disk, grown).map_err(|error| error.to_string())?;
         }
         let epochs: Arc<[ShardEpoch]> = shards.iter().map(Shard::epoch).collect();
         for shard in &mut shards {
@@ -287,7 +296,19 @@ impl Storage {
         Ok(Recovered { shards: shards.into_iter().map(Some).collect(), wals })
     }
 
-    /// Each shard's settings and its share of the budgets. The shares are fixed, because one node may own all shards.
+    /// The budgets that the node's shards divide.
+    pub fn budgets(&self) -> Budgets {
+        Budgets {
+            tail_bytes_max: self.settings.tail_bytes_max,
+            read_ahead_bytes_max: self.settings.read_ahead_bytes_max,
+            queue_cache_bytes_max: self.settings.fetch_bytes_max / 2,
+            lease_bytes_max: self.settings.lease_bytes_max,
+            scratch_bytes_max: if self.disk().is_some() { SCRATCH_BYTES_MAX } else { 0 },
+            producers_max: self.settings.producers_max,
+        }
+    }
+
+    /// Each shard's settings, with its part of the budgets on a node that holds all shards.
     pub fn shard_configs(&self) -> Vec<ShardConfig> {
         let count_max = if self.bucket().is_some() { cluster::layout::SHARDS_MAX } else { self.shard_count };
         let declared = DeclaredBudget::new(self.settings.declared_bytes_max, count_max);
@@ -298,6 +319,7 @@ impl Storage {
             BackEnd::Local { .. } | BackEnd::Bucket { .. } => BUCKET_BYTES,
         };
         let volatile_used = kernel::shard::SharedUsage::default();
+        let part = budgets::part(self.budgets(), self.shard_count);
         let config = |shard| ShardConfig {
             shard,
             storage_bytes,
@@ -305,30 +327,25 @@ impl Storage {
             shard_count: self.shard_count,
             format: self.format.clone(),
             is_in_bucket: self.bucket().is_some(),
-            tail_bytes_max: self.shard_tail_bytes_max(),
-            read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),
-            queue_cache_bytes_max: QUEUE_CACHE_BYTES_MAX
-                .min(self.settings.fetch_bytes_max / 2 / u64::from(self.shard_count.max(1))),
+            tail_bytes_max: part.tail_bytes_max,
+            read_ahead_bytes_max: part.read_ahead_bytes_max,
+            queue_cache_bytes_max: part.queue_cache_bytes_max,
+            scratch_bytes_max: part.scratch_bytes_max,
             retention_check_ms: self.settings.retention_check_ms,
             producer_expiry_ms: self.settings.producer_expiry_ms,
             writer_expiry_ms: self.settings.writer_expiry_ms,
             // The cluster's id is random. Versions without transactions issued ids under the prefix 0.
             producer_prefix: (model::crc::crc32c(self.cluster_id.as_bytes()) as u16).max(1),
-            producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
+            producers_max: part.producers_max,
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
             is_tiered,
             // A merged segment must fit into the disk budget beside its sources.
             merged_bytes_max: if is_tiered { 4 * self.shard_tail_bytes_max() } else { MERGED_BYTES_MAX },
-            lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
+            lease_bytes_max: part.lease_bytes_max,
             volatile_bytes_max: self.settings.volatile_bytes_max,
             volatile_used: volatile_used.clone(),
             validator: Some(self.settings.validator.clone()),
-            scratch_bytes_max: if self.disk().is_some() {
-                SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
-            } else {
-                0
-            },
         };
         (0..self.shard_count).map(ShardId).map(config).collect()
     }
@@ -347,7 +364,7 @@ impl Storage {
                 epoch_min: loaded.epoch(),
                 lent: loaded.lent_slots(),
                 nonce: random::seed(),
-                may_create: !identity.made,
+                may_create: !identity.made || shard.0 >= identity.shard_count,
                 ..self.wal_options(shard, identity)
             };
             let found = LocalWal::read(&mut disk.another(), &options, loaded.wal_from())
@@ -445,7 +462,7 @@ impl Storage {
 
     /// Memory tail limit of one shard.
     pub fn shard_tail_bytes_max(&self) -> u64 {
-        (self.settings.tail_bytes_max / u64::from(self.shard_count.max(1))).max(SHARD_TAIL_BYTES_MIN)
+        budgets::part(self.budgets(), self.shard_count).tail_bytes_max
     }
 
     fn blobs_for_loading(&self) -> Box<dyn Blobs + Send> {
@@ -518,13 +535,16 @@ fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), Str
     }
 }
 
-fn check_shard_count(settings: &StorageSettings, identity: &Identity, place: &str) -> Result<(), String> {
-    match (identity.shard_count, settings.shards) {
-        (found, Some(wanted)) if found != wanted => {
-            Err(format!("{place} was created with {found} shard(s) and cannot be changed to {wanted}"))
-        }
-        _ => Ok(()),
+/// Returns the directory's number of shards after this start. The number never falls.
+fn grown_count(settings: &StorageSettings, identity: &Identity) -> Result<u32, String> {
+    let (found, wanted) = (identity.shard_count, settings.shards.unwrap_or(identity.shard_count));
+    if wanted > found {
+        FormatGate::new(identity.format).require(Format::V4, "adding shards")?;
+        tracing::info!("the data directory grows from {found} to {wanted} shards");
+    } else if wanted < found {
+        tracing::warn!("the data directory keeps its {found} shards, although the setting `shards` is {wanted}");
     }
+    Ok(wanted.max(found))
 }
 
 /// Refuses a directory with data that never reached the bucket. The operator would otherwise find an empty broker.

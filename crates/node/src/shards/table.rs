@@ -9,13 +9,16 @@ use kernel::Shard;
 use model::ShardId;
 use model::layout::Layout;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use tokio::sync::watch;
 
 pub struct ShardTable {
     /// Includes vacant mailboxes for the shards that the cluster may add.
     mailboxes: Box<[ShardMailbox]>,
     count: AtomicUsize,
+    excess_count: Arc<AtomicIsize>,
+    /// The shards that this node opens, serves or releases.
+    pub held_count: AtomicUsize,
     layout: watch::Sender<Arc<Layout>>,
 }
 
@@ -26,11 +29,22 @@ impl ShardTable {
         if shards.iter().all(Option::is_none) {
             shards.resize_with(count.max(SHARDS_MAX as usize), || None);
         }
+        let excess_count = Arc::new(AtomicIsize::new(0));
         ShardTable {
-            mailboxes: (0..).zip(shards).map(|(number, shard)| ShardMailbox::new(ShardId(number), shard)).collect(),
+            mailboxes: (0..)
+                .zip(shards)
+                .map(|(number, shard)| ShardMailbox::new(ShardId(number), shard, excess_count.clone()))
+                .collect(),
+            excess_count,
             count: AtomicUsize::new(count),
+            held_count: AtomicUsize::new(count),
             layout: watch::Sender::new(Arc::new(Layout::first(count as u32))),
         }
+    }
+
+    /// True while [`ShardMailbox::is_full`] holds for any shard. Every read asks, so this needs no scan.
+    pub fn has_full_mailbox(&self) -> bool {
+        self.excess_count.load(Ordering::Relaxed) > 0
     }
 
     pub fn layout(&self) -> Arc<Layout> {
@@ -38,11 +52,14 @@ impl ShardTable {
     }
 
     /// Takes a newer layout, or makes room for the `count` shards that the node's previous process knew.
-    pub fn follow(&self, layout: &Arc<Layout>, count: usize) {
+    /// Returns whether anything has changed.
+    pub fn follow(&self, layout: &Arc<Layout>, count: usize) -> bool {
         let has_grown = self.count.fetch_max(count, Ordering::AcqRel) < count;
-        if has_grown || self.layout.borrow().number < layout.number {
+        let is_news = has_grown || self.layout.borrow().number < layout.number;
+        if is_news {
             self.layout.send_replace(layout.clone());
         }
+        is_news
     }
 
     /// Waits until the shard exists.

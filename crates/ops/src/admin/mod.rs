@@ -31,6 +31,7 @@ pub mod events;
 pub mod exchanges;
 pub mod grants;
 pub mod groups;
+pub mod growth;
 mod habits;
 pub mod history;
 pub mod host;

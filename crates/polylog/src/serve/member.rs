@@ -68,6 +68,7 @@ impl Member {
             ),
             disk: disk.another(),
             cluster_id,
+            budgets: storage.budgets(),
             configs: storage.shard_configs(),
             values: loaded.values.clone(),
             log_age: Duration::from_millis(loaded.settings.bucket_log_age_max_ms),

@@ -79,7 +79,6 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         memory: memory.clone(),
         storage: storage.mode(),
         data_dir: storage.mode().uses_directory().then(|| settings.data_dir.clone()),
-        tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
         public_url: settings.http_public_url.clone(),
     };
@@ -203,6 +202,7 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
         mode: settings.storage,
         data_dir: settings.data_dir.clone(),
         shards: settings.shards.map(|shards| shards as u32),
+        shards_max: node::shards::budgets::shards_max(limits.total_bytes_max),
         tail_bytes_max: limits.tail_bytes_max,
         read_ahead_bytes_max: limits.read_ahead_bytes_max,
         fetch_bytes_max: limits.fetch_bytes_max,

@@ -83,13 +83,14 @@ impl Fleet {
 
     /// Lets a mishap follow some operations. Dropping an operation from the plan also drops its mishap.
     pub fn strike_after(&mut self, operation: usize) {
+        self.grow_after(operation);
         let (options, rng) = (&self.around.options, &mut Rng::of(self.seed, STRIKES + operation as u64));
         if options.mishaps.is_empty() || !rng.percent(options.mishap_percent) {
             return;
         }
         let (kind, is_rivalry, count) =
             (rng.pick(&options.mishaps), options.layout == Layout::Rivals, self.slots.len() as u64);
-        let shard = ShardId(rng.below(self.around.settings.shard_count.into()) as u32);
+        let shard = ShardId(rng.below(self.around.audits.len() as u64) as u32);
         let (anyone, is_aimed) = (rng.below(count) as usize, rng.percent(75));
         let victim = self.owner(shard).filter(|_| is_aimed).map_or(anyone, |owner| owner.seat.node);
         let peer = (victim + rng.within(1..count) as usize) % count as usize;

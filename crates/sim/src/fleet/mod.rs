@@ -7,6 +7,7 @@
 
 mod audit;
 mod cell;
+mod growth;
 mod jobs;
 mod links;
 mod log_stores;
@@ -41,6 +42,7 @@ pub struct Fleet {
     pub spares_first_node: bool,
     /// A mishap other than a planned hand-over has struck.
     pub has_suffered: bool,
+    has_grown: bool,
     troubled_until_us: u64,
 }
 
@@ -63,6 +65,8 @@ struct Surroundings {
     log_stores: Vec<SimBucket>,
     links: Links,
     audits: Vec<Audit>,
+    /// The numbers that additions of shards have reported as their own.
+    added_layouts: std::collections::BTreeSet<u64>,
     /// Skip the checks of internal state.
     clients_alone: bool,
     outputs: Vec<Output>,
@@ -86,6 +90,7 @@ impl Fleet {
             log_stores: log_stores::create(seed, &clock, &options),
             links: Links::new(clock.clone(), Rng::of(seed, 112), slots.len(), options.link_bits),
             audits: (0..settings.shard_count).map(ShardId).map(Audit::new).collect(),
+            added_layouts: Default::default(),
             outputs: Vec::new(),
             sightings: Sightings::default(),
             violation: None,
@@ -95,7 +100,15 @@ impl Fleet {
             options,
             clients_alone,
         };
-        Fleet { seed, around, slots, spares_first_node: false, has_suffered: false, troubled_until_us: 0 }
+        Fleet {
+            seed,
+            around,
+            slots,
+            spares_first_node: false,
+            has_suffered: false,
+            has_grown: false,
+            troubled_until_us: 0,
+        }
     }
 
     pub fn options(&self) -> &Options {
@@ -221,6 +234,8 @@ impl Fleet {
         let counts = || self.nodes().map(|node| node.cells.len());
         if self.around.clock.us() < self.troubled_until_us || self.nodes().filter(is_whole).count() < self.slots.len() {
             Some("a node is missing, or lacks a link")
+        } else if self.is_growing() {
+            Some("shards are being added")
         } else if counts().sum::<usize>() > self.around.audits.len() {
             Some("two nodes hold one shard")
         } else if counts().max() > counts().min().map(|least| least + 1) {
@@ -307,7 +322,7 @@ impl Fleet {
 
 impl Surroundings {
     fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (0..self.settings.shard_count).map(ShardId)
+        (0..self.audits.len() as u32).map(ShardId)
     }
 
     fn epoch(&self, shard: ShardId) -> ShardEpoch {

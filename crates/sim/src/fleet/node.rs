@@ -27,6 +27,10 @@ pub struct Node {
     pub paused_until_us: u64,
     /// The process exits once its shards are gone.
     pub is_stopping: bool,
+    pub addition: Option<super::growth::Addition>,
+    pub layout: Arc<model::layout::Layout>,
+    /// A process goes on accepting clients while the catalog of a new shard is missing.
+    was_ready: bool,
     role: Role,
     port: Port,
     router: Router,
@@ -66,6 +70,9 @@ impl Node {
             cells: BTreeMap::new(),
             paused_until_us: 0,
             is_stopping: false,
+            addition: None,
+            layout: Arc::new(model::layout::Layout::first(shard_count)),
+            was_ready: false,
             role: Role::probing(around),
             port: around.bucket.port(seat.node),
             router: Router::new(
@@ -85,7 +92,7 @@ impl Node {
 
     /// Whether the process accepts clients.
     pub fn is_ready(&self) -> bool {
-        self.router.is_ready()
+        self.was_ready || self.router.is_ready()
     }
 
     /// Whether a load balancer would send clients to the process.
@@ -134,6 +141,8 @@ impl Node {
     /// Runs all work that is due.
     pub fn pump(&mut self, around: &mut Surroundings) -> Result<(), Exit> {
         let now = self.time.now();
+        self.was_ready = self.is_ready();
+        self.pump_addition(now, around);
         self.route(around);
         while let Some((peer, packet)) = around.links.arrived(self.seat.node) {
             self.receive(now, around, peer, packet);
@@ -155,7 +164,8 @@ impl Node {
         }
         let own = [self.time.earliest([self.role.poll_timeout(), self.router.poll_timeout()]), self.port.next_due_us()];
         let cells = self.cells.values().map(|cell| cell.next_due_us(&self.time));
-        self.due_us = cells.chain(own).flatten().min().unwrap_or(u64::MAX);
+        let addition = self.addition.as_ref().and_then(|addition| addition.next_due_us(self));
+        self.due_us = cells.chain([addition]).chain(own).flatten().min().unwrap_or(u64::MAX);
         assert!(self.due_us > around.clock.us(), "livelock: a machine asks for a timeout in the past");
         Ok(())
     }
@@ -195,13 +205,17 @@ impl Node {
         if let Some(machine) = self.role.machine() {
             self.port.pump(now.mono_us, machine);
         }
-        let mut busy = self.continue_stop();
+        let mut busy = self.follow_layout(around) | self.continue_stop();
         while let Some(action) = self.role.poll_action(now.mono_us) {
             busy |= !matches!(action, Action::Send { .. });
             match action {
                 Action::Send { to, message } => around.links.send_beat(self.seat.node, to.0 as usize, message),
                 Action::Take { shard, after } => {
                     let earlier = self.cells.insert(shard, Cell::claim(around, self.seat.node, shard, after));
+                    if let Some(cell) = self.cells.get_mut(&shard).filter(|_| self.layout.number > 0) {
+                        cell.config.shard_count = self.layout.shard_count();
+                        cell.mailbox.push_back(Mail::Layout(self.layout.clone()));
+                    }
                     assert!(earlier.is_none(), "a node takes a shard that the node holds");
                 }
                 Action::Release(shard) => {
@@ -218,6 +232,19 @@ impl Node {
             busy = true;
         }
         Ok(busy)
+    }
+
+    /// Returns whether the membership machine has read a newer layout.
+    fn follow_layout(&mut self, around: &mut Surroundings) -> bool {
+        let Role::Member(members) = &self.role else { return false };
+        if members.layout().number <= self.layout.number {
+            return false;
+        }
+        self.layout = members.layout().clone();
+        around.grow(self.layout.shard_count());
+        self.router.grow(self.layout.shard_count());
+        self.cells.values_mut().for_each(|cell| cell.mailbox.push_back(Mail::Layout(self.layout.clone())));
+        true
     }
 
     /// A drained process releases the shards that no peer could take, and then says goodbye.

@@ -125,7 +125,8 @@ impl Shared {
                 found = self.io.store(value.read()).await;
             }
             // The directory has the only key in use, so a restore must learn that the bucket's key is another one.
-            let is_stale = value.key == names::KEY_PRINT && !is_own(&found);
+            // A directory that has grown owns the bucket by now, and a later cluster must open all its shards.
+            let is_stale = (value.key == names::KEY_PRINT && !is_own(&found)) || self.has_outgrown(&found);
             let overwrite = || Request::Overwrite { key: value.key.to_owned(), parts: vec![value.bytes.clone()] };
             let Some(put) = value.mend(&found).or(is_stale.then(overwrite)) else { continue };
             self.io.store(put).await;
@@ -138,6 +139,12 @@ impl Shared {
             self.claim_shard(shard).await
         };
         together(SHARDS_AT_ONCE, self.config.shards().map(&claim)).await
+    }
+
+    /// True for an identity with fewer shards than the directory has.
+    fn has_outgrown(&self, found: &Answer) -> bool {
+        let Answer::Object { bytes, .. } = found else { return false };
+        crate::identity::decode(bytes).is_ok_and(|stored| (stored.shard_count as usize) < self.config.epochs.len())
     }
 
     async fn release_bucket(&self, contents: &Contents) {

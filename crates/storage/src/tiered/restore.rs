@@ -92,10 +92,12 @@ impl Restore {
 }
 
 async fn restore(io: &Io, options: RestoreOptions, backup: Option<Backup>) -> Result<Restored, RestoreError> {
-    let Backup { claim, complete_ms, images } = match backup {
+    let Backup { claim, complete_ms, mut images } = match backup {
         Some(backup) => backup,
         None => newest_backup(io).await?,
     };
+    // Shards that were added after the backup start empty, above their claimed epochs.
+    images.resize(images.len().max(claim.epochs.len()), ShardImage { from: Lsn(1), ..ShardImage::default() });
     let mut blobs = Vec::new();
     for (shard, image) in (0..).map(ShardId).zip(&images) {
         let listed: BTreeMap<String, u64> = io.list(&names::shard(shard)).await.into_iter().collect();

@@ -31,6 +31,17 @@ fn nodes_find_an_unannounced_layout_and_share_its_new_shards() {
 }
 
 #[test]
+fn a_node_takes_only_the_shards_for_which_it_has_memory() {
+    let mut world = World::new(6);
+    world.start_as(Profile { shards_max: 2, ..Profile::default() }, None);
+    world.run(6_000);
+    assert_eq!(world.counts(), [2]);
+    world.start("large", None);
+    world.within(10_000, |world| world.counts() == [2, 4]);
+    world.rests_for(10_000);
+}
+
+#[test]
 fn an_idle_node_costs_about_one_put_a_second() {
     let mut world = World::balanced(3, 4);
     world.requests.clear();

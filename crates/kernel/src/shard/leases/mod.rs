@@ -78,6 +78,10 @@ impl Leases {
         Leases { waiting, cache, holders: holders::Holders::new() }
     }
 
+    pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
+        (self.waiting.bytes_max, self.cache.bytes_max) = (bytes_max / 3 * 2, bytes_max / 3);
+    }
+
     pub(super) fn with<'a>(&'a mut self, now: Now, journal: &'a mut Journal, queues: &'a mut Queues) -> LeaseOps<'a> {
         LeaseOps { leases: self, journal, now: queues.time(now), queues, steps_left: TURN_STEPS_MAX }
     }

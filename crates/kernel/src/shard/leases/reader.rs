@@ -74,7 +74,7 @@ pub(super) struct BatchCache {
     by_age: VecDeque<(PartitionId, u64)>,
     bytes: usize,
     /// Beyond this size the cache evicts its oldest spans, but never the latest read.
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
     forget_count: u64,
 }
 

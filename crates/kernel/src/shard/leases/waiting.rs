@@ -108,7 +108,7 @@ pub(super) struct Waiting {
     polls: BTreeSet<(HolderId, u64, u64)>,
     holder_bytes: BTreeMap<HolderId, usize>,
     bytes: usize,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
 }
 
 impl Waiting {

@@ -7,6 +7,7 @@ mod bursts;
 pub mod cells;
 mod charges;
 mod cluster_forwarding;
+mod cluster_growth;
 pub mod cluster_members;
 mod cluster_views;
 mod egress;

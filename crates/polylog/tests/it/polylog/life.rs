@@ -63,16 +63,6 @@ fn a_second_process_on_one_directory_is_refused() {
 }
 
 #[test]
-fn the_number_of_shards_is_fixed_when_the_directory_is_made() {
-    let dir = TestDir::new();
-    Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]).terminate();
-    let (code, error) = refused(&serve(&dir.data()).args(["--shards", "3"]).output().unwrap());
-    assert_eq!(code, 1);
-    assert!(error.contains("was created with 2 shard(s)") && error.contains("cannot be changed to 3"), "{error}");
-    assert_eq!(Node::start(&dir.data()).ready["shards"], 2);
-}
-
-#[test]
 fn an_address_in_use_is_named() {
     let (first, second) = (TestDir::new(), TestDir::new());
     let node = Node::start(&first.data());
