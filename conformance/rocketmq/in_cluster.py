@@ -5,6 +5,7 @@ Only the timeouts of requests are longer, for a busy machine.
 """
 
 import concurrent.futures
+import functools
 import subprocess
 import time
 
@@ -14,6 +15,9 @@ import grpc_features
 import remoting_clients
 from case import Case, equal, expect, until
 from wire import Wire
+
+# Three rounds through four queues under three names.
+LATER_SENDS = 36
 
 
 def remoting(shared):
@@ -31,9 +35,9 @@ def remoting(shared):
         expect("CASE rolling passed" in printed, printed)
 
 
-def death(shared):
+def death(shared, client, main):
     """Kills the owner of the vhost. No send that begins after the take-over fails, though the client's route is old."""
-    command = remoting_clients.java(shared.program("java-5"), "Trial", "Cases5")
+    command = remoting_clients.java(shared.program(client), "Trial", main)
     with shared.kind() as broker:
         with Wire(broker.address) as wire:
             wire.create_topic("outcomes", 4)
@@ -42,17 +46,24 @@ def death(shared):
             expect("SENDING\n" in program.stdout, "the program ended before its first send")
             dead = cluster.owners(broker.nodes[0])[0]
             broker.nodes[dead].process.kill()
+            killed_ms = round(time.time() * 1000)
             survivors = [node for number, node in enumerate(broker.nodes) if number != dead]
             until(lambda: not any({dead, -1} & set(cluster.owners(node)) for node in survivors), 120, "the take-over")
-            served_ms, later = time.time() * 1000, []
+            served_ms, failed_ms, later = round(time.time() * 1000), [killed_ms], []
             for line in program.stdout:
-                words = line.split()
-                if words[:1] in (["SENT"], ["FAILED"]) and int(words[1]) > served_ms:
-                    later.append(line)
-                if len(later) == 36:
+                if line.startswith(("SENT ", "FAILED ")):
+                    outcome, began_ms, ended_ms, *_ = line.split()
+                    failed_ms += [int(ended_ms)] if outcome == "FAILED" else []
+                    later += [line] if int(began_ms) > served_ms else []
+                if len(later) == LATER_SENDS:
                     break
             program.communicate(timeout=remoting_clients.RUN_S_MAX)
-        equal([line.split()[0] for line in later], ["SENT"] * 36, f"the sends after the take-over: {later}")
+        equal([line.split()[0] for line in later], ["SENT"] * LATER_SENDS, f"the sends after the take-over: {later}")
+        return {
+            "take_over_ms": served_ms - killed_ms,
+            "failed_sends": len(failed_ms) - 1,
+            "last_failure_ms": max(failed_ms) - killed_ms,
+        }
 
 
 def grpc(shared):
@@ -76,7 +87,11 @@ def grpc(shared):
 
 def cases(shared):
     runs = {"java-5": remoting, "grpc-java": grpc} if cluster.IS_ON else {}
-    deaths = [Case("rocketmq/cluster/death of a node/java-5", "java-5", "", "", lambda: death(shared))] if runs else []
+    deaths = [
+        Case(f"rocketmq/cluster/death of a node/{name}", name, "", "", functools.partial(death, shared, name, main))
+        for name, main in {"java-5": "Cases5", "java-4": "Cases49"}.items()
+        if cluster.IS_ON and shared.includes(name)
+    ]
     return deaths + [
         Case(f"rocketmq/cluster/rolling restart/{name}", name, "", "", lambda run=run: run(shared))
         for name, run in runs.items()

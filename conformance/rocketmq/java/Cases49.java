@@ -2,6 +2,7 @@
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import org.apache.rocketmq.client.ClientConfig;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
@@ -13,6 +14,26 @@ import org.apache.rocketmq.common.message.Message;
 @SuppressWarnings("deprecation")
 public class Cases49 extends Cases45 {
     static boolean isHurried = System.getenv("HURRIED") != null;
+
+    /** Sends with default settings until the standard input ends, and prints each send's outcome, start and end. */
+    public void outcomes() throws Exception {
+        DefaultMQProducer stock = new DefaultMQProducer(name);
+        stock.start();
+        until(() -> stock.send(message("first")) != null, "the first send succeeds");
+        System.out.println("\nSENDING");
+        FutureTask<byte[]> input = new FutureTask<>(System.in::readAllBytes);
+        new Thread(input).start();
+        for (; !input.isDone(); Thread.sleep(100)) {
+            long began = System.currentTimeMillis();
+            try {
+                stock.send(message("next"));
+                System.out.println("SENT " + began + " " + System.currentTimeMillis());
+            } catch (Exception failure) {
+                String reason = failure.toString().replace('\n', ' ');
+                System.out.println("FAILED " + began + " " + System.currentTimeMillis() + " " + reason);
+            }
+        }
+    }
 
     public void litepull() throws Exception {
         send(message("a"));

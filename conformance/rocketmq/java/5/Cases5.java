@@ -59,25 +59,6 @@ public class Cases5 extends Cases49 {
         }
     }
 
-    /** Sends with default settings until the standard input ends, and prints the time of each outcome. */
-    public void outcomes() throws Exception {
-        DefaultMQProducer stock = new DefaultMQProducer(name);
-        stock.start();
-        until(() -> stock.send(message("first")) != null, "the first send succeeds");
-        System.out.println("\nSENDING");
-        FutureTask<byte[]> input = new FutureTask<>(System.in::readAllBytes);
-        new Thread(input).start();
-        for (; !input.isDone(); Thread.sleep(100)) {
-            long began = System.currentTimeMillis();
-            try {
-                stock.send(message("next"));
-                System.out.println("SENT " + began);
-            } catch (Exception failure) {
-                System.out.println("FAILED " + began + " " + failure.toString().replace('\n', ' '));
-            }
-        }
-    }
-
     public void timer() throws Exception {
         consumer().start();
         send(message("now"));

@@ -6,6 +6,7 @@
 
 use super::output::Output;
 use super::refusal::Refusal;
+use super::routes;
 use super::verbs::send::{API, SendRequest, write_result};
 use super::wire::{Frame, ReturnAddress, code};
 use crate::ids;
@@ -15,6 +16,7 @@ use crate::settings::Settings;
 use crate::topics::Topic;
 use crate::traffic::{Event, Stored, Tally};
 use contract::{Served, Submission, Tickets};
+use core::net::SocketAddr;
 use kernel::auth::Action;
 use kernel::{Catalog, Ctx, Reply};
 use model::batch::Builder;
@@ -104,7 +106,7 @@ impl Appends {
     pub fn handle_reply(
         &mut self,
         now: Now,
-        (settings, tally): (&Settings, &Tally),
+        (settings, catalog, tally): (&Settings, &Catalog, &Tally),
         (ticket, reply): (Ticket, Reply),
         output: &mut Output,
     ) -> Option<Served> {
@@ -113,7 +115,8 @@ impl Appends {
         self.inflated_bytes -= senders.inflated_bytes;
         let error_code = match send::first_offset(reply) {
             Ok(first) => {
-                let count = senders.acknowledge(settings, first, output);
+                let by = (settings, routes::store_host(settings, catalog, ctx.namespace));
+                let count = senders.acknowledge(by, first, output);
                 tally.count_stored(now, &ctx, Stored { kind: Event::Sent, count, bytes, began_us: senders.began_us });
                 code::SUCCESS
             }
@@ -130,12 +133,12 @@ impl Appends {
 
 impl Senders {
     /// Returns the number of messages.
-    fn acknowledge(&self, settings: &Settings, first: u64, output: &mut Output) -> u64 {
+    fn acknowledge(&self, by: (&Settings, SocketAddr), first: u64, output: &mut Output) -> u64 {
         let (mut frame, mut offset) = (Frame::success(), first);
         for (to, count) in &self.each {
             let physical_offsets = (offset..offset + count).map(|offset| ids::physical_offset(self.partition, offset));
             frame.fields.clear();
-            write_result(&mut frame.fields, settings, (self.queue, offset), physical_offsets);
+            write_result(&mut frame.fields, by, (self.queue, offset), physical_offsets);
             output.respond(*to, &mut frame);
             offset += count;
         }

@@ -78,6 +78,6 @@ fn reply(now: Now, settings: &Settings, message: &Message) -> Frame {
 
 fn body(settings: &Settings, place: Place<'_>, message: &Message, store_ms: i64) -> Vec<u8> {
     let mut body = Vec::new();
-    stored::write_message(&mut body, settings, place, message, store_ms);
+    stored::write_message(&mut body, (settings, settings.store_host), place, message, store_ms);
     body
 }

@@ -19,10 +19,11 @@
 
 use crate::settings::{PROTOCOL_NAME, Settings};
 use crate::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
+use core::net::SocketAddr;
 use kernel::Catalog;
 use model::format::Format;
 use model::nodes::{Advertised, NodeEntry, NodeTable};
-use model::{NodeId, ShardId};
+use model::{NamespaceId, NodeId, ShardId};
 
 /// The id of a broker's master.
 pub(super) const MASTER_ID: u64 = 0;
@@ -43,6 +44,16 @@ pub(super) struct Routes<'a> {
 pub(super) struct Entrance<'a> {
     node: &'a NodeEntry,
     at: &'a Advertised,
+}
+
+/// The address in a namespace's offset ids. Every node names the first node, so a producer and a consumer see one id.
+///
+/// An id has no room for a host name. If the first node advertises a name, each node therefore gives its own address.
+pub(super) fn store_host(settings: &Settings, catalog: &Catalog, namespace: NamespaceId) -> SocketAddr {
+    let routes = catalog.nodes().is_cluster().then(|| Routes::new(settings, catalog, catalog.cell(namespace)));
+    let first = routes.filter(|routes| routes.others_max > 0).and_then(|routes| routes.first);
+    let literal = first.and_then(|Entrance { at, .. }| Some(SocketAddr::new(at.host.parse().ok()?, at.port)));
+    literal.unwrap_or(settings.store_host)
 }
 
 impl<'a> Routes<'a> {

@@ -370,7 +370,7 @@ impl contract::Session for Session {
             Event::Reply(ticket, reply) if self.tasks.resends.absorbs(now, ticket, &reply) => {}
             Event::Reply(ticket, reply) if ticket.0 >= TICKET_MIN => self.tasks.handle_reply(ticket, reply),
             Event::Reply(ticket, reply) => {
-                let shared = (&*self.settings, &*self.tasks.tally);
+                let shared = (&*self.settings, catalog, &*self.tasks.tally);
                 self.served.extend(self.appends.handle_reply(now, shared, (ticket, reply), &mut self.output));
             }
             Event::Wake(watch) => self.tasks.handle_wake(watch),

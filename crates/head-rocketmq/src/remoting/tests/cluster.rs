@@ -68,6 +68,8 @@ fn every_staying_node_takes_sends_under_its_own_name_unless_the_topic_is_ordered
     assert_eq!(rows("brokerDatas", "brokerAddrs"), json!([{"0": "host2:1", "2": "host1:1"}, {"0": "host1:1"}]));
     assert_eq!(rows("queueDatas", "brokerName"), json!(["broker-a", "broker-a-node-1"]));
     assert_eq!([rows("queueDatas", "perm"), rows("queueDatas", "writeQueueNums")], [json!([6, 2]), json!([4, 4])]);
+    // `mqadmin createUser` visits every address of the cluster's members, and fails at the second one.
+    assert_eq!(body(&mut world, 106)["brokerAddrTable"]["broker-a"]["brokerAddrs"], json!({"0": "host2:1"}));
     world.ok(request(17, "readQueueNums=4 writeQueueNums=4 perm=6 order=true"));
     assert_eq!(body(&mut world, 105)["queueDatas"].as_array().unwrap().len(), 1);
 }

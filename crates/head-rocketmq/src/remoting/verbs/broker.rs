@@ -6,6 +6,7 @@ use super::json::{self, respond};
 use crate::coordinator::Verb;
 use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
+use crate::remoting::routes::MASTER_ID;
 use crate::remoting::wire::{Frame, code};
 use crate::settings::{Declared, Settings};
 use crate::tunables::Tunable;
@@ -13,13 +14,14 @@ use kernel::auth::{Action, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Tools look up the address of every name in a route. The cluster has one member, so a command for the whole cluster
-/// runs once.
+/// Tools look up the address of every name in a route. The cluster has one member without replicas, so a command for
+/// the whole cluster runs once.
 pub(super) async fn cluster(call: Call) -> Response {
     let (settings, catalog) = (&*call.broker.settings, call.broker.catalog());
     let routes = call.routes(&catalog);
     let deputies = routes.others().map(|other| (routes.name(other), json::deputy_data(settings, routes, other)));
-    let first = (settings.broker_name.to_owned(), json::broker_data(settings, routes));
+    let master = json::broker(settings, settings.broker_name, [(MASTER_ID, routes.first_address())]);
+    let first = (settings.broker_name.to_owned(), master);
     respond(json!({
         "brokerAddrTable": Value::from_iter([first].into_iter().chain(deputies)),
         "clusterAddrTable": {settings.cluster_name: [settings.broker_name]},

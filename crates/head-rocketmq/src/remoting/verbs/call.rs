@@ -5,7 +5,7 @@
 
 use crate::errors::Error;
 use crate::remoting::readers::{FILTER_BYTES_PER_BYTE, Readers};
-use crate::remoting::routes::Routes;
+use crate::remoting::routes::{self, Routes};
 use crate::remoting::wire::Frame;
 use crate::tasks::Broker;
 use crate::topics::Topic;
@@ -81,6 +81,11 @@ impl Call {
 
     pub(super) fn routes<'a>(&'a self, catalog: &'a Catalog) -> Routes<'a> {
         Routes::new(&self.broker.settings, catalog, catalog.cell(self.broker.ctx.namespace))
+    }
+
+    /// See [`routes::store_host`].
+    pub(super) fn store_host(&self) -> SocketAddr {
+        routes::store_host(&self.broker.settings, &self.broker.catalog(), self.broker.ctx.namespace)
     }
 
     /// See [`Routes::is_deputy`].

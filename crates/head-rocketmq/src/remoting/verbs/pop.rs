@@ -16,8 +16,10 @@ use crate::read::Pull;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::stored::{self, Place};
 use crate::remoting::wire::{Frame, code};
+use crate::settings::Settings;
 use crate::{ids, properties};
 use bytes::Bytes;
+use core::net::SocketAddr;
 use kernel::command::LocateBy;
 use kernel::lease::{ITEMS_MAX, Leased, Receipt, ReceiptError, Resolution, STAMPS_PER_MS};
 use model::batch::Record;
@@ -59,8 +61,9 @@ pub(super) async fn pop(call: Call) -> Response {
     let (count_max, invisible_ms) = (call.number::<u32>("maxMsgNums")?.max(1), invisible_ms(&call)?);
     let receive = Receive { count_max, invisible_ms, ..probe(&call)? };
     let (acquired, mut body) = (call.broker.receive(&receive).await?, Vec::new());
+    let by = (&*call.broker.settings, call.store_host());
     for leased in &acquired.records {
-        write_leased(&mut body, &call, &receive, leased)?;
+        write_leased(&mut body, by, &receive, leased)?;
     }
     let Some(first) = acquired.records.first() else {
         return Ok(lease_fields(code::POLLING_TIMEOUT, 0, invisible_ms).with("restNum", acquired.backlog));
@@ -151,16 +154,21 @@ fn invisible_ms(call: &Call) -> Result<u64, Error> {
     Ok(call.number::<u64>("invisibleTime")?.min(INVISIBLE_MS_MAX))
 }
 
-fn write_leased(body: &mut Vec<u8>, call: &Call, receive: &Receive<'_>, leased: &Leased) -> Result<(), Error> {
+fn write_leased(
+    body: &mut Vec<u8>,
+    (settings, store_host): (&Settings, SocketAddr),
+    receive: &Receive<'_>,
+    leased: &Leased,
+) -> Result<(), Error> {
     let record = Record::of(&leased.record, leased.timestamp_ms).ok_or_else(Error::unexpected)?;
     let mut view = View::of(record, leased.origin);
     view.reconsume_times = leased.deliveries.saturating_sub(1);
     let (Receipt { partition, offset: Offset(offset), stamp }, queue) = (leased.receipt, leased.index);
-    let (settings, pop_ms, revive_queue) = (&call.broker.settings, stamp / STAMPS_PER_MS, stamp % STAMPS_PER_MS);
+    let (pop_ms, revive_queue) = (stamp / STAMPS_PER_MS, stamp % STAMPS_PER_MS);
     let (invisible_ms, broker) = (leased.until_ms.saturating_sub(pop_ms), settings.broker_name);
     let receipt = format!("{offset} {pop_ms} {invisible_ms} {revive_queue} 0 {broker} {queue} {offset}");
     let place = Place { topic: receive.topic, queue, offset, physical_offset: ids::physical_offset(partition, offset) };
-    stored::write(body, settings, place, &view, &[(properties::POP_CK, &receipt)]);
+    stored::write(body, (settings, store_host), place, &view, &[(properties::POP_CK, &receipt)]);
     Ok(())
 }
 

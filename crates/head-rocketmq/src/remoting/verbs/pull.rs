@@ -102,6 +102,7 @@ async fn serve(call: &Call, key: &ReaderKey, pull: Pull<'_>) -> Response {
 /// Pulls, and writes the messages in the stored layout.
 pub(super) async fn read(call: &Call, pull: Pull<'_>) -> Result<(Pulled, Vec<u8>), Error> {
     let (partition, mut body) = (pull.topic.queue(pull.queue)?.partition, Vec::new());
+    let by = (&*call.broker.settings, call.store_host());
     let deliver = |offset, view: &View<'_>| {
         let physical_offset = ids::physical_offset(partition, offset);
         let place = Place { topic: pull.topic.name(), queue: pull.queue, offset, physical_offset };
@@ -109,7 +110,7 @@ pub(super) async fn read(call: &Call, pull: Pull<'_>) -> Result<(Pulled, Vec<u8>
         let expected_bytes =
             if body.is_empty() { view.body.len() + 2 * OVERHEAD_BYTES } else { pull.bytes_max as usize };
         body.reserve(expected_bytes.saturating_sub(body.len()));
-        stored::write(&mut body, &call.broker.settings, place, view, &[]);
+        stored::write(&mut body, by, place, view, &[]);
     };
     let pulled = call.broker.pull(pull, deliver).await?;
     body.shrink_to_fit();

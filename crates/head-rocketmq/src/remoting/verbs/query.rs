@@ -76,7 +76,7 @@ fn messages(call: &Call, found: &[Stored]) -> Result<Frame, Error> {
     for &Stored { ref topic, queue, offset, store_ms, ref message } in found {
         let physical_offset = ids::physical_offset(topic.queue(queue)?.partition, offset);
         let place = Place { topic: topic.name(), queue, offset, physical_offset };
-        stored::write_message(&mut body, &call.broker.settings, place, message, store_ms);
+        stored::write_message(&mut body, (&call.broker.settings, call.store_host()), place, message, store_ms);
     }
     Ok(Frame::success().with_body(body))
 }

@@ -10,6 +10,7 @@ use crate::message::{self, Codec, Message};
 use crate::properties::{self, Properties};
 use crate::read::Stored;
 use crate::remoting::refusal::Response;
+use crate::remoting::routes;
 use crate::remoting::wire::{Fields, Frame, ReturnAddress, stored};
 use crate::send::{Sent, Timing};
 use crate::settings::Settings;
@@ -141,11 +142,11 @@ impl SendRequest {
 /// Writes the fields of a successful send.
 pub fn write_result(
     fields: &mut Fields,
-    settings: &Settings,
+    (settings, store_host): (&Settings, SocketAddr),
     (queue, offset): (u32, u64),
     physical_offsets: impl Iterator<Item = u64>,
 ) {
-    let ids = physical_offsets.map(|offset| ids::offset_message_id(settings.store_host, offset));
+    let ids = physical_offsets.map(|offset| ids::offset_message_id(store_host, offset));
     fields.push("msgId", ids.reduce(|all, id| all + "," + &id).unwrap_or_default());
     fields.push("queueId", queue);
     fields.push("queueOffset", offset);
@@ -156,9 +157,10 @@ pub fn write_result(
 /// Serves the sends that `appends.rs` declined.
 pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     let mut frame = Frame::success();
+    let by = (&*broker.settings, routes::store_host(&broker.settings, &broker.catalog(), broker.ctx.namespace));
     if let Some(producer_group) = send.replier {
         reply(&broker, send.topic, producer_group, &send.messages[0]).await?;
-        write_result(&mut frame.fields, &broker.settings, (0, 0), [0].into_iter());
+        write_result(&mut frame.fields, by, (0, 0), [0].into_iter());
         return Ok(frame);
     }
     topics::check_sendable(&send.topic)?;
@@ -169,7 +171,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     if send.is_plain {
         let (partition, first) = (topic.queue(queue)?.partition, broker.append(&topic, queue, &send.messages).await?);
         let physical_offsets = (first..).take(send.messages.len()).map(|at| ids::physical_offset(partition, at));
-        write_result(&mut frame.fields, &broker.settings, (queue, first), physical_offsets);
+        write_result(&mut frame.fields, by, (queue, first), physical_offsets);
         return Ok(frame);
     }
     let mut message = send.messages.swap_remove(0);
@@ -181,7 +183,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
         frame.fields.push("transactionId", id);
     }
     let sent = send_one(&broker, &topic, queue, message, send.reconsume_times_max).await?;
-    write_result(&mut frame.fields, &broker.settings, (queue, sent.offset), [sent.physical_offset].into_iter());
+    write_result(&mut frame.fields, by, (queue, sent.offset), [sent.physical_offset].into_iter());
     if let Some(handle) = sent.recall_handle {
         frame.fields.push("recallHandle", handle);
     }
@@ -198,7 +200,7 @@ pub(super) async fn send_back(call: Call) -> Response {
     let (physical_offset, retry_topic) = (call.number("offset")?, format!("{}{group}", topics::RETRY_PREFIX));
     let likely = [call.get("originTopic").unwrap_or_default(), &retry_topic];
     let mut message = broker.labelled(group, broker.message_at(physical_offset, &likely).await?);
-    let id = ids::offset_message_id(broker.settings.store_host, physical_offset);
+    let id = ids::offset_message_id(call.store_host(), physical_offset);
     for name in [properties::ORIGIN_MESSAGE_ID, properties::UNIQUE_KEY] {
         if message.properties.get(name).is_none() {
             message.properties.push(name, &id);

@@ -45,12 +45,17 @@ pub struct Decoded<'a> {
 }
 
 /// Appends a stored message with the `extra` properties. Properties that exceed the layout's limit are left out.
-pub fn write(out: &mut Vec<u8>, settings: &Settings, place: Place<'_>, view: &View<'_>, extra: &[(&str, &str)]) {
+pub fn write(
+    out: &mut Vec<u8>,
+    (settings, store_host): (&Settings, SocketAddr),
+    place: Place<'_>,
+    view: &View<'_>,
+    extra: &[(&str, &str)],
+) {
     let start = out.len();
     let is_long = place.topic.len() > i8::MAX as usize;
     let if_v6 = |host: SocketAddr, bit| if host.is_ipv6() { bit } else { 0 };
-    let sys_flag =
-        codec_flag(view.codec) | if_v6(view.born_host, BORN_HOST_V6) | if_v6(settings.store_host, STORE_HOST_V6);
+    let sys_flag = codec_flag(view.codec) | if_v6(view.born_host, BORN_HOST_V6) | if_v6(store_host, STORE_HOST_V6);
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&if is_long { MAGIC_OF_LONG_TOPIC } else { MAGIC }.to_be_bytes());
     out.extend_from_slice(&body_crc(view.body).to_be_bytes());
@@ -60,7 +65,7 @@ pub fn write(out: &mut Vec<u8>, settings: &Settings, place: Place<'_>, view: &Vi
     out.extend_from_slice(&place.physical_offset.to_be_bytes());
     out.extend_from_slice(&sys_flag.to_be_bytes());
     write_time_and_host(out, view.born_ms, view.born_host);
-    write_time_and_host(out, view.store_ms, settings.store_host);
+    write_time_and_host(out, view.store_ms, store_host);
     out.extend_from_slice(&view.reconsume_times.to_be_bytes());
     out.extend_from_slice(&[0; 8]);
     write_bytes(out, 4, view.body);
@@ -71,8 +76,14 @@ pub fn write(out: &mut Vec<u8>, settings: &Settings, place: Place<'_>, view: &Vi
 }
 
 /// Like [`write`], for a message outside a batch.
-pub fn write_message(out: &mut Vec<u8>, settings: &Settings, place: Place<'_>, message: &Message, store_ms: i64) {
-    write(out, settings, place, &message.view(store_ms), &[]);
+pub fn write_message(
+    out: &mut Vec<u8>,
+    by: (&Settings, SocketAddr),
+    place: Place<'_>,
+    message: &Message,
+    store_ms: i64,
+) {
+    write(out, by, place, &message.view(store_ms), &[]);
 }
 
 /// Decodes the stored messages of a response. The broker itself never reads this layout.
