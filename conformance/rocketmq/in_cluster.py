@@ -49,6 +49,9 @@ def death(shared, client, main):
             killed_ms = round(time.time() * 1000)
             survivors = [node for number, node in enumerate(broker.nodes) if number != dead]
             until(lambda: not any({dead, -1} & set(cluster.owners(node)) for node in survivors), 120, "the take-over")
+            # The new owner answers only after the old owner's lease has ended.
+            with Wire(broker.addresses[dead - 1]) as wire:
+                wire.create_topic("successor")
             served_ms, failed_ms, later = round(time.time() * 1000), [killed_ms], []
             for line in program.stdout:
                 if line.startswith(("SENT ", "FAILED ")):
