@@ -75,8 +75,8 @@ proptest! {
         let codec = Codec::numbered(flag as u8 % 4);
         let message = Message { flag, born_ms, born_host, reconsume_times, properties, body: body.into(), codec };
         let (place, mut out) = (Place { topic: &topic, queue: 1, offset: 2, physical_offset: 3 }, Vec::new());
-        let settings = Settings::default();
-        stored::write(&mut out, (&settings, settings.store_host), place, &View::of(first(&message.to_batch(9)), ORIGIN), &[]);
+        let (settings, batch) = (Settings::default(), message.to_batch(9));
+        stored::write(&mut out, (&settings, settings.store_host), place, &View::of(first(&batch), ORIGIN), &[]);
         let out = Bytes::from(out);
         let read = stored::read(&out).unwrap().remove(0);
         pairs.extend([("CLUSTER", "DefaultCluster"), ("MSG_REGION", "DefaultRegion")]);
