@@ -9,6 +9,7 @@ pub mod dialects;
 pub mod history;
 pub mod jobs;
 mod nodes;
+mod placement;
 mod queries;
 mod upgrade;
 
@@ -250,6 +251,10 @@ impl Host for NodeHost {
 
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
         Box::pin(nodes::drain(&self.node, node))
+    }
+
+    fn placement(&self) -> Pending<'_, Result<ops::admin::placement::Placement>> {
+        Box::pin(placement::describe(&self.node))
     }
 
     fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>> {

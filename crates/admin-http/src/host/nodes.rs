@@ -25,6 +25,7 @@ const UNREACHABLE_ATTEMPTS_MAX: u32 = 10;
 pub fn describe(node: &Node) -> Cluster {
     let peers = node.peers.get();
     let (local, view) = peers.map_or_else(|| (NodeId(0), alone(node)), |peers| (peers.node_id(), peers.view()));
+    let layout = node.shards.layout();
     let shards: Vec<ClusterShard> = (0..)
         .zip(&view.shards)
         .map(|(id, shard)| ClusterShard {
@@ -32,13 +33,15 @@ pub fn describe(node: &Node) -> Cluster {
             node: shard.node.map(|node| node.0),
             epoch: peers.map(|_| shard.epoch.0),
             state: shard_word(shard.state),
-            pinned: shard.is_pinned,
+            pinned: shard.is_pinned || layout.shards.get(id as usize).is_some_and(|row| row.pin.is_some()),
+            pool: layout.pool(ShardId(id)).map(|pool| pool.to_string()),
         })
         .collect();
     let given = |text: &String| (!text.is_empty()).then(|| text.clone());
     let nodes = view.nodes.iter().map(|(id, NodeView { profile, state, is_reachable, .. })| ClusterNode {
         id: id.0,
         zone: given(&profile.zone),
+        pool: given(&profile.pool),
         state: node_word(*state),
         reachable: *is_reachable,
         is_local: *id == local,
@@ -125,7 +128,13 @@ fn kind(error: OrderError) -> ErrorKind {
 
 fn alone(node: &Node) -> View {
     let profile = Arc::new(Profile { version: crate::VERSION.to_owned(), ..Profile::default() });
-    let shard = ShardView { node: Some(NodeId(0)), epoch: ShardEpoch(0), state: ShardState::Serving, is_pinned: false };
+    let shard = ShardView {
+        node: Some(NodeId(0)),
+        epoch: ShardEpoch(0),
+        state: ShardState::Serving,
+        is_pinned: false,
+        traffic: Default::default(),
+    };
     View {
         nodes: [(NodeId(0), NodeView { profile, state: NodeState::Active, is_reachable: true, dead_after_us: 0 })]
             .into(),

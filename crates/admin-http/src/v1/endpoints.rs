@@ -31,6 +31,7 @@ use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::offsets::{Moves, Reset, Trim};
 use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
+use ops::admin::placement::Placement;
 use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queries::{NewSqlQuery, SqlFetch, SqlPage};
 use ops::admin::queues::{NewQueue, Queue, Totals};
@@ -44,6 +45,7 @@ use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
 use ops::admin::upgrade::Upgrade;
 use ops::admin::users::{User, UserChange};
+use ops::admin::wishes::ShardPool;
 use ops::admin::{Page, Saved};
 use ops::advisor::Advice;
 use ops::alerts::{Alert, AlertRule, AlertSilence};
@@ -105,12 +107,21 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
     /// Ends the drain of a node, and answers when the node is active.
     resume_node: POST "/v1/nodes/{id}/resume", Administer, [] = call.admin()?.resume_node(call.name()).await;
+    /// Shows each node's load against the mean, and the planned and past moves of shards.
+    placement: GET "/v1/placement", Monitor, [] -> Placement = call.admin()?.placement().await;
     /// Lists the shards with their owners.
     shards: GET "/v1/shards", Monitor, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
     /// Adds shards to a cluster, up to 1,024. Existing partitions stay on their shards.
     add_shards: POST "/v1/shards", Administer, [] (addition: ShardAddition) -> ShardsAdded =
         call.admin()?.add_shards(&addition).await;
-    /// Hands a shard to another node, and answers when that node serves the shard.
+    /// Keeps a shard on its present node.
+    pin_shard: POST "/v1/shards/{id}/pin", Administer, [] = call.admin()?.pin_shard(call.name()).await;
+    /// Lets the balancer move a shard again.
+    unpin_shard: POST "/v1/shards/{id}/unpin", Administer, [] = call.admin()?.unpin_shard(call.name()).await;
+    /// Puts a shard into a pool of nodes, and ends the shard's pin.
+    set_shard_pool: POST "/v1/shards/{id}/pool", Administer, [] (change: ShardPool) =
+        call.admin()?.set_shard_pool(call.name(), &change).await;
+    /// Hands a shard to another node and pins the shard there. Answers when that node serves the shard.
     move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
 

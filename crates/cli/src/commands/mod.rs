@@ -22,6 +22,7 @@ mod mosquitto_acl;
 mod mqtt;
 mod nodes;
 mod permission;
+mod placement;
 mod policy;
 mod produce;
 mod queue;

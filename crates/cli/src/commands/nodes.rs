@@ -12,6 +12,7 @@ const NODES: &[Shown] = &[
     (Column::Text("STATE"), "state"),
     (Column::Text("REACHABLE"), "reachable"),
     (Column::Text("ZONE"), "zone"),
+    (Column::Text("POOL"), "pool"),
     (Column::Text("ADDRESS"), "address"),
     (Column::Text("VERSION"), "version"),
     (Column::Text("SHARDS"), "shards"),
@@ -22,6 +23,7 @@ const SHARDS: &[Shown] = &[
     (Column::Number("EPOCH"), "epoch"),
     (Column::Text("STATE"), "state"),
     (Column::Text("PINNED"), "pinned"),
+    (Column::Text("POOL"), "pool"),
 ];
 
 #[derive(Subcommand, Debug)]
@@ -61,7 +63,32 @@ pub enum ShardCommand {
         #[command(flatten)]
         api: Api,
     },
-    /// Hand a shard to another node; balancing then rests for 10 minutes, or until a node joins
+    /// Show each node's load, and explain the moves that will follow
+    Plan(Api),
+    /// Keep a shard on its present node until `unpin`
+    Pin {
+        /// The shard's number
+        shard: u32,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Let the balancer move a shard again
+    Unpin {
+        /// The shard's number
+        shard: u32,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Put a shard, with its topics and vhosts, into a pool of nodes
+    Pool {
+        /// The shard's number
+        shard: u32,
+        /// The nodes' node.pool [default: the nodes without a pool]
+        pool: Option<String>,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Hand a shard to another node, and pin the shard there until `unpin`
     Move {
         /// The shard's number
         shard: u32,
@@ -91,6 +118,12 @@ impl NodeCommand {
     }
 }
 
+fn order(api: &Api, shard: u32, verb: &str, body: &serde_json::Value, done: &str) -> Result<(), CommandError> {
+    let subject = format!("shard {shard}");
+    api.call(&subject, "POST", &format!("shards/{shard}/{verb}"), Some(body))?;
+    api.say(done, &[subject])
+}
+
 impl ShardCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
@@ -100,10 +133,12 @@ impl ShardCommand {
                 let added = api.call("shards", "POST", "shards", Some(&body))?;
                 api.report(&added, std::iter::once(format!("the cluster now has {} shards", added["shard_count"])))
             }
+            ShardCommand::Plan(api) => super::placement::plan(api),
+            ShardCommand::Pin { shard, api } => order(api, *shard, "pin", &json!({}), "pinned"),
+            ShardCommand::Unpin { shard, api } => order(api, *shard, "unpin", &json!({}), "unpinned"),
+            ShardCommand::Pool { shard, pool, api } => order(api, *shard, "pool", &json!({ "pool": pool }), "pool set"),
             ShardCommand::Move { shard, to, api } => {
-                let subject = format!("shard {shard}");
-                api.call(&subject, "POST", &format!("shards/{shard}/move"), Some(&json!({ "node": to })))?;
-                api.say(&format!("moved to node {to}"), &[subject])
+                order(api, *shard, "move", &json!({ "node": to }), &format!("moved to node {to}"))
             }
         }
     }

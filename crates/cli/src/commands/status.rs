@@ -105,6 +105,11 @@ impl Report {
                 NodeWord::Active | NodeWord::Draining | NodeWord::Drained | NodeWord::Left => {}
             }
         }
+        let (nodes, shards) = (self.nodes.as_deref().unwrap_or_default(), self.shards.as_deref().unwrap_or_default());
+        for pool in ops::admin::cluster::pools_without_nodes(nodes, shards) {
+            let advice = "start a node with that node.pool; other nodes serve its shards meanwhile";
+            self.warnings.push(format!("the pool {pool} has no active node: {advice}"));
+        }
         for ClusterShard { id, state, .. } in self.shards.iter().flatten() {
             match state {
                 ShardWord::Serving => {}
@@ -182,7 +187,7 @@ mod tests {
     #[test]
     fn a_shard_without_service_is_a_problem_and_a_moving_shard_is_a_warning() {
         let judged = |state| {
-            let shard = ClusterShard { id: 3, node: None, epoch: None, state, pinned: false };
+            let shard = ClusterShard { id: 3, node: None, epoch: None, state, pinned: false, pool: None };
             let mut report = Report { shards: Some(vec![shard]), ..Report::default() };
             report.judge();
             report.to_text("here")

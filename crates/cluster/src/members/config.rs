@@ -20,6 +20,10 @@ pub struct Config {
     pub dead_after_us: u64,
     /// The balancer gives a new node no shard for this long, so a node that crashes at each start disturbs nobody.
     pub balance_delay_us: u64,
+    /// Weights average the traffic over this time, and an imbalance must last as long.
+    pub balance_window_us: u64,
+    /// Otherwise the node plans no move by traffic.
+    pub balances_traffic: bool,
     /// The balancer rests for this long after an operator's move, or until a node joins.
     pub pin_us: u64,
     /// The object of a dead node reserves the node's id for this long.
@@ -32,6 +36,8 @@ impl Config {
             shard_count,
             dead_after_us: 2 * SECOND_US,
             balance_delay_us: 3 * SECOND_US,
+            balance_window_us: 300 * SECOND_US,
+            balances_traffic: true,
             pin_us: 600 * SECOND_US,
             forget_after_us: 600 * SECOND_US,
         }

@@ -8,6 +8,7 @@
 //! - The node claims above an epoch only after that epoch's claimant is gone, is cut off, or has given up the shard.
 //! - Every change of the own status goes to all peers in the same step.
 
+use super::balance::{Balance, Move, Placer, PlannedMove, Reason};
 use super::config::{BEAT_US, Config, SECOND_US, TICK_US};
 use super::pulse::Pulse;
 use super::roster::{Roster, Verdict};
@@ -15,6 +16,7 @@ use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
 use super::survey::Survey;
 use super::view::{self, View};
 use crate::layout::{self, Change, Edit};
+use model::format::FormatGate;
 use model::layout::Layout;
 use model::nodes::{NodeTable, ShardEntry};
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
@@ -97,6 +99,7 @@ pub struct Members {
     announced: Status,
     roster: Roster,
     pulse: Pulse,
+    balance: Balance,
     shards: Vec<ShardNotes>,
     layout: Arc<Layout>,
     layout_due_us: u64,
@@ -166,6 +169,7 @@ impl Members {
             config,
             announced: own.status.clone(),
             pulse: Pulse::new(now_us, own.status.incarnation.nonce),
+            balance: Balance::new(config),
             own,
             roster,
             shards,
@@ -213,6 +217,9 @@ impl Members {
             self.shards.resize(count, ShardNotes::default());
             self.own.status.shards.resize(count, Default::default());
             self.own.status.layout = self.own.status.layout.max(layout.number);
+            // A stored pin follows an operator's move, and ends the balancer's rest.
+            self.shards.iter_mut().for_each(|notes| notes.pin = None);
+            self.roster.wishes = layout.clone();
             (self.layout, self.layout_due_us, self.has_news) = (layout, 0, true);
         }
     }
@@ -222,7 +229,28 @@ impl Members {
     }
 
     pub fn view(&self) -> View {
-        View::new(self.id, &self.own, &self.roster)
+        View::new(self.id, &self.own, &self.roster, &self.balance)
+    }
+
+    /// Placement keeps the previous version's rules until this gate allows format 4.
+    pub fn with_format(mut self, format: FormatGate) -> Members {
+        self.roster.format = format;
+        self
+    }
+
+    /// Counts the bytes of records and the commands that a local shard has handled since the last call.
+    pub fn handle_traffic(&mut self, shard: ShardId, bytes: u64, commands: u64) {
+        self.balance.count(shard, bytes, commands);
+    }
+
+    /// The moves that will follow if nothing changes, at most 256.
+    pub fn forecast(&self) -> Vec<PlannedMove> {
+        Placer::new(&self.survey(), &self.balance).forecast()
+    }
+
+    /// The next finished move of any shard, as this node has seen it.
+    pub fn poll_move(&mut self) -> Option<Move> {
+        self.balance.poll_move()
     }
 
     /// The live nodes and the serving owners, for the heads.
@@ -250,7 +278,7 @@ impl Members {
             Message::Move { shard, to } => {
                 if to != self.id && self.check_move(shard, to) == Ok(self.id) {
                     self.shards[shard.0 as usize].pin = Some((now_us + self.config.pin_us, self.roster.join_count));
-                    self.hand_over(shard, to);
+                    self.hand_over(shard, to, Reason::Operator);
                 }
             }
         }
@@ -413,7 +441,9 @@ impl Members {
         for shard in (0..self.shards.len() as u32).map(ShardId) {
             self.refresh_shard(now_us, shard);
         }
+        self.balance.follow(now_us, &Survey::new(self.id, &self.own, &self.roster));
         self.place(now_us);
+        self.own.status.balance = self.balance.report(&self.own.status);
         self.announce(now_us);
         self.watch(now_us);
     }
@@ -471,7 +501,7 @@ impl Members {
     }
 
     fn place(&mut self, now_us: u64) {
-        let plan = self.survey().plan();
+        let plan = Placer::new(&self.survey(), &self.balance).duties();
         for shard in (0..self.shards.len() as u32).map(ShardId) {
             let notes = &mut self.shards[shard.0 as usize];
             let Some(first) = plan.orphans.get(&shard) else {
@@ -487,8 +517,8 @@ impl Members {
                 self.own.count_shards();
             }
         }
-        for (shard, to) in plan.hand_overs {
-            self.hand_over(shard, to);
+        for (shard, to, reason) in plan.hand_overs {
+            self.hand_over(shard, to, reason);
         }
     }
 
@@ -503,7 +533,8 @@ impl Members {
         is_current && is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
     }
 
-    fn hand_over(&mut self, shard: ShardId, to: NodeId) {
+    fn hand_over(&mut self, shard: ShardId, to: NodeId, reason: Reason) {
+        self.balance.note_hand_over(shard, reason);
         self.own.status.shard_mut(shard).hold = Hold::Releasing(to);
         self.actions.push_back(Action::Release(shard));
     }
@@ -637,7 +668,8 @@ impl fmt::Display for OrderError {
             OrderError::Unfit(node) => {
                 write!(
                     f,
-                    "node {node} is draining, lacks the bucket or its peers, or has just failed to open the shard"
+                    "node {node} is draining, is in another pool, lacks the bucket or its peers, or has just failed to \
+                     open the shard"
                 )
             }
             OrderError::NotServed(shard) => write!(f, "no node serves shard {shard} right now"),

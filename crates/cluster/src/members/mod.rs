@@ -9,6 +9,7 @@
 //! ```
 //! Must not know: the contents of shards.
 
+mod balance;
 mod config;
 mod joining;
 mod machine;
@@ -21,6 +22,7 @@ mod survey;
 mod tests;
 mod view;
 
+pub use balance::{Move, PlannedMove, Reason, Traffic, Wait};
 pub use config::Config;
 pub use joining::{JoinError, Joining};
 pub use machine::{Action, Closed, Members, OrderError};

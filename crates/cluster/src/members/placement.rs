@@ -11,47 +11,54 @@ use model::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The number of shards on each node and in each zone.
-#[derive(Debug)]
+/// The load of each node and each zone of one pool. In a pool that is placed by count, each shard weighs 1.
+#[derive(Debug, Default)]
 pub(super) struct Loads<'a> {
-    nodes: BTreeMap<NodeId, (u32, &'a str)>,
-    zones: BTreeMap<&'a str, u32>,
+    /// Each node's load, zone and capacity.
+    nodes: BTreeMap<NodeId, (u64, &'a str, u32)>,
+    zones: BTreeMap<&'a str, u64>,
 }
 
 impl<'a> Loads<'a> {
-    /// Starts with empty nodes, each with its zone.
-    pub fn new(nodes: impl Iterator<Item = (NodeId, &'a str)>) -> Loads<'a> {
-        Loads { nodes: nodes.map(|(id, zone)| (id, (0, zone))).collect(), zones: BTreeMap::new() }
+    /// Adds an empty node.
+    pub fn admit(&mut self, node: NodeId, zone: &'a str, capacity: u32) {
+        self.nodes.insert(node, (0, zone, capacity));
     }
 
-    /// Counts one more shard on a node. A shard on an unknown node counts nowhere.
-    pub fn add(&mut self, node: NodeId) {
-        if let Some((count, zone)) = self.nodes.get_mut(&node) {
-            *count += 1;
-            *self.zones.entry(zone).or_default() += 1;
+    /// Counts a shard on another node. A shard on an unknown node counts nowhere.
+    pub fn shift(&mut self, from: Option<NodeId>, to: NodeId, weight: u64) {
+        if let Some((load, zone, _)) = from.and_then(|from| self.nodes.get_mut(&from)) {
+            *load -= weight;
+            *self.zones.entry(zone).or_default() -= weight;
+        }
+        if let Some((load, zone, _)) = self.nodes.get_mut(&to) {
+            *load += weight;
+            *self.zones.entry(zone).or_default() += weight;
         }
     }
 
-    /// Chooses the candidate that should get one more shard, and counts the shard there.
-    pub fn assign(&mut self, candidates: &[NodeId]) -> Option<NodeId> {
-        let node = candidates.iter().copied().min_by_key(|node| (self.load(*node), *node))?;
-        self.add(node);
-        Some(node)
+    /// Chooses the candidate that should get one more shard.
+    pub fn choose(&self, candidates: &[NodeId], weight: u64) -> Option<NodeId> {
+        candidates.iter().copied().min_by_key(|node| (self.level(*node, weight), *node))
     }
 
-    /// Returns the giver and the receiver of the most useful move among the allowed moves.
-    pub fn next_move(&self, allows: impl Fn(NodeId, NodeId) -> bool) -> Option<(NodeId, NodeId)> {
-        let loads: Vec<_> = self.nodes.keys().map(|node| (self.load(*node), *node)).collect();
-        let pairs = loads.iter().flat_map(|from| loads.iter().map(move |to| (*from, *to)));
-        let useful = pairs.filter(|&((giver, from), ((count, zone_count), to))| {
-            giver > (count + 1, zone_count + 1) && allows(from, to)
-        });
-        useful.min_by_key(|&(from, to)| (to, Reverse(from))).map(|((_, from), (_, to))| (from, to))
+    /// Returns the giver and the receiver of the most useful allowed move by count. `prefers` breaks a tie of givers.
+    pub fn next_move(
+        &self,
+        allows: impl Fn(NodeId, NodeId) -> bool,
+        prefers: impl Fn(NodeId, NodeId) -> bool,
+    ) -> Option<(NodeId, NodeId)> {
+        let pairs = self.nodes.keys().flat_map(|from| self.nodes.keys().map(move |to| (*from, *to)));
+        let useful = pairs.filter(|&(from, to)| self.level(from, 0) > self.level(to, 1) && allows(from, to));
+        useful
+            .min_by_key(|&(from, to)| (self.level(to, 1), to, Reverse((self.level(from, 0), prefers(from, to), from))))
     }
 
-    /// The shard counts of a node and of the node's zone.
-    fn load(&self, node: NodeId) -> (u32, u32) {
-        self.nodes.get(&node).map_or((0, 0), |(count, zone)| (*count, self.zones.get(zone).copied().unwrap_or(0)))
+    /// With `more` weight: a node's load for each unit of capacity, as a fixed-point number, and its zone's load.
+    fn level(&self, node: NodeId, more: u64) -> (u64, u64) {
+        self.nodes.get(&node).map_or((0, 0), |(load, zone, capacity)| {
+            (((load + more) << 20) / u64::from(*capacity), self.zones.get(zone).copied().unwrap_or(0) + more)
+        })
     }
 }
 
@@ -61,9 +68,10 @@ mod tests {
     use proptest::prelude::*;
 
     fn loads<'a>(nodes: &[(u32, &'a str)]) -> Loads<'a> {
-        let mut loads = Loads::new((0..).map(NodeId).zip(nodes.iter().map(|(_, zone)| *zone)));
-        for (id, (count, _)) in (0..).zip(nodes) {
-            (0..*count).for_each(|_| loads.add(NodeId(id)));
+        let mut loads = Loads::default();
+        for (id, (count, zone)) in (0..).map(NodeId).zip(nodes) {
+            loads.admit(id, zone, 100);
+            loads.shift(None, id, u64::from(*count));
         }
         loads
     }
@@ -71,7 +79,7 @@ mod tests {
     /// Returns the number of moves.
     fn balance(nodes: &mut [(u32, &str)]) -> u32 {
         let mut moves = 0;
-        while let Some((from, to)) = loads(nodes).next_move(|_, _| true) {
+        while let Some((from, to)) = loads(nodes).next_move(|_, _| true, |_, _| false) {
             nodes[from.0 as usize].0 -= 1;
             nodes[to.0 as usize].0 += 1;
             moves += 1;

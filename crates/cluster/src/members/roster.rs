@@ -9,7 +9,10 @@ use super::config::{BEAT_US, Config, PUT_US, SECOND_US, SILENT_US, UNREADABLE_MA
 use super::pulse::Pulse;
 use super::status::{NodeObject, Stage, Status};
 use model::NodeId;
+use model::format::FormatGate;
+use model::layout::Layout;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Replaces `dead_after_us` for a peer whose port closed. A running peer would have put its object by then, because
 /// each node puts at once when a link falls silent.
@@ -60,6 +63,9 @@ struct Reads {
 
 pub(super) struct Roster {
     pub config: Config,
+    /// The pools and pins that placement obeys.
+    pub wishes: Arc<Layout>,
+    pub format: FormatGate,
     pub peers: BTreeMap<NodeId, Peer>,
     reads: BTreeMap<NodeId, Reads>,
     /// The number of processes that have become known.
@@ -138,7 +144,14 @@ impl Peer {
 
 impl Roster {
     pub fn new(config: Config) -> Roster {
-        Roster { config, peers: BTreeMap::new(), reads: BTreeMap::new(), join_count: 0 }
+        Roster {
+            config,
+            wishes: Arc::default(),
+            format: FormatGate::default(),
+            peers: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            join_count: 0,
+        }
     }
 
     pub fn handle_beat(&mut self, now_us: u64, from: NodeId, status: Status) {

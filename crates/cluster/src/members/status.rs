@@ -6,6 +6,7 @@
 //! Messages are JSON, so versions can add fields during a rolling upgrade. A node object is the CRC-32C of its JSON as
 //! eight hexadecimal digits, a line feed, and the JSON.
 
+use super::balance::Report;
 use crate::Versions;
 use bytes::Bytes;
 use model::crc::crc32c;
@@ -44,6 +45,10 @@ pub struct Profile {
     pub zone: String,
     /// The node has memory for this many shards. 0 stands for any number.
     pub shards_max: u32,
+    /// Empty for the default pool.
+    pub pool: String,
+    /// The machine's size in percent of a standard node. 0 stands for 100.
+    pub capacity: u32,
     /// The machine and the directory of the process. A process prefers the id that its home had before.
     pub home: String,
     /// Names an exclusive lock that the process holds. An earlier process with the same lock has certainly ended.
@@ -92,6 +97,8 @@ pub struct Status {
     pub(super) layout: u64,
     /// The ids of the peers whose beats arrive.
     pub(super) hears: Vec<u32>,
+    #[serde(default)]
+    pub(super) balance: Report,
     /// One entry for each shard, by number.
     pub(super) shards: Vec<ShardStatus>,
 }
@@ -168,6 +175,12 @@ pub enum Message {
 pub(super) struct NodeObject {
     pub profile: Arc<Profile>,
     pub status: Status,
+}
+
+impl Profile {
+    pub fn capacity(&self) -> u32 {
+        if self.capacity == 0 { 100 } else { self.capacity }
+    }
 }
 
 impl Hold {
@@ -249,6 +262,7 @@ impl NodeObject {
             is_full: false,
             layout: 0,
             hears: Vec::new(),
+            balance: Report::default(),
             shards: vec![ShardStatus::default(); shard_count as usize],
         };
         NodeObject { profile: Arc::new(profile), status }

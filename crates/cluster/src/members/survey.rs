@@ -1,43 +1,93 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads the statuses of all live nodes as one picture, and derives the plan that every node derives alike.
+//! Reads the statuses of all live nodes as one picture.
 //!
-//! Owns: who holds a shard, who may take a shard, and which hand-overs are due.
+//! Owns: who holds a shard, who may take a shard, and who plans.
 //! Must not know: time, or the source of a status.
 //!
 //! Two nodes with different pictures may both want a shard. Both then claim the same epoch, and the store picks one.
 
-use super::placement::Loads;
 use super::roster::{Roster, Verdict};
-use super::status::{Hold, NodeObject, ShardStatus, Stage, Status};
+use super::status::{Claim, Hold, NodeObject, ShardStatus, Stage, Status};
+use model::format::Format;
+use model::layout::Layout;
+use model::planted::{Bug, planted};
 use model::{NodeId, ShardId};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Survey<'a> {
-    local: NodeId,
+    pub local: NodeId,
     /// The local node and the live peers.
     pub nodes: BTreeMap<NodeId, &'a NodeObject>,
-}
-
-#[derive(Default)]
-pub(super) struct Plan {
-    /// The shards without a holder, each with the node that should claim first.
-    pub orphans: BTreeMap<ShardId, NodeId>,
-    /// The shards that the local node should hand over, each with its successor.
-    pub hand_overs: Vec<(ShardId, NodeId)>,
+    /// The pools that have a fit node. The default pool has the empty name, and so comes first.
+    pub pools: BTreeSet<&'a str>,
+    /// No node of the previous version can be a member. Such a node would fight pools, capacities and plans.
+    pub has_new_rules: bool,
+    wishes: &'a Layout,
 }
 
 impl<'a> Survey<'a> {
     pub fn new(local: NodeId, own: &'a NodeObject, roster: &'a Roster) -> Survey<'a> {
         let peers = roster.peers.iter().filter(|(_, peer)| peer.verdict == Verdict::Alive);
-        Survey { local, nodes: peers.map(|(id, peer)| (*id, &peer.object)).chain([(local, own)]).collect() }
+        let nodes = peers.map(|(id, peer)| (*id, &peer.object)).chain([(local, own)]).collect();
+        let has_new_rules = roster.format.allows(Format::V4);
+        let mut survey = Survey { local, nodes, pools: BTreeSet::new(), has_new_rules, wishes: &roster.wishes };
+        survey.pools = survey.fit_nodes().map(|node| survey.pool_of(node)).collect();
+        survey
+    }
+
+    /// The active nodes that reach the store.
+    pub fn fit_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let is_fit = |status: &Status| status.placed_stage() == Stage::Active && !status.is_cut_off;
+        self.nodes.iter().filter(move |(_, node)| is_fit(&node.status)).map(|(id, _)| *id)
+    }
+
+    /// The node whose plans count: the oldest fit process.
+    pub fn planner(&self) -> Option<NodeId> {
+        self.fit_nodes().min_by_key(|node| self.status(*node).incarnation).filter(|_| self.has_new_rules)
+    }
+
+    pub fn pool_of(&self, node: NodeId) -> &'a str {
+        let object: &'a NodeObject = self.nodes[&node];
+        if self.has_new_rules { &object.profile.pool } else { "" }
+    }
+
+    pub fn capacity_of(&self, node: NodeId) -> u32 {
+        if self.has_new_rules { self.nodes[&node].profile.capacity() } else { 1 }
+    }
+
+    /// The shard's own pool. While that pool has no fit node, the default pool or else another pool stands in.
+    pub fn serving_pool(&self, shard: ShardId) -> &'a str {
+        let own = self.wishes.pool(shard).map_or("", |pool| &**pool);
+        self.pools.get(own).or(self.pools.first()).copied().unwrap_or(own)
+    }
+
+    /// The node of the shard's stored pin, while that node may take the shard.
+    pub fn pin(&self, shard: ShardId) -> Option<NodeId> {
+        let pin = self.wishes.shards.get(shard.0 as usize)?.pin?;
+        (self.candidates(shard).contains(&pin) && !planted(Bug::PinIgnored)).then_some(pin)
+    }
+
+    /// True if all nodes know the pools and pins that this node obeys.
+    pub fn shares_layout(&self) -> bool {
+        self.nodes.values().all(|node| node.status.layout == self.wishes.number)
+    }
+
+    /// True if the balancer may hand a shard from one node to the other.
+    pub fn can_receive(&self, from: NodeId, to: NodeId) -> bool {
+        self.are_linked(from, to) && self.status(to).is_settled && !self.status(to).is_full
+    }
+
+    /// The highest claim that the local node knows.
+    pub fn claim(&self, shard: ShardId) -> Claim {
+        self.status(self.local).shard(shard).claim
     }
 
     pub fn shards(&self) -> impl DoubleEndedIterator<Item = ShardId> + use<> {
         (0..self.status(self.local).shards.len() as u32).map(ShardId)
     }
 
-    fn status(&self, node: NodeId) -> &'a Status {
+    pub fn status(&self, node: NodeId) -> &'a Status {
         &self.nodes[&node].status
     }
 
@@ -102,7 +152,8 @@ impl<'a> Survey<'a> {
                     && of.shard(shard).hold != Hold::Failed
                     && of.has_room_for(shard)
             };
-            self.nodes.keys().copied().filter(|id| fits(self.status(*id))).collect()
+            let is_in_pool = |id| self.pools.is_empty() || self.pool_of(id) == self.serving_pool(shard);
+            self.nodes.keys().copied().filter(|id| fits(self.status(*id)) && is_in_pool(*id)).collect()
         };
         let active = in_stage(Stage::Active);
         if active.is_empty() { in_stage(Stage::Draining) } else { active }
@@ -116,27 +167,8 @@ impl<'a> Survey<'a> {
         }
     }
 
-    pub fn plan(&self) -> Plan {
-        let active = self.nodes.iter().filter(|(_, node)| node.status.placed_stage() == Stage::Active);
-        let mut loads = Loads::new(active.map(|(id, node)| (*id, node.profile.zone.as_str())));
-        self.shards().filter_map(|shard| self.destination(shard)).for_each(|node| loads.add(node));
-        let mut plan = Plan::default();
-        for shard in self.shards() {
-            if self.holder(shard).is_none() {
-                let first = self.destination(shard).or_else(|| self.assign(shard, &mut loads));
-                plan.orphans.extend(first.map(|node| (shard, node)));
-            } else if self.server(shard) == Some(self.local) && self.must_give(shard) {
-                plan.hand_overs.extend(self.assign(shard, &mut loads).map(|node| (shard, node)));
-            }
-        }
-        if plan.orphans.is_empty() {
-            plan.hand_overs.extend(self.balance(&loads));
-        }
-        plan
-    }
-
     /// The node that will serve the shard after the steps that are under way.
-    fn destination(&self, shard: ShardId) -> Option<NodeId> {
+    pub fn destination(&self, shard: ShardId) -> Option<NodeId> {
         let claim = self.status(self.local).shard(shard).claim;
         match self.holder(shard) {
             Some((_, Hold::Releasing(node)) | (node, _)) => Some(node),
@@ -145,27 +177,5 @@ impl<'a> Survey<'a> {
                 _ => None,
             }),
         }
-    }
-
-    /// Prefers linked nodes, because a node without a link may be dead and would delay the take-over.
-    fn assign(&self, shard: ShardId, loads: &mut Loads<'_>) -> Option<NodeId> {
-        let (linked, others): (Vec<_>, Vec<_>) =
-            self.candidates(shard).into_iter().partition(|node| self.are_linked(self.local, *node));
-        loads.assign(&linked).or_else(|| loads.assign(&others))
-    }
-
-    /// The cluster balances one shard at a time, and only while nothing else moves.
-    fn balance(&self, loads: &Loads<'_>) -> Option<(ShardId, NodeId)> {
-        let rests =
-            |(node, hold): (NodeId, Hold)| hold == Hold::Serving && self.status(node).placed_stage() == Stage::Active;
-        if !self.shards().all(|shard| !self.is_pinned(shard) && self.holder(shard).is_none_or(rests)) {
-            return None;
-        }
-        let (from, to) = loads.next_move(|from, to| {
-            self.status(to).is_settled && !self.status(to).is_full && self.are_linked(from, to)
-        })?;
-        // Shard 0 moves last, because shard 0 holds the default namespace and so has the most connections.
-        let shard = self.shards().rev().find(|shard| self.server(*shard) == Some(from))?;
-        (from == self.local).then_some((shard, to))
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Must not know: how the view is shown.
 
+use super::balance::{Balance, Traffic};
 use super::roster::{Roster, Verdict};
 use super::status::{Hold, Listener, NodeObject, Profile, Stage};
 use super::survey::Survey;
@@ -51,6 +52,7 @@ pub struct ShardView {
     pub state: ShardState,
     /// An operator's move of this shard suspends balancing.
     pub is_pinned: bool,
+    pub traffic: Traffic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +72,7 @@ impl NodeState {
 }
 
 impl View {
-    pub(super) fn new(local: NodeId, own: &NodeObject, roster: &Roster) -> View {
+    pub(super) fn new(local: NodeId, own: &NodeObject, roster: &Roster, balance: &Balance) -> View {
         let survey = Survey::new(local, own, roster);
         let peers = roster.peers.iter().map(|(id, peer)| (*id, &peer.object, peer.verdict));
         let nodes = peers.chain([(local, own, Verdict::Alive)]).map(|(id, object, verdict)| {
@@ -93,6 +95,7 @@ impl View {
             epoch: own.status.shard(shard).claim.epoch,
             state: shard_state(&survey, shard),
             is_pinned: survey.is_pinned(shard),
+            traffic: balance.traffic(shard),
         });
         View { nodes: nodes.collect(), shards: shards.collect() }
     }
@@ -131,7 +134,7 @@ pub(super) fn table_entry(id: NodeId, NodeObject { profile, status }: &NodeObjec
     NodeEntry {
         id,
         zone: (!profile.zone.is_empty()).then(|| profile.zone.as_str().into()),
-        pool: None,
+        pool: (!profile.pool.is_empty()).then(|| profile.pool.as_str().into()),
         is_leaving: status.placed_stage() != Stage::Active,
         listeners: profile.listeners.iter().map(advertised).collect(),
     }

@@ -478,11 +478,46 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "pin-shard",
+        title: ("Pin", "固定"),
+        effect: ("The shard stays on its present node.", "该分片将留在当前节点。"),
+        operation: "pin_shard",
+        is_global: true,
+        command: |it| it.line("shard pin {name}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
+        id: "unpin-shard",
+        title: ("Unpin", "取消固定"),
+        effect: ("The balancer may move this shard again.", "均衡器可以再次迁移该分片。"),
+        operation: "unpin_shard",
+        is_global: true,
+        command: |it| it.line("shard unpin {name}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
+        id: "shard-pool",
+        title: ("Set pool", "设置资源池"),
+        effect: (
+            "The shard moves to this pool. No name means the default pool.",
+            "该分片将迁入此资源池，留空表示默认资源池。",
+        ),
+        operation: "set_shard_pool",
+        fields: &[Field::text("pool", ("Pool", "资源池"))],
+        body: |it| Ok(json!({ "pool": it.get("pool").trim() })),
+        is_global: true,
+        command: |it| it.line("shard pool {name} {pool}"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
         id: "move-shard",
         title: ("Move", "迁移"),
         effect: (
-            "Another node takes this shard. Its clients wait for a moment.",
-            "由另一节点接管该分片，客户端会短暂等待。",
+            "Another node takes this shard, and keeps it until you unpin it. Its clients wait for a moment.",
+            "由另一节点接管并固定该分片，客户端会短暂等待。",
         ),
         fields: &[Field::text("node", ("Id of the new node", "目标节点 ID")).required()],
         operation: "move_shard",

@@ -16,6 +16,7 @@ pub mod message;
 mod messages;
 mod nodes;
 mod overview;
+mod placement;
 mod queues;
 mod quotas;
 mod routing;

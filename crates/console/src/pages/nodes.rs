@@ -67,6 +67,12 @@ impl Facts {
             found.push((tone, say!(view, "Shard {id}: {word}", "分片 {id}：{word}")));
         }
         found.extend(log_stores::verdict(&self.log_stores).map(|(tone, words)| (tone, view.t(words).to_owned())));
+        for pool in ops::admin::cluster::pools_without_nodes(&self.nodes, &self.shards) {
+            found.push((
+                Tone::Warn,
+                say!(view, "The pool {pool} has no active node.", "资源池 {pool} 没有活跃的节点。"),
+            ));
+        }
         found.retain(|(tone, _)| matches!(tone, Tone::Bad | Tone::Warn));
         found.sort_by_key(|(tone, _)| *tone);
         found
@@ -109,6 +115,11 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let chosen = view.query.get("node").parse().ok().and_then(|id| facts.figures_of(id));
     let (own, is_cluster) = (chosen.or(local).ok_or_else(AdminError::wrong_reply)?, facts.nodes.len() > 1);
     let history: History = view.ask("history").with("node", own.node_id).get().await?;
+    let balance = if is_cluster {
+        parts::or_failure(view, super::placement::cards(view).await)
+    } else {
+        html! {}
+    };
     let tiles = chart::tiles([
         tile(view, ("Connections", "连接数"), text::count(own.connections), series(&history, "connections")),
         tile(view, ("Memory", "内存"), text::maybe(own.memory.resident_bytes, text::bytes), &[]),
@@ -133,14 +144,21 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             _ => html! {},
         });
     let local = |id| facts.figures.iter().flat_map(|node| &node.storage.shards).find(|shard| shard.shard == id);
+    let has_pools = facts.nodes.iter().any(|it| it.pool.is_some()) || facts.shards.iter().any(|it| it.pool.is_some());
     let shards = Table::new(view, &facts.shards)
         .text(("Shard", "分片"), |it| html! { b { (it.id) } })
         .text(("State", "状态"), |it| badge(shard_state(it)))
-        .text(("Node", "节点"), |it| text::names(it.node))
+        .text(("Node", "节点"), |it| {
+            html! { (text::names(it.node)) @if it.pinned { " " (parts::badge(view.t(("pinned", "已固定")))) } }
+        })
+        .text(("Pool", "资源池"), |it| text::maybe(it.pool.as_deref(), text::name))
         .number(("Partitions", "分区"), |it| text::maybe(local(it.id), |it| text::count(it.partitions)))
         .number(("In memory", "内存中"), |it| text::maybe(local(it.id), |it| text::bytes(it.tail_bytes)))
         .number(("In segments", "段文件"), |it| text::maybe(local(it.id), |it| text::bytes(it.segment_bytes)))
-        .actions(|it| action("move-shard", it.id));
+        .actions(|it| {
+            let pin = action(if it.pinned { "unpin-shard" } else { "pin-shard" }, it.id);
+            html! { (action("move-shard", it.id)) (pin) @if has_pools && it.id > 0 { (action("shard-pool", it.id)) } }
+        });
     let add_shards = html! { @if own.storage.mode == "bucket" { (button(view, "add-shards", &[])) } };
     let listeners = Table::new(view, &own.listeners)
         .text(
@@ -156,6 +174,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         @if !is_cluster { (tiles) }
         (upgrade)
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
+        (balance)
         (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }

@@ -16,15 +16,18 @@ use crate::process::machine;
 use crate::settings::{Loaded, Settings};
 use crate::upgrade;
 use cluster::layout::{ChangeError, Edit};
-use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, NodeState, Profile, View};
+use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, Move, NodeState, Profile, View};
 use model::format::Format;
 use model::layout::Layout;
 use model::nodes::Advertised;
 use model::{NodeId, ShardId};
+use parking_lot::Mutex;
 use s3::{Driver, Store, now_us};
 use secrets::random;
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -33,6 +36,8 @@ use tokio::time::timeout;
 const HEARD_MAX: usize = 1024;
 /// Further callers wait.
 const CALLS_MAX: usize = 16;
+/// The history drops the oldest move.
+const MOVES_MAX: usize = 200;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 const CHANGE_PATIENCE_US: u64 = 5_000_000;
 /// A stopping node waits this long for its successors.
@@ -46,6 +51,8 @@ const LINK_PATIENCE: Duration = Duration::from_secs(3);
 pub const STRANDED: &str = "this node has lost the bucket or the other nodes, and sends its clients elsewhere";
 
 type Call = Box<dyn FnOnce(&mut Members, u64) + Send>;
+/// Past moves with their wall-clock times in milliseconds, the newest last.
+type Moves = Arc<Mutex<VecDeque<(u64, Move)>>>;
 type ShardEvents = mpsc::UnboundedReceiver<(ShardId, ShardEvent)>;
 
 /// This node's membership in its cluster.
@@ -54,6 +61,7 @@ pub struct Peers {
     calls: mpsc::Sender<Call>,
     store: Store,
     published: watch::Receiver<Published>,
+    moves: Moves,
 }
 
 #[derive(Default, PartialEq)]
@@ -71,6 +79,7 @@ struct Task {
     members: Members,
     driver: Driver,
     published: watch::Sender<Published>,
+    moves: Moves,
 }
 
 impl Peers {
@@ -106,17 +115,24 @@ impl Peers {
 
         // An operator may have begun to allow a newer format, and read the nodes, before this node had an object.
         upgrade::check_announcements(store, node.upgrade.own).await?;
+        let (members, moves) = (members.with_format(node.format.clone()), Moves::default());
         let id = members.id();
         let (heard, observations) = mpsc::channel(HEARD_MAX);
         let (handler, metrics) = (Forwarding::start(node, id, loaded), node.metrics.clone());
         let questions = node.questions.clone();
         let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, questions, heard };
         let (mesh, published) = (Mesh::start(wiring, listener), watch::Sender::default());
-        let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published };
+        let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published, moves };
         task.publish();
 
         let (calls, received) = mpsc::channel(CALLS_MAX);
-        let peers = Arc::new(Peers { id, calls, store: store.clone(), published: task.published.subscribe() });
+        let peers = Arc::new(Peers {
+            id,
+            calls,
+            store: store.clone(),
+            published: task.published.subscribe(),
+            moves: task.moves.clone(),
+        });
         let (running, failure) = (tokio::spawn(task.run(observations, events, received)), node.failure.clone());
         tokio::spawn(async move {
             if running.await.is_err_and(|error| error.is_panic()) {
@@ -132,6 +148,11 @@ impl Peers {
 
     pub fn view(&self) -> View {
         self.published.borrow().view.clone()
+    }
+
+    /// The latest moves of all shards, each with its wall-clock time in milliseconds, the newest last.
+    pub fn moves(&self) -> Vec<(u64, Move)> {
+        self.moves.lock().iter().copied().collect()
     }
 
     /// Names a node that holds shards but exchanges no beats with this node.
@@ -208,6 +229,8 @@ async fn join(store: &Store, settings: &Settings, profile: Profile, shard_count:
     let config = Config {
         dead_after_us: settings.cluster_dead_after_ms * 1000,
         balance_delay_us: settings.cluster_balance_delay_ms * 1000,
+        balance_window_us: settings.cluster_balance_window_ms * 1000,
+        balances_traffic: settings.cluster_balance_traffic,
         ..Config::new(shard_count)
     };
     let mut joining = Joining::new(profile, settings.node_id.map(|id| NodeId(id as u32)), config);
@@ -232,7 +255,9 @@ impl Task {
     async fn run(mut self, mut heard: mpsc::Receiver<Heard>, mut events: ShardEvents, mut calls: mpsc::Receiver<Call>) {
         loop {
             self.host.log_ends().for_each(|(shard, through)| self.members.handle_durable(shard, through));
+            self.pass_traffic();
             self.driver.pump(&mut self.members);
+            self.record_moves();
             // Clients must see a shard's new state before the shard refuses their commands.
             self.publish();
             while let Some(action) = self.members.poll_action() {
@@ -252,6 +277,24 @@ impl Task {
             while let Ok((shard, event)) = events.try_recv() {
                 self.handle_event(shard, event);
             }
+        }
+    }
+
+    fn pass_traffic(&mut self) {
+        for shard in self.host.shards() {
+            if let Some((bytes, commands)) = self.node.shard(shard).map(|mailbox| mailbox.take_traffic()) {
+                self.members.handle_traffic(shard, bytes, commands);
+            }
+        }
+    }
+
+    fn record_moves(&mut self) {
+        while let Some(moved) = self.members.poll_move() {
+            let mut moves = self.moves.lock();
+            if moves.len() == MOVES_MAX {
+                moves.pop_front();
+            }
+            moves.push_back((self.node.clock.now().wall_ms, moved));
         }
     }
 
@@ -327,6 +370,9 @@ impl Task {
         if *self.published.borrow() != new {
             log_changes(&self.published.borrow().view, &new.view);
             self.mesh.follow(&new.view);
+            let own = new.view.shards.iter().filter(|shard| shard.node == Some(members.id()));
+            let load = own.map(|shard| u64::from(shard.traffic.load()) * 1024).sum();
+            self.node.metrics.cluster.load.store(load, Ordering::Relaxed);
             self.published.send_replace(new);
         }
     }

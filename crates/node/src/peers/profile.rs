@@ -32,6 +32,8 @@ pub fn describe(settings: &Settings, inner: SocketAddr, http: SocketAddr, listen
         format_max: versions.format.0,
         shards_max: crate::shards::budgets::shards_max(crate::budget::divide(settings).limits.total_bytes_max),
         zone: settings.node_zone.clone(),
+        pool: settings.node_pool.clone(),
+        capacity: settings.node_capacity as u32,
         home: format!("{}:{}", host_name(), directory.display()),
         lock: machine::lock_name(&directory).unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

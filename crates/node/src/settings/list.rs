@@ -148,6 +148,10 @@ contract::declare_settings! {
         "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";
     node_zone: String = "node.zone", Kind::Text, "", Some(("zone", "NAME")),
         "This node's zone in a cluster. Shards spread over zones, and Kafka clients see the zone as the rack.";
+    node_pool: String = "node.pool", Kind::Text, "", None,
+        "This node takes only the shards of this pool, and those of pools without a node. Empty = the default pool.";
+    node_capacity: u64 = "node.capacity", Kind::Count { min: 1, max: 10_000 }, "100", None,
+        "This machine's size in percent of a standard node. Twice the capacity gets twice the load.";
     cluster_name: String = "cluster.name", Kind::Text, "", None,
         "The first node stores this name in the bucket, and only nodes with the same name can join.";
     cluster_bind: SocketAddr = "cluster.bind", Kind::Address, "127.0.0.1:0", Some(("cluster", "ADDR")),
@@ -163,6 +167,11 @@ contract::declare_settings! {
         Kind::Time { min_ms: 2 * SECOND, max_ms: 300 * SECOND }, "2s", None,
         "This node takes the shards of a node that neither beats nor writes to the bucket for this long. A crashed \
          process with a closed port is dead after 1s.";
+    cluster_balance_traffic: bool = "cluster.balance_traffic", Kind::Switch, "true", None,
+        "Place busy shards by their traffic. false = by their number. Give all nodes the same value.";
+    cluster_balance_window_ms: u64 = "cluster.balance_window_ms",
+        Kind::Time { min_ms: 2 * SECOND, max_ms: DAY }, "5m", None,
+        "The load of a shard is its average over this time, and an imbalance must last as long to cause a move.";
     cluster_balance_delay_ms: u64 = "cluster.balance_delay_ms", Kind::Time { min_ms: 0, max_ms: DAY }, "3s", None,
         "Running nodes hand shards to this node only this long after its start. After losing a shard or the bucket, \
          this node waits ten times as long.";

@@ -181,6 +181,8 @@ pub struct ShardMailbox {
     mailbox_bytes: AtomicUsize,
     /// All mailboxes of a node count here how many of their bounds they exceed.
     excess_count: Arc<AtomicIsize>,
+    /// Bytes of records in both directions, and commands, since `take_traffic`. Only a cluster counts.
+    traffic: [AtomicU64; 2],
     /// The shard stands still with more than `STILL_MAIL_MAX` items.
     is_crowded: AtomicBool,
     token: Mutex<Option<Occupant>>,
@@ -224,6 +226,7 @@ impl ShardMailbox {
             excess_count,
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
+            traffic: Default::default(),
             is_crowded: AtomicBool::new(false),
             is_served: tokio::sync::watch::Sender::new(shard.is_some()),
             token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
@@ -296,6 +299,11 @@ impl ShardMailbox {
     /// True while connections and peers should send no further commands.
     pub fn is_full(&self) -> bool {
         self.mailbox_bytes() > MAILBOX_BYTES_MAX || self.is_crowded.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes of records and the number of commands since the last call.
+    pub fn take_traffic(&self) -> (u64, u64) {
+        (self.traffic[0].swap(0, Ordering::Relaxed), self.traffic[1].swap(0, Ordering::Relaxed))
     }
 
     pub fn has_mail(&self) -> bool {
@@ -409,6 +417,11 @@ impl ShardMailbox {
             shard.set_spare_bytes(node.spare_bytes());
             shard.set_tracing(node.own_records.is_tracing());
             let was_empty = mails.is_empty();
+            if tenure.is_some() && !was_empty {
+                let commands = mails.iter().filter_map(Mail::sender).count();
+                self.traffic[0].fetch_add(mails.iter().map(Mail::bytes).sum::<usize>() as u64, Ordering::Relaxed);
+                self.traffic[1].fetch_add(commands as u64, Ordering::Relaxed);
+            }
             let (mut bytes, mut checked_us) = (0, now.mono_us);
             let mut turn = mails.drain(..);
             while let Some(mail) = turn.next() {
@@ -489,6 +502,12 @@ impl ShardMailbox {
             }
         }
         if !for_router.is_empty() {
+            let served = for_router.iter().map(|effect| match effect {
+                Effect::Reply { reply, .. } => reply.price(),
+                Effect::Deliver { deliveries, .. } => kernel::demand::deliveries_price(deliveries),
+                _ => 0,
+            });
+            self.traffic[0].fetch_add(served.sum(), Ordering::Relaxed);
             node.router().effects(node, self.id, for_router);
         }
     }

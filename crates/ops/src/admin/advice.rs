@@ -139,8 +139,12 @@ impl Checkup<'_> {
             return report.lacks(Gap::History, if nodes.len() > 1 { &[Code::NodeSkew][..] } else { &[][..] });
         };
         let rate = |&shard: &u32| (shard, rates.get(shard as usize).copied().unwrap_or(0));
-        let loads = nodes.iter().map(|node| NodeLoad { id: node.id, shards: node.shards.iter().map(rate).collect() });
-        report.add(load::node_skew(&loads.collect::<Vec<_>>()));
+        nodes.sort_by(|one, other| one.pool.cmp(&other.pool));
+        for pool in nodes.chunk_by(|one, other| one.pool == other.pool) {
+            let loads =
+                pool.iter().map(|node| NodeLoad { id: node.id, shards: node.shards.iter().map(rate).collect() });
+            report.add(load::node_skew(&loads.collect::<Vec<_>>()));
+        }
     }
 
     async fn clients(&mut self, namespace: Option<&str>) -> Result<()> {

@@ -10,6 +10,7 @@ use crate::api::shapes::NodeAnswer;
 use model::{NodeId, ShardId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub use super::node_state::{Cluster, ClusterNode, ClusterShard, NodeWord, ShardWord};
 
@@ -57,6 +58,14 @@ impl ClusterNode {
     }
 }
 
+/// The pools that have shards but no active node. Nodes of other pools serve those shards meanwhile.
+pub fn pools_without_nodes<'a>(nodes: &[ClusterNode], shards: &'a [ClusterShard]) -> BTreeSet<&'a str> {
+    let has_node = |pool| nodes.iter().any(|node| node.state == NodeWord::Active && node.pool.as_deref() == Some(pool));
+    let mut pools: BTreeSet<&str> = shards.iter().filter_map(|shard| shard.pool.as_deref()).collect();
+    pools.retain(|pool| !has_node(*pool));
+    pools
+}
+
 impl Admin {
     pub fn nodes(&self, query: &Query) -> Result<Page<ClusterNode>> {
         self.require(Right::Monitor)?;
@@ -96,10 +105,15 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns after the new owner serves the shard.
+    /// Returns after the new owner serves the shard, and pins the shard there. Format 3 has no stored pins.
     pub async fn move_shard(&self, id: &str, change: &ShardMove) -> Result<()> {
         self.require(Right::Administer)?;
-        self.host.move_shard(ShardId(number("shard", id)?), NodeId(change.node)).await?;
+        let shard = number("shard", id)?;
+        self.host.move_shard(ShardId(shard), NodeId(change.node)).await?;
+        // The balancer rests from the move until the pin is stored.
+        if self.host.catalog().format().allows(model::format::Format::V4) {
+            self.store_pin(shard, Some(change.node)).await?;
+        }
         self.trusted("").requester().changed(format_args!("shard {id}"), format_args!("moved to node {}", change.node));
         Ok(())
     }

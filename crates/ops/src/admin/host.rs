@@ -160,6 +160,9 @@ pub trait Host: Send + Sync {
     /// Waits until other nodes serve all shards of `node`.
     fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
 
+    /// The nodes' loads, and the planned and past moves.
+    fn placement(&self) -> Pending<'_, Result<super::placement::Placement>>;
+
     /// Waits until `node` is active.
     fn resume_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
 

@@ -50,6 +50,7 @@ mod node_state;
 pub mod offsets;
 mod own_records;
 pub mod permissions;
+pub mod placement;
 pub mod policies;
 pub mod queries;
 mod query_page;
@@ -69,6 +70,7 @@ pub mod trace;
 pub mod transactions;
 pub mod upgrade;
 pub mod users;
+pub mod wishes;
 
 pub use error::{AdminError, ErrorKind, Result};
 pub use listing::{Page, Query};

@@ -23,6 +23,8 @@ pub struct ClusterNode {
     pub id: u32,
     /// The node's zone.
     pub zone: Option<String>,
+    /// The node's pool; null for the default pool.
+    pub pool: Option<String>,
     /// The node's state.
     pub state: NodeWord,
     /// Beats flow in both directions between this node and the answering node.
@@ -50,8 +52,10 @@ pub struct ClusterShard {
     pub epoch: Option<u32>,
     /// The shard's state.
     pub state: ShardWord,
-    /// An operator moved the shard recently, so balancing rests.
+    /// An operator moved or pinned the shard, so the balancer leaves the shard alone.
     pub pinned: bool,
+    /// The shard's pool; null for the default pool.
+    pub pool: Option<String>,
 }
 
 /// The state of a node.

@@ -210,7 +210,7 @@ fn a_planned_move_is_no_take_over_and_an_old_take_over_is_forgotten() {
     use ShardWord::{Opening, Releasing, Serving};
     let mut take_overs = TakeOvers::default();
     let mut look = |minute: u64, epoch, state| {
-        let shard = ClusterShard { id: 0, node: Some(epoch), epoch: Some(epoch), state, pinned: false };
+        let shard = ClusterShard { id: 0, node: Some(epoch), epoch: Some(epoch), state, pinned: false, pool: None };
         take_overs.look(minute * 60_000, &Cluster { nodes: Vec::new(), shards: vec![shard] });
         take_overs.count(0)
     };

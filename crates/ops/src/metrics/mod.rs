@@ -89,6 +89,8 @@ pub struct ClusterMetrics {
     pub received: Counter,
     /// Bytes in the send queues of all links.
     pub queued: Gauge,
+    /// The load of this node's shards: bytes a second, and 1 KiB for each command.
+    pub load: std::sync::atomic::AtomicU64,
     pub link_breaks: Counter,
     /// Questions that another node did not answer in time.
     pub missing_answers: Counter,

@@ -90,6 +90,8 @@ impl Scrape {
         let counts = [&metrics.opened, &metrics.released, &metrics.lost, &metrics.failed].map(Counter::get);
         let changes = labelled("change", ["opened", "released", "lost", "failed"].into_iter().zip(counts));
         page.counts("cluster_shard_changes", Measure::Count, "Shards that came to this node or went away", changes)?;
+        let (help, load) = ("Load a second of the shards on this node", &metrics.load);
+        page.levels("cluster_load", Measure::Bytes, help, one(load.load(std::sync::atomic::Ordering::Relaxed)))?;
         let traffic = labelled("direction", [("sent", metrics.sent.get()), ("received", metrics.received.get())]);
         page.counts("cluster_link", Measure::Bytes, "Bytes exchanged with other nodes", traffic)?;
         let faults = labelled("kind", [("broken", metrics.link_breaks.get()), ("refused", metrics.refusals.get())]);

@@ -97,7 +97,7 @@ impl Nodes {
         Ok(broker.and_then(|broker| listener(broker, protocol)).ok_or("no node runs")?)
     }
 
-    /// Waits until running nodes serve all shards in even shares, and returns the owner of each shard.
+    /// Waits until running nodes serve all shards in even shares or by traffic, and returns the owners.
     pub fn wait_balanced(&self) -> Outcome<Vec<u64>> {
         eventually(|| {
             let page = http::fetch(Some(self.address("http")?), "GET /v1/shards", "")?;
@@ -108,7 +108,8 @@ impl Nodes {
             let share_of = |id| owners.iter().filter(|owner| **owner == id).count();
             let shares: Vec<usize> = locked(&self.running).keys().copied().map(share_of).collect();
             let even = shards.len() / shares.len()..=shards.len().div_ceil(shares.len());
-            match shares.iter().sum::<usize>() == shards.len() && shares.iter().all(|share| even.contains(share)) {
+            let is_fair = shares.iter().all(|share| even.contains(share)) || (!shares.contains(&0) && self.rests()?);
+            match shares.iter().sum::<usize>() == shards.len() && is_fair {
                 true => Ok(owners),
                 false => Err(format!("the shards are not balanced: {page}").into()),
             }
@@ -124,6 +125,14 @@ impl Nodes {
                 false => Err(format!("the log stores are not well: {page}").into()),
             }
         })
+    }
+
+    /// True if the balancer plans no move for the next minutes.
+    fn rests(&self) -> Outcome<bool> {
+        let page = http::fetch(Some(self.address("http")?), "GET /v1/placement", "")?;
+        let placement: serde_json::Value = serde_json::from_str(&page)?;
+        let planned = placement["planned"].as_array().ok_or("the answer lists no planned moves")?;
+        Ok(planned.iter().all(|it| it["waits_for"] == "persistence" || it["waits_for"] == "past_traffic"))
     }
 
     /// Waits until the bucket has every segment.

@@ -6,6 +6,7 @@
 //! Must not know: clients or scenarios.
 
 mod audit;
+mod balance;
 mod cell;
 mod growth;
 mod jobs;
@@ -16,6 +17,7 @@ mod node;
 mod options;
 mod role;
 
+pub use balance::SHARD_COUNT as BALANCE_SHARD_COUNT;
 pub use cell::QUIESCE_US_MAX;
 pub use mishap::Kind as Mishap;
 pub use options::{Layout, Options};

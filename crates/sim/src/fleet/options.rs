@@ -30,6 +30,8 @@ pub struct Options {
     pub has_leases: bool,
     /// A message between nodes travels for up to 2^`link_bits` microseconds.
     pub link_bits: u64,
+    /// The nodes have a pool and a short window for weights.
+    pub tests_balance: bool,
     pub mishaps: Vec<Kind>,
     /// The share of a plan's operations that a mishap follows.
     pub mishap_percent: u64,
@@ -56,6 +58,7 @@ impl Options {
             },
             has_leases: layout != Layout::Rivals || rng.percent(50),
             link_bits: rng.pick(&[8, 13, 16]),
+            tests_balance: false,
             mishaps: Kind::swarm(rng, layout),
             mishap_percent: rng.pick(&[4, 8]),
         };

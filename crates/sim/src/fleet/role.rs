@@ -7,6 +7,7 @@
 //! Must not know: how a shard opens or closes.
 
 use super::Surroundings;
+use super::balance::{POOL, POOL_NODE, WINDOW_US};
 use super::options::Layout;
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Listener, Members, Profile};
 use model::{NodeId, ShardEpoch, ShardId};
@@ -58,11 +59,13 @@ impl Role {
             listeners: ["kafka", "rocketmq"].map(listener).into(),
             // A process without its predecessor's lock must wait until the id is vacant.
             lock: if around.rng.percent(90) { home.clone() } else { String::new() },
+            pool: if around.options.tests_balance && node == POOL_NODE { POOL.into() } else { String::new() },
             home,
             ..Profile::default()
         };
         let defaults = Config::new(around.settings.shard_count);
-        let config = Config { balance_delay_us: BALANCE_DELAY_US, pin_us: PIN_US, ..defaults };
+        let balance_window_us = if around.options.tests_balance { WINDOW_US } else { defaults.balance_window_us };
+        let config = Config { balance_delay_us: BALANCE_DELAY_US, pin_us: PIN_US, balance_window_us, ..defaults };
         Role::Joining(Box::new(Joining::new(profile, Some(NodeId(node as u32)), config)))
     }
 

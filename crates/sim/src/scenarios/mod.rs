@@ -2,6 +2,7 @@
 //! The workloads. A scenario generates a plan of operations from a seed and must tolerate the removal of any operation.
 
 pub mod amqp;
+pub mod balance;
 pub mod compaction;
 pub mod crowd;
 pub mod drive;
@@ -56,6 +57,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),
     ("moves", moves::run),
+    ("balance", balance::run),
     ("overload", streams::overload),
     ("cut", streams::cut),
     ("meta", meta::run),
@@ -176,6 +178,7 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::SuccessorAnswersEarly
         | Bug::ReleasedWithPutsUnderWay => "bucket",
         Bug::CutWithoutHold | Bug::LapsedHoldCounted | Bug::PinnedBlobDeleted => "cluster",
+        Bug::PinIgnored | Bug::StrayShardKept | Bug::WeightLostInMove | Bug::OscillationChased => "balance",
         Bug::EvictedBeforeCopied | Bug::CheckpointCopiedBeforeSegments | Bug::EpochOfCloneAccepted => "tiered",
         Bug::PendingPlaceForgotten | Bug::DedupeLostInHandOver => "cluster",
         _ => "kernel",

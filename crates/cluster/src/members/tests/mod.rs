@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The promises of membership and placement, in virtual time.
 
+mod balance;
 mod world;
 
 use super::*;

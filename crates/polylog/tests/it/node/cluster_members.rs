@@ -69,7 +69,10 @@ fn three_nodes_share_the_shards_through_a_move_a_drain_a_restart_and_a_kill() {
     // A stalled store makes the node refuse an order for a moment.
     until(json!([0, "moved to node 1: shard 0\n"]), || json!(cli(&c, "shard move 0 --to 1")));
     until(json!(true), || column(&c, "shards", "pinned")[0].clone());
-    assert_eq!(counts(&c, 3), json!([1, 3, 2]));
+    until(json!([2, 2, 2]), || counts(&c, 3));
+    assert_eq!(column(&c, "shards", "node")[0], 1);
+    assert_eq!(cli(&c, "shard unpin 0").0, 0);
+    until(json!(false), || column(&c, "shards", "pinned")[0].clone());
     assert_eq!([cli(&c, "shard move 6 --to 1").0, cli(&c, "node drain 9").0], [3, 3]);
 
     until(json!([0, "drained: node 1\n"]), || json!(cli(&c, "node drain 1")));

@@ -6,6 +6,7 @@ mod bucket;
 mod bursts;
 pub mod cells;
 mod charges;
+mod cluster_balance;
 mod cluster_forwarding;
 mod cluster_growth;
 pub mod cluster_members;
