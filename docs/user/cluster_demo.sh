@@ -87,13 +87,14 @@ owners)
     done
     ;;
 restore) polylog restore "$bucket" --data-dir "$demo/node-$2" "${@:3}" ;;
+backup) polylog backup "$bucket" "${@:2}" ;;
 salvage) polylog salvage "$bucket" "${@:2}" ;;
 stop) signal TERM "node-$2" ;;
 kill) signal KILL "node-$2" ;;
 clean) clean ;;
 *)
     echo "usage: $0 store | node N [FLAGS] | owners N... | restore N [FLAGS] | salvage [FLAGS]" \
-        "| stop N | kill N | clean" >&2
+        "| backup FLAGS | stop N | kill N | clean" >&2
     exit 2
     ;;
 esac

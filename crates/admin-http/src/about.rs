@@ -54,6 +54,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             disk_full: figures.values().any(|figures| figures.storage_full),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
             log_stores: pages.metrics.log_stores.seen.lock().clone(),
+            backup: pages.metrics.backup.lock().clone(),
             shards: figures.iter().map(|(number, figures)| shard(*number, figures)).collect(),
         },
         memory: MemoryShape {

@@ -35,6 +35,7 @@ mod terminal;
 pub use commands::settings::SettingsCommand;
 pub use commands::{Command, OVERVIEW, ready};
 pub use remote::contexts::parse_arguments;
+pub use terminal::output::{Column, Progress, Table};
 
 use std::net::{Ipv4Addr, SocketAddr};
 

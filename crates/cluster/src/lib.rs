@@ -6,6 +6,7 @@
 //! Nothing here decides about data. The claims and fences of `storage::bucket` keep each shard's log safe, whatever the
 //! nodes believe about each other.
 
+pub mod backup;
 pub mod forward;
 pub mod layout;
 pub mod members;

@@ -7,7 +7,6 @@ use super::CannotRun;
 use bytes::Bytes;
 use model::ShardId;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, StorageError};
-use s3::StoreBlobs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use storage::bucket::store::Span;
 use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
@@ -19,7 +18,7 @@ type Listing = Vec<(FileName, u64)>;
 
 /// Reads only the blobs that a listing has shown.
 pub struct BucketDisk {
-    blobs: StoreBlobs,
+    blobs: Box<dyn Blobs>,
     lengths: BTreeMap<BlobName, u64>,
     /// The blob, the position and the bytes of the last request.
     window: Option<(BlobName, u64, Bytes)>,
@@ -36,7 +35,8 @@ pub struct BucketDisk {
 }
 
 impl BucketDisk {
-    pub fn new(blobs: StoreBlobs) -> BucketDisk {
+    pub fn new(blobs: impl Blobs + 'static) -> BucketDisk {
+        let blobs = Box::new(blobs);
         let (lengths, window, last_read, pinned, previewed, vanished, failure, done) = Default::default();
         BucketDisk { blobs, lengths, window, last_read, pinned, previewed, vanished, failure, done }
     }

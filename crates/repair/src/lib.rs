@@ -6,6 +6,7 @@
 //! Invariants: `fsck` and `inspect` change nothing. `restore` and the salvage of a directory write only into a new
 //! directory. The salvage of a bucket deletes no record.
 
+pub mod backup;
 mod batches;
 mod bucket_disk;
 mod directory;

@@ -57,12 +57,7 @@ pub fn run(
     if let Some(finding) = values.findings.first().filter(|_| !accepts_loss) {
         return Err(cannot(&format!("{store}: {}: {}. {ADVICE}", finding.file, finding.what)));
     }
-    let lock = DirLock::take(target).map_err(|error| cannot(&error))?;
-    let mut entries = std::fs::read_dir(target).map_err(|error| cannot(&error))?;
-    // A new volume has `lost+found`.
-    if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lock" || entry.file_name() == "lost+found")) {
-        return Err(cannot(&"the directory is not empty. Name a new directory, or move this one away"));
-    }
+    let lock = lock_empty(target).map_err(|why| cannot(&why))?;
     // The key precedes the identity, which marks the directory as finished.
     if let Some(key) = values.master_key {
         keys::keep_master_key(target, key).map_err(CannotRun)?;
@@ -78,13 +73,26 @@ pub fn run(
     let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, seed: random::seed() };
     let restored = store.run(&mut Restore::of(Box::new(disk), options, backup), Restore::poll_done);
     let restored = restored.map_err(|error| match error {
-        RestoreError::Store(_) | RestoreError::Refused(Refusal::Clustered) => cannot(&format!("{store}: {error}")),
+        RestoreError::Store(_) => cannot(&format!("{store}: {error}")),
+        RestoreError::Refused(Refusal::Clustered) => {
+            cannot(&format!("{store}: {error}. To copy the cluster into a local directory, add --detach"))
+        }
         _ if accepts_loss => cannot(&format!("{store}: {error}")),
         _ => cannot(&format!("{store}: {error}. {ADVICE}")),
     })?;
     drop(lock);
     let check = fsck::run(target, coordinators)?;
     Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check, salvaged })
+}
+
+pub(crate) fn lock_empty(target: &Path) -> Result<DirLock, String> {
+    let lock = DirLock::take(target).map_err(|error| error.to_string())?;
+    let mut entries = std::fs::read_dir(target).map_err(|error| error.to_string())?;
+    // A new volume has `lost+found`.
+    if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lock" || entry.file_name() == "lost+found")) {
+        return Err("the directory is not empty. Name a new directory, or move this one away".to_owned());
+    }
+    Ok(lock)
 }
 
 impl RestoreReport {

@@ -8,7 +8,7 @@ use crate::client::{self, Account, Client};
 use crate::lanes::Lane;
 use crate::log_address::LogAddress;
 use crate::transport::Transport;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
 use std::fmt;
@@ -78,6 +78,25 @@ impl Store {
     /// The text names the wrong setting or variable.
     pub fn open(options: &Options) -> Result<Store, String> {
         Store::open_in(client::environment("AWS_"), options)
+    }
+
+    /// Like [`Store::open`], without log stores, for the target of backups.
+    ///
+    /// The `BACKUP_AWS_` variables replace the endpoint and the region. With an access key, they replace all `AWS_`
+    /// variables, so that no session token of the cluster meets the target's key.
+    pub fn open_for_backups(options: &Options) -> Result<Store, String> {
+        let own = client::environment("BACKUP_AWS_");
+        let (value, inherited) = (|key| own.get_config_value(&key), client::environment("AWS_"));
+        let setting = |text: &String, keys: [Key; 2]| {
+            let given = Some(text.clone()).filter(|text| !text.is_empty());
+            let inherit = || keys.iter().find_map(|key| inherited.get_config_value(key));
+            keys.into_iter().find_map(value).or(given).or_else(inherit).unwrap_or_default()
+        };
+        let endpoint = setting(&options.endpoint, [Key::S3Endpoint, Key::Endpoint]);
+        let region = setting(&options.region, [Key::Region, Key::DefaultRegion]);
+        let options = Options { url: options.url.clone(), endpoint, region, ..Options::default() };
+        let environment = if value(Key::AccessKeyId).is_some() { own.clone() } else { inherited };
+        Store::open_in(environment, &options).map_err(|why| why.replace("bucket.url (--bucket)", "a backup's URL"))
     }
 
     pub(crate) fn open_in(environment: AmazonS3Builder, options: &Options) -> Result<Store, String> {

@@ -173,6 +173,8 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("store refused by the probe", &["bucket"]),
     ("log store wiped", &["bucket"]),
     ("command forwarded", CLUSTER),
+    ("cluster backed up", CLUSTER),
+    ("cluster restored", CLUSTER),
     ("shard moved by an operator", CLUSTER),
     ("node stopped in order", CLUSTER),
     (BETTER_NEVER, &[]),

@@ -33,6 +33,7 @@ fn full() -> String {
         refusals: vec![("login".to_owned(), 1)],
         stored: [("/".to_owned(), (0, 1))].into(),
         resident_bytes: Some(1),
+        backup_age_s: Some(1),
         disk: Some(DiskLevels::default()),
         ..Levels::default()
     };

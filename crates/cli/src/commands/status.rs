@@ -175,6 +175,16 @@ fn node_lines(node: &NodeAnswer) -> Vec<(&'static str, String)> {
     for (at, store) in storage.log_stores.stores.iter().enumerate() {
         lines.push((if at == 0 { "log" } else { "" }, format!("{}, {}", store.url, ops::advisor::word(&store.state))));
     }
+    if let Some(backup) = &storage.backup {
+        let now_ms = node.started_at_ms + node.uptime_ms;
+        let last = backup.last.as_ref().map(|last| {
+            format!("{} ago, instant {} in {}", age(now_ms.saturating_sub(last.taken_at_ms)), last.instant, last.target)
+        });
+        lines.push(("backup", last.unwrap_or_else(|| "none; see `polylog backup --help`".to_owned())));
+        lines.extend(backup.running.as_ref().map(|it| {
+            ("", format!("copying to {}: {} of {}", it.target, bytes(it.copied_bytes), bytes(it.total_bytes)))
+        }));
+    }
     lines.extend(node.memory.resident_bytes.map(|resident| ("memory", bytes(resident))));
     lines.push(("clients", counted(node.connections, "connection")));
     lines

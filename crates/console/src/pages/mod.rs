@@ -6,6 +6,7 @@ mod access_check;
 mod advisor;
 pub mod alerts;
 mod audit;
+mod backup;
 mod clients;
 mod dead_letters;
 mod finder;

@@ -178,6 +178,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (loads(view, &facts.figures))
         (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
+        (super::backup::card(view, own))
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))

@@ -82,6 +82,8 @@ pub struct Host {
     log_ends: Vec<AtomicU64>,
     /// Each held shard's part of the budgets. Budgets and layouts are mailed under this lock, which keeps their order.
     part: Mutex<Budgets>,
+    /// Set by a running backup.
+    pub(super) restraint: watch::Sender<cluster::backup::Restraint>,
     orders: Mutex<BTreeMap<ShardId, watch::Sender<Order>>>,
     events: mpsc::UnboundedSender<(ShardId, ShardEvent)>,
 }
@@ -92,7 +94,8 @@ impl Host {
         let (events, receiver) = mpsc::unbounded_channel();
         let log_ends = (0..cluster::layout::SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
         let part = Mutex::new(budgets::part(resources.budgets, node.shards.len() as u32));
-        (Arc::new(Host { node, resources, log_ends, part, orders: Mutex::default(), events }), receiver)
+        let (restraint, orders) = Default::default();
+        (Arc::new(Host { node, resources, log_ends, part, restraint, orders, events }), receiver)
     }
 
     /// Starts to claim and open the shard, unless this node has a task for the shard already.

@@ -2,6 +2,7 @@
 //! Drives the machines of `storage::bucket` against a real object store.
 
 pub mod affiliation;
+pub mod backup;
 pub mod constants;
 pub mod host;
 mod inventory;

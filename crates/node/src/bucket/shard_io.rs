@@ -13,6 +13,7 @@
 use super::host::Host;
 use crate::shards::jobs::{self, BlobTimer, Job, Jobs};
 use crate::shards::mailbox::Mail;
+use cluster::backup::{Restraint, Withheld};
 use kernel::Effect;
 use kernel::live_state::is_local_scratch;
 use kernel::segments::Work;
@@ -21,7 +22,7 @@ use model::{Lsn, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use storage::bucket::owner::Owner;
 use storage::local::blobs::LocalBlobs;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 pub(super) struct ShardIo<'a> {
@@ -32,11 +33,23 @@ pub(super) struct ShardIo<'a> {
     blobs: BTreeMap<BlobTag, BlobTimer>,
     /// Submission times of the frames that are not durable yet.
     appended: VecDeque<(Lsn, u64)>,
+    restraint: watch::Receiver<Restraint>,
+    withheld: Withheld,
+    /// The results of withheld deletes.
+    answered: VecDeque<Mail>,
+}
+
+#[allow(clippy::large_enum_variant, reason = "the value only passes through")]
+pub(super) enum Done {
+    Mail(Mail),
+    Restraint,
 }
 
 impl ShardIo<'_> {
     pub fn new(host: &Host, shard: ShardId) -> ShardIo<'_> {
-        ShardIo { host, shard, jobs: JoinSet::new(), blobs: BTreeMap::new(), appended: VecDeque::new() }
+        let (blobs, appended, withheld, answered) = Default::default();
+        let (jobs, restraint) = (JoinSet::new(), host.restraint.subscribe());
+        ShardIo { host, shard, jobs, blobs, appended, restraint, withheld, answered }
     }
 
     pub fn start(&mut self, owner: &mut Owner, effect: Effect) {
@@ -51,6 +64,9 @@ impl ShardIo<'_> {
                 owner.submit_wal(op);
             }
             Effect::Blob(tag, op) if is_local_scratch(&op) => self.start_scratch(tag, op),
+            Effect::Blob(tag, op) if self.withheld.takes(&self.restraint.borrow(), &op) => {
+                self.answered.push_back(Mail::Blob(tag, BlobDone::Deleted(Ok(()))));
+            }
             Effect::Blob(tag, op) => {
                 self.blobs.insert(tag, BlobTimer::start(node, &op));
                 owner.submit_blob(tag, op);
@@ -68,12 +84,28 @@ impl ShardIo<'_> {
         }
     }
 
-    /// Waits for a block read, a scratch file or a computation. Returns `None` if none is running. Cancel-safe.
-    pub async fn next_done(&mut self) -> Option<Mail> {
-        match self.jobs.join_next().await? {
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            outcome => outcome.ok()?,
+    /// Waits for a block read, a scratch file or a computation, or for a change of a backup's restraint. Cancel-safe.
+    pub async fn next_done(&mut self) -> Done {
+        if let Some(mail) = self.answered.pop_front() {
+            return Done::Mail(mail);
         }
+        loop {
+            tokio::select! {
+                Some(outcome) = self.jobs.join_next() => match outcome {
+                    Ok(Some(mail)) => return Done::Mail(mail),
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Ok(None) | Err(_) => {}
+                },
+                _ = self.restraint.changed() => return Done::Restraint,
+            }
+        }
+    }
+
+    /// Starts the deletes that a backup no longer keeps back, and returns the news of durable frames after a hold.
+    pub fn follow_restraint(&mut self, owner: &mut Owner) -> Option<Mail> {
+        let restraint = self.restraint.borrow();
+        self.withheld.free_deletes(&restraint).into_iter().for_each(|(tag, op)| owner.submit_blob(tag, op));
+        self.withheld.free_wal(&restraint).map(Mail::Wal)
     }
 
     pub fn finish_blob(&mut self, tag: BlobTag, done: BlobDone) -> Mail {
@@ -83,7 +115,7 @@ impl ShardIo<'_> {
         Mail::Blob(tag, done)
     }
 
-    pub fn finish_wal(&mut self, done: WalDone) -> Mail {
+    pub fn finish_wal(&mut self, done: WalDone) -> Option<Mail> {
         if let WalDone::Durable { through } = done {
             self.host.note_durable(self.shard, through);
             let (node, count) = (&self.host.node, self.appended.partition_point(|(lsn, _)| *lsn <= through));
@@ -91,7 +123,7 @@ impl ShardIo<'_> {
                 node.metrics.wal_append.add_us(node.clock.mono_us() - submitted_us);
             }
         }
-        Mail::Wal(done)
+        self.withheld.pass_wal(&self.restraint.borrow(), done).map(Mail::Wal)
     }
 
     /// One thread writes all scratch files, so the removal runs after all earlier puts and before all later puts.

@@ -12,7 +12,7 @@
 
 use super::host::{Claimant, Host, Order, ShardEvent};
 use super::inventory::{Inventory, Listing};
-use super::shard_io::ShardIo;
+use super::shard_io::{Done, ShardIo};
 use crate::node::Node;
 use crate::shards::mailbox::{Mail, ShardMailbox};
 use crate::shards::storage::OpenErrorText;
@@ -245,7 +245,13 @@ impl ShardTask<'_> {
         tokio::select! {
             () = self.driver.turn(&mut self.owner) => {}
             Some(effect) = self.effects.recv() => self.io.start(&mut self.owner, effect),
-            Some(mail) = self.io.next_done() => self.mailbox.send(self.node, mail),
+            done = self.io.next_done() => {
+                let mail = match done {
+                    Done::Mail(mail) => Some(mail),
+                    Done::Restraint => self.io.follow_restraint(&mut self.owner),
+                };
+                mail.into_iter().for_each(|mail| self.mailbox.send(self.node, mail));
+            }
             Some(listing) = self.inventory.next_listing() => self.finish_check(listing),
             Ok(()) = self.order.changed() => {}
             () = tokio::time::sleep(wait), if wake_us.is_some() => {}
@@ -275,8 +281,9 @@ impl ShardTask<'_> {
             (Event::Claimed, _) => self.stage = Stage::Loading(Box::new(Loader::new(self.config))),
             // Decoding a large checkpoint must not delay the other shards' tasks.
             (Event::Blob(tag, done), Stage::Loading(loader)) => block_in_place(|| loader.handle(tag, done)),
+            (Event::Blob(tag, _), _) if cluster::backup::Withheld::is_own(tag) => {}
             (Event::Blob(tag, done), _) => self.mailbox.put(self.io.finish_blob(tag, done)),
-            (Event::Wal(done), _) => self.mailbox.put(self.io.finish_wal(done)),
+            (Event::Wal(done), _) => self.io.finish_wal(done).into_iter().for_each(|mail| self.mailbox.put(mail)),
             (Event::Opened(log), _) => self.occupy(log)?,
             (Event::Ended(end), _) => return Err(end),
         }

@@ -48,6 +48,8 @@ pub type ReportReader = Box<dyn Fn(NodeId, &[u8]) + Send + Sync>;
 pub struct Questions {
     /// Set once administration is open. Until then, the node refuses every question.
     pub answerer: OnceLock<Answerer>,
+    /// Takes the questions of `cluster::backup`, for which the shards of all nodes may be waiting.
+    pub backup_answerer: OnceLock<Answerer>,
     /// Runs on the link's task, and must not wait.
     pub report_reader: OnceLock<ReportReader>,
     wires: Mutex<Wires>,
@@ -72,8 +74,8 @@ struct Wire {
 impl Questions {
     pub fn new(metrics: Arc<Metrics>) -> Questions {
         let [waiting, answering] = [WAITING_MAX, ANSWERING_MAX].map(|count| Arc::new(Semaphore::new(count)));
-        let (answerer, report_reader, wires) = Default::default();
-        Questions { answerer, report_reader, wires, waiting, answering, metrics }
+        let (answerer, backup_answerer, report_reader, wires) = Default::default();
+        Questions { answerer, backup_answerer, report_reader, wires, waiting, answering, metrics }
     }
 
     /// Sends a question at once. The future yields each node with its answer, or with `None` for a missing answer.
@@ -119,14 +121,16 @@ impl Questions {
 
     fn answer(&self, link: Link, number: u64, question: Bytes) {
         let place = self.waiting.clone().try_acquire_owned().ok().filter(|_| question.len() <= QUESTION_BYTES_MAX);
-        let Some((answerer, place)) = self.answerer.get().zip(place) else {
+        let is_for_backup = cluster::backup::is_question(&question);
+        let answerer = if is_for_backup { &self.backup_answerer } else { &self.answerer };
+        let Some((answerer, place)) = answerer.get().zip(place) else {
             send(&link, REFUSAL, number, &[]);
             return;
         };
         let (answering, work) = (self.answering.clone(), answerer(question));
         tokio::spawn(async move {
             let turn = async {
-                let _turn = answering.acquire().await;
+                let _turn = if is_for_backup { None } else { Some(answering.acquire().await) };
                 work.await
             };
             // After the time limit, nobody waits for the answer.

@@ -119,8 +119,44 @@ pub struct StorageShape {
     /// The fast stores that hold the log in place of the bucket.
     #[serde(default)]
     pub log_stores: crate::log_stores::NodeLogStores,
+    /// The backups of `polylog backup`; null unless the storage is `bucket`.
+    #[serde(default)]
+    pub backup: Option<BackupShape>,
     /// The shards, each with its own write-ahead log.
     pub shards: Vec<ShardShape>,
+}
+
+/// The backups of a cluster. Each node learns of a change within 2 s.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupShape {
+    /// The newest finished backup; null before the first.
+    pub last: Option<LastBackup>,
+    /// The copy that a command is making now, or null.
+    pub running: Option<RunningBackup>,
+}
+
+/// A finished backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LastBackup {
+    /// The bucket or the folder that keeps the backup.
+    pub target: String,
+    /// The number of the instant in the target.
+    pub instant: u64,
+    /// The backup has everything that was acknowledged before this Unix time.
+    pub taken_at_ms: u64,
+    /// The size of the instant.
+    pub bytes: u64,
+}
+
+/// An unfinished backup.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RunningBackup {
+    /// The bucket or the folder that gets the copy.
+    pub target: String,
+    /// The bytes that have arrived.
+    pub copied_bytes: u64,
+    /// The bytes that the target lacked; 0 before the instant is taken.
+    pub total_bytes: u64,
 }
 
 /// This node's use of its bucket since the start. The sum over all nodes gives a cluster's figures.

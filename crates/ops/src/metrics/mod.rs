@@ -240,6 +240,8 @@ pub struct Metrics {
     /// Empty without a bucket.
     pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     pub log_stores: log_stores::LogStoreMetrics,
+    /// `None` outside a cluster.
+    pub backup: parking_lot::Mutex<Option<crate::api::shapes::BackupShape>>,
     scrapes: Counter,
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
@@ -274,6 +276,8 @@ pub struct Levels {
     /// The shards on this node, by number.
     pub shards: BTreeMap<u32, ShardFigures>,
     pub mailbox_bytes: u64,
+    /// `None` until a cluster has a backup.
+    pub backup_age_s: Option<u64>,
     /// The bytes on this node's shards and the quota, for each namespace with a quota of stored bytes.
     pub stored: BTreeMap<String, (u64, u64)>,
     /// `None` outside a cluster.

@@ -337,6 +337,8 @@ impl Scrape {
         ] {
             page.levels(name, measure, help, one(level.get()))?;
         }
+        let age_s = self.levels.backup_age_s.map_or_else(Vec::new, one);
+        page.levels("backup_age", Measure::Seconds, "Age of the last instant that `polylog backup` saved", age_s)?;
         let waited_s = one(tier.waited_us.get() / 1_000_000);
         page.counts("tier_spill_wait", Measure::Seconds, "Time that spills have waited for evictions", waited_s)?;
         let lookups = labelled("result", [("hit", tier.cache_hits.get()), ("miss", tier.cache_misses.get())]);

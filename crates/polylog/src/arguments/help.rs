@@ -9,8 +9,8 @@ const USAGE: &str = "polylog [COMMAND]";
 const ROWS: &[Row] = &[
     Row::new(Task::Operation, &["serve", "ready"], "Run the broker, also without a command; probe it"),
     Row::new(Task::Operation, &["settings", "console", "context"], "Change settings; log in; choose a cluster"),
-    Row::new(Task::Repair, &["fsck", "inspect"], "Verify all checksums; show one file"),
-    Row::new(Task::Repair, &["salvage", "restore"], "Rebuild from damaged files, or from a bucket"),
+    Row::new(Task::Repair, &["fsck", "inspect", "salvage"], "Verify checksums; show a file; save intact data"),
+    Row::new(Task::Repair, &["backup", "restore"], "Copy one instant of a cluster; bring it back"),
     Row::new(Task::Help, &["help COMMAND"], "Show the verbs and flags of a command"),
     Row::new(Task::Help, &["completions", "version"], "Print a completion script, or the version"),
 ];

@@ -5,6 +5,7 @@
 //!
 //! Owns: the choice of what to run. Must not know: how the node serves, or how a command works.
 
+mod backup;
 mod help;
 mod offline;
 mod settings;

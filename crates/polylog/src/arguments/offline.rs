@@ -9,8 +9,7 @@ use crate::heads::HEADS;
 use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
 use node::settings::{self, Settings};
-use repair::restore::RestorePlan;
-use repair::{CannotRun, KeyPlace, fsck, fsck_bucket, inspect, restore, salvage};
+use repair::{CannotRun, KeyPlace, fsck, fsck_bucket, inspect, salvage};
 use s3::Store;
 use secrets::keys::read_master_key;
 use std::path::{Path, PathBuf};
@@ -50,23 +49,10 @@ pub enum Command {
         #[command(flatten)]
         flags: SettingFlags,
     },
-    /// Make a data directory from the backup that tiered storage keeps in a bucket
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["data_dir", "bucket.endpoint"]))]
-    Restore {
-        /// s3://NAME or s3://NAME/PREFIX
-        #[arg(value_name = "BUCKET")]
-        url: String,
-        /// Download all segments, and make a directory for local storage that never uses the bucket
-        #[arg(long)]
-        detach: bool,
-        /// Read every object, go on without missing or damaged objects, and list the losses
-        #[arg(long)]
-        accept_loss: bool,
-        #[command(flatten)]
-        format: Format,
-        #[command(flatten)]
-        flags: SettingFlags,
-    },
+    /// Copy one instant of a running cluster to a folder or another bucket
+    Backup(Box<super::backup::Backup>),
+    /// Make a data directory or a cluster from a backup or a bucket
+    Restore(Box<super::backup::Restore>),
 }
 
 #[derive(Args)]
@@ -78,7 +64,6 @@ pub struct Format {
 
 impl Command {
     pub fn run(&self) -> Result<(), CommandError> {
-        let coordinators = || HEADS.coordinators(&settings::defaults(HEADS));
         match self {
             Command::Fsck { dir, format, flags } => {
                 let report = match url_of(dir) {
@@ -108,19 +93,15 @@ impl Command {
                 let report = report.map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
-            Command::Restore { url, detach, accept_loss, format, flags } => {
-                let (store, settings) = open_bucket(url, flags)?;
-                let plan = RestorePlan { is_detached: *detach, accepts_loss: *accept_loss, key: key_place(&settings)? };
-                let report = restore::run(&store, &settings.data_dir, plan, coordinators).map_err(cannot_run)?;
-                format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
-            }
+            Command::Backup(backup) => backup.run(),
+            Command::Restore(restore) => restore.run(),
         }
     }
 }
 
 impl Format {
     /// Prints a report in the chosen form, and ends with the report's exit code.
-    fn finish(
+    pub(super) fn finish(
         &self,
         text: impl FnOnce() -> String,
         json: impl FnOnce() -> serde_json::Value,
@@ -132,23 +113,27 @@ impl Format {
     }
 }
 
+pub(super) fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
+    HEADS.coordinators(&settings::defaults(HEADS))
+}
+
 fn url_of(place: &Path) -> Option<&str> {
     place.to_str().filter(|place| place.starts_with("s3://"))
 }
 
-fn key_place(settings: &Settings) -> Result<KeyPlace, CommandError> {
+pub(super) fn key_place(settings: &Settings) -> Result<KeyPlace, CommandError> {
     Ok(match settings.auth_key_file.as_str() {
         "" => KeyPlace::Bucket,
         path => KeyPlace::File(read_master_key(path.as_ref()).map_err(CommandError::usage)?),
     })
 }
 
-fn open_bucket(url: &str, flags: &SettingFlags) -> Result<(Store, Settings), CommandError> {
+pub(super) fn open_bucket(url: &str, flags: &SettingFlags) -> Result<(Store, Settings), CommandError> {
     let mut settings = flags.load()?.settings;
     settings.bucket_url = url.to_owned();
     Ok((Store::open(&settings.store_options()).map_err(CommandError::usage)?, settings))
 }
 
-fn cannot_run(why: CannotRun) -> CommandError {
+pub(super) fn cannot_run(why: CannotRun) -> CommandError {
     CommandError::usage(why.to_string())
 }

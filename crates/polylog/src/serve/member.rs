@@ -79,6 +79,7 @@ impl Member {
         let (host, events) = Host::new(node.clone(), resources);
         let peers =
             Peers::start(node, host.clone(), events, store, loaded, &storage.cluster_id, listeners, http).await?;
+        node.runtime.spawn(node::bucket::backup::run(host.clone()));
         Ok(Some(Member { node: node.clone(), host, constants, peers }))
     }
 

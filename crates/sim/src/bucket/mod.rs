@@ -131,6 +131,11 @@ impl SimBucket {
         self.store().memory.objects = [(key.to_owned(), object)].into();
     }
 
+    /// Lets an operator's request take effect at once, and without a fault.
+    pub fn apply(&self, request: Request) -> Answer {
+        self.store().memory.apply(request)
+    }
+
     /// A perfect store with a copy of the present objects.
     pub fn snapshot(&self) -> SimBucket {
         let copy = SimBucket::new(self.clock.clone(), Rng::new(0), Knobs::default());

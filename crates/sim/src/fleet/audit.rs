@@ -64,6 +64,11 @@ impl Audit {
         self.tenure(epoch).hashes.entry(lsn).or_insert_with(hash);
     }
 
+    /// The state that an owner had at one of its own frames.
+    pub fn hash_at(&self, epoch: ShardEpoch, lsn: Lsn) -> Option<u64> {
+        self.tenures.get(&epoch)?.hashes.get(&lsn).copied()
+    }
+
     pub fn ran(&mut self, epoch: ShardEpoch) -> Result<(), Violation> {
         if epoch < self.running {
             return Err(format!("shard {}: epoch {epoch} still answers after epoch {}", self.shard, self.running));

@@ -13,6 +13,7 @@ use super::log_stores::Ports;
 use super::node::Timepiece;
 use crate::clock::Clock;
 use crate::process::{CLUSTER_ID, brief};
+use cluster::backup::Withheld;
 use cluster::forward::{Input, Router, first_epochs};
 use kernel::Effect;
 use kernel::log::read::VerifiedBlocks;
@@ -50,6 +51,8 @@ pub struct Cell {
     owner: Owner,
     port: Ports,
     jobs: Jobs,
+    node: usize,
+    withheld: Withheld,
     stage: Stage,
     /// The hand-over leaves the live state for a successor.
     keeps_state: bool,
@@ -95,6 +98,8 @@ impl Cell {
             }),
             port: Ports::new(around, node),
             jobs: Jobs::new(around.bucket.port(node), nonce),
+            node,
+            withheld: Withheld::default(),
             stage: Stage::Empty,
             keeps_state: false,
             hand_over: None,
@@ -143,6 +148,9 @@ impl Cell {
     /// Does the due work, and returns whether there was any.
     pub fn pump(&mut self, now: Now, around: &mut Surroundings, router: &mut Router) -> Result<bool, End> {
         let mut busy = self.continue_hand_over(now, router);
+        let restraint = around.backups.restraint(self.node);
+        self.mailbox.extend(self.withheld.free_wal(&restraint).map(Mail::Wal));
+        self.withheld.free_deletes(&restraint).into_iter().for_each(|(tag, op)| self.owner.submit_blob(tag, op));
         busy |= self.port.pump(now.mono_us, &mut self.owner) | self.jobs.pump(now.mono_us, &mut self.mailbox);
         while let Some(event) = self.owner.poll_event() {
             self.handle_event(now, around, router, event)?;
@@ -177,6 +185,7 @@ impl Cell {
             (_, Stage::Vacated) => {}
             (Event::Claimed, _) => self.stage = Stage::Loading(Box::new(Loader::new(&self.config))),
             (Event::Blob(tag, done), Stage::Loading(loader)) => loader.handle(tag, done),
+            (Event::Blob(tag, _), _) if Withheld::is_own(tag) => {}
             (Event::Blob(tag, done), _) => self.mailbox.push_back(Mail::Blob(tag, done)),
             (Event::Opened(log), _) => {
                 self.open(now, around, log)?;
@@ -190,8 +199,9 @@ impl Cell {
             (Event::Wal(done), _) => {
                 if let WalDone::Durable { through } = done {
                     around.audit(self.config.shard, |audit| audit.durable(self.epoch(), through));
+                    around.backups.landed(self.config.shard, self.epoch(), through);
                 }
-                self.mailbox.push_back(Mail::Wal(done));
+                self.mailbox.extend(self.withheld.pass_wal(&around.backups.restraint(self.node), done).map(Mail::Wal));
             }
         }
         Ok(())
@@ -222,6 +232,7 @@ impl Cell {
         if let Some(corrupt) = shard.damage().next() {
             return Err(End::Damaged(corrupt.to_string()));
         }
+        around.backups.landed(id, epoch, recovered);
         around.audit(id, |audit| audit.opened(epoch, recovered, shard.state_hash()));
         shard.hello(now, first_epochs(self.config.shard_count, id, epoch));
         (self.stage, self.has_opened) = (Stage::Open(Box::new(shard)), true);
@@ -245,8 +256,12 @@ impl Cell {
         around.inspect(id, shard);
         while let Some(effect) = shard.poll_effect() {
             trace(&around.clock, id, &effect);
-            if let Some(effect) = router.handle_effect(now, id, effect) {
-                self.jobs.start(now.mono_us, around, &mut self.owner, effect);
+            match router.handle_effect(now, id, effect) {
+                Some(Effect::Blob(tag, op)) if self.withheld.takes(&around.backups.restraint(self.node), &op) => {
+                    self.mailbox.push_back(Mail::Blob(tag, BlobDone::Deleted(Ok(()))));
+                }
+                Some(effect) => self.jobs.start(now.mono_us, around, &mut self.owner, effect),
+                None => {}
             }
         }
         true

@@ -6,6 +6,7 @@
 //! Must not know: clients or scenarios.
 
 mod audit;
+mod backups;
 mod balance;
 mod cell;
 mod growth;
@@ -40,6 +41,7 @@ pub struct Fleet {
     seed: u64,
     around: Surroundings,
     slots: Vec<Slot>,
+    backups: Option<backups::Backups>,
     /// Node 0 hosts clients that cannot reconnect, so no mishap ends its process.
     pub spares_first_node: bool,
     /// A mishap other than a planned hand-over has struck.
@@ -66,6 +68,7 @@ struct Surroundings {
     bucket: SimBucket,
     log_stores: Vec<SimBucket>,
     links: Links,
+    backups: backups::Records,
     audits: Vec<Audit>,
     /// The numbers that additions of shards have reported as their own.
     added_layouts: std::collections::BTreeSet<u64>,
@@ -93,6 +96,7 @@ impl Fleet {
             links: Links::new(clock.clone(), Rng::of(seed, 112), slots.len(), options.link_bits),
             audits: (0..settings.shard_count).map(ShardId).map(Audit::new).collect(),
             added_layouts: Default::default(),
+            backups: Default::default(),
             outputs: Vec::new(),
             sightings: Sightings::default(),
             violation: None,
@@ -102,10 +106,12 @@ impl Fleet {
             options,
             clients_alone,
         };
+        let backups = backups::Backups::draw(seed, around.options.layout);
         Fleet {
             seed,
             around,
             slots,
+            backups,
             spares_first_node: false,
             has_suffered: false,
             has_grown: false,
@@ -154,6 +160,7 @@ impl Fleet {
         while self.next_due_us() <= now_us && self.around.violation.is_none() {
             self.around.links.connect();
             (0..self.slots.len()).for_each(|node| self.pump_slot(node, now_us));
+            self.pump_backups();
             self.adopt_orphans();
         }
         std::mem::take(&mut self.around.outputs)
@@ -166,7 +173,12 @@ impl Fleet {
 
     pub fn next_due_us(&self) -> u64 {
         let due_us = |slot: &Slot| slot.node.as_ref().map_or(slot.boot_at_us, |node| node.next_due_us(&self.around));
-        self.slots.iter().map(due_us).fold(self.around.links.next_connect().map_or(NEVER, |(at_us, _)| at_us), u64::min)
+        let backup_us = self.backups.as_ref().map(|backups| backups.next_due_us(&self.slots));
+        self.slots
+            .iter()
+            .map(due_us)
+            .chain(backup_us)
+            .fold(self.around.links.next_connect().map_or(NEVER, |(at_us, _)| at_us), u64::min)
     }
 
     /// The processes that accept clients.
@@ -344,6 +356,9 @@ impl Surroundings {
 
     /// Checks a shard after each turn.
     fn inspect(&mut self, id: ShardId, shard: &Shard) {
+        if self.options.layout == Layout::Cluster {
+            self.backups.shown(id, shard.figures().durable);
+        }
         if self.clients_alone {
             return;
         }

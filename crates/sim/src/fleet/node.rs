@@ -90,6 +90,16 @@ impl Node {
         node
     }
 
+    /// Makes the process look for work at once.
+    pub fn wake(&mut self) {
+        self.due_us = 0;
+    }
+
+    /// The size of the cluster, as far as the process knows.
+    pub fn shard_count(&self) -> u32 {
+        self.catalog.nodes().shards.len() as u32
+    }
+
     /// Whether the process accepts clients.
     pub fn is_ready(&self) -> bool {
         self.was_ready || self.router.is_ready()

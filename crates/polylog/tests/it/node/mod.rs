@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of the parts that all protocols share: logins, rights, quotas, TLS, buckets and clusters.
 
+mod backup;
 mod bad_peers;
 mod bucket;
 mod bursts;

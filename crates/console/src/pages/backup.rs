@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The card on the cluster's backups, for the page of the nodes.
+
+use crate::parts::{self, text};
+use crate::view::View;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::api::shapes::NodeAnswer;
+
+/// Empty outside a cluster.
+pub fn card(view: &View, own: &NodeAnswer) -> Markup {
+    let Some((backup, bucket)) = own.storage.backup.as_ref().zip(own.storage.bucket.as_ref()) else { return html! {} };
+    let (title, mut facts) = (("Backup", "备份"), Vec::new());
+    if let Some(last) = &backup.last {
+        facts.push((("Last backup", "最近一次备份"), text::moment(view, last.taken_at_ms)));
+        facts.push((("Target", "备份目标"), text::code(&last.target)));
+        facts.push((("Instant", "时间点编号"), text::count(last.instant)));
+        facts.push((("Size", "大小"), text::bytes(last.bytes)));
+    }
+    if let Some(running) = &backup.running {
+        facts.push((("Copying to", "正在复制到"), text::code(&running.target)));
+        facts.push((("Progress", "进度"), parts::bar(running.copied_bytes, running.total_bytes.max(1))));
+    }
+    if !facts.is_empty() {
+        return parts::facts(view, title, facts);
+    }
+    let sentence = (
+        "A backup brings back deleted topics, and outlives the bucket. The cluster keeps running meanwhile.",
+        "备份可以找回已删除的主题，存储桶丢失后也能恢复。备份期间集群照常运行。",
+    );
+    let offer = parts::command(view.look, &format!("polylog backup {} --to /mnt/backups/polylog", bucket.url));
+    let empty = parts::nothing(view, lu::LuArchive, ("No backup yet", "还没有备份"), sentence, offer);
+    parts::card(view.t(title), html! {}, empty)
+}
