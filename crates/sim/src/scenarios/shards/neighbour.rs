@@ -1,15 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A second home, which creates and deletes topics on the shards that carry the run's records.
 //!
-//! Owns: the two namespaces, and the check that every shard ends with exactly the partitions of the catalog.
+//! Owns: the two namespaces, and the check that the shards end with exactly the neighbour's last topic.
 //! Must not know: the records.
 
-use super::{CLIENT, PARTITIONS, Run, declare};
-use crate::scenarios::drive::{Checked, Drive, SETTLE_US_MAX};
+use super::{PARTITIONS, Run, declare};
+use crate::scenarios::drive::Checked;
 use kernel::auth::facts::{Fact, FactKey, Namespace};
 use kernel::auth::registry::{self, ACCESS};
-use kernel::{Command, Ctx, Reply};
+use kernel::catalog::Placement;
+use kernel::command::Describe;
+use kernel::error::DescribeError;
+use kernel::{Command, Reply};
 use model::{NamespaceId, ShardId, TopicId};
+use std::sync::Arc;
 
 const SECOND: &str = "second";
 /// The ids of the neighbour's topics begin above the ids of the source and the sink.
@@ -18,12 +22,13 @@ const ID_FIRST: u8 = 16;
 pub(super) struct Neighbour {
     namespace: NamespaceId,
     home: ShardId,
-    topic_count: u8,
+    /// The partitions of each topic so far. All topics but the last are deleted.
+    topics: Vec<Arc<[Placement]>>,
 }
 
 impl Default for Neighbour {
     fn default() -> Neighbour {
-        Neighbour { namespace: NamespaceId::DEFAULT, home: ShardId::META, topic_count: 0 }
+        Neighbour { namespace: NamespaceId::DEFAULT, home: ShardId::META, topics: Vec::new() }
     }
 }
 
@@ -48,24 +53,29 @@ impl Run {
 
     /// The reply to a deletion does not wait for the owners, so the following steps can lose its `Unplace`.
     pub(super) fn churn(&mut self) -> Checked {
-        let id = ID_FIRST + self.neighbour.topic_count;
-        self.neighbour.topic_count += 1;
+        let id = ID_FIRST + self.neighbour.topics.len() as u8;
+        let name = format!("neighbour-{id}");
         self.swap_homes();
-        self.change(&declare(id, &format!("neighbour-{id}"), PARTITIONS as u32))?;
+        self.change(&declare(id, &name, PARTITIONS as u32))?;
+        let placements = self.placements(&name)?;
+        self.neighbour.topics.push(placements);
         self.change(&Command::DeleteTopic { topic: TopicId([id - 1; 16]) })?;
         self.swap_homes();
         Ok(())
     }
 
     pub(super) fn check_leftovers(&mut self) -> Checked {
-        self.wait(1_000_000, SETTLE_US_MAX, |run| {
-            let contexts = [run.client.namespace, run.neighbour.namespace].map(|namespace| Ctx { namespace, ..CLIENT });
-            let catalog = run.world.process().catalog().clone();
-            let topics = contexts.iter().flat_map(|ctx| catalog.topics(ctx));
-            // Each of the two queues is a partition too.
-            let listed = topics.map(|topic| topic.partitions.len() as u64).sum::<u64>() + 2;
-            let hosted: u64 = run.world.figures().map(|figures| figures.partitions).sum();
-            (hosted != listed).then(|| format!("the shards hold {hosted} partitions, and the homes list {listed}"))
-        })
+        let exists: fn(Reply) -> Option<()> = |reply| matches!(reply, Reply::Described(Ok(_))).then_some(());
+        let is_gone: fn(Reply) -> Option<()> =
+            |reply| matches!(reply, Reply::Described(Err(DescribeError::NotFound))).then_some(());
+        self.swap_homes();
+        for (age, placements) in self.neighbour.topics.clone().iter().rev().enumerate() {
+            for at in placements.iter() {
+                let describe = Command::Describe(Describe { partition: at.partition, producers_max: 0 });
+                self.insist(at.shard, &describe, if age == 0 { exists } else { is_gone })?;
+            }
+        }
+        self.swap_homes();
+        Ok(())
     }
 }
