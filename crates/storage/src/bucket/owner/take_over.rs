@@ -63,6 +63,8 @@ pub(super) struct TakeOver {
     tiered_epoch: ShardEpoch,
     requests_open: usize,
     wanted: BTreeSet<Place>,
+    /// One answer ends all reads of a place, so a second read would stay open for ever.
+    reading: BTreeSet<Place>,
     /// Listed markers that are read only if the checkpoint is as old.
     old_markers: BTreeSet<Place>,
     /// Damage counts only if the walk reaches the damaged object.
@@ -95,6 +97,7 @@ impl TakeOver {
             tiered_epoch,
             requests_open: 2,
             wanted: BTreeSet::new(),
+            reading: BTreeSet::new(),
             old_markers: BTreeSet::new(),
             read: BTreeMap::new(),
             at: None,
@@ -134,6 +137,9 @@ impl TakeOver {
             // The walk decides whether a missing object matters.
             _ => {}
         }
+        if let Job::Read(place) = reply.job {
+            self.reading.remove(&place);
+        }
         self.requests_open -= 1;
         Ok(())
     }
@@ -164,8 +170,10 @@ impl TakeOver {
             while self.requests_open < self.reads_max()
                 && let Some(place) = self.wanted.pop_first()
             {
-                self.requests_open += 1;
-                requests.read(place);
+                if self.reading.insert(place) {
+                    self.requests_open += 1;
+                    requests.read(place);
+                }
             }
             let Some((epoch, from)) = resume.filter(|_| self.requests_open == 0) else { return Ok(None) };
             match self.at {
