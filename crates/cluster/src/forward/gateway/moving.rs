@@ -8,6 +8,7 @@ use super::{Gateway, Lane, only_reads};
 use crate::forward::message::held_bytes;
 use crate::forward::{Message, Port, Tenure};
 use kernel::Command;
+use model::planted::{Bug, planted};
 use model::{NodeId, Now, ShardEpoch};
 
 /// The former owner's last answers may come this much later than the next owner's announcement.
@@ -110,7 +111,9 @@ impl Lane {
             stream.until_us = None;
             for submitted in std::mem::take(&mut stream.waiting) {
                 port.figures.waiting_bytes -= held_bytes(&submitted.command);
-                self.send(port, node, submitted);
+                if !(submitted.is_last && planted(Bug::MovedHolderNeverGone)) {
+                    self.send(port, node, submitted);
+                }
             }
         }
     }

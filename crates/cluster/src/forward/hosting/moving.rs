@@ -69,9 +69,7 @@ impl Hosting {
         let attached: BTreeSet<HolderId> = holders.iter().copied().collect();
         let absent = hosted.guests.iter().filter(|(holder, guest)| guest.node == node && !attached.contains(holder));
         let absent: Vec<HolderId> = absent.map(|(holder, _)| *holder).collect();
-        if !planted(Bug::MovedHolderNeverGone) {
-            absent.into_iter().for_each(|holder| hosted.dismiss(port, holder));
-        }
+        absent.into_iter().for_each(|holder| hosted.dismiss(port, holder));
         for (holder, event) in events.into_iter().filter(|(holder, _)| attached.contains(holder)) {
             port.send(node, Message::Answer { tenure, holder, event });
         }
