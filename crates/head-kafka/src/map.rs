@@ -27,9 +27,10 @@ use kernel::command::{
 use kernel::error::PublishError;
 use kernel::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
 use kernel::transaction::{Identity, InTransaction};
-use kernel::{Catalog, Command, Ctx};
+use kernel::{Catalog, Command, Ctx, pools};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
+use model::format::{Format, FormatGate};
 use model::random::Random;
 use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, crc};
 use std::sync::Arc;
@@ -496,6 +497,15 @@ pub fn is_topic_name(name: &str) -> bool {
 /// collide, and tools rely on that.
 pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&'a Arc<Topic>> {
     catalog.alike(who, name)
+}
+
+/// Refuses a new pool before its format. A cell of the previous version would store the pool without checking a right.
+pub fn check_pool(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
+    let pool = pools::named_in(config.given());
+    if pool.is_none() || pool == current.and_then(|settings| pools::named_in(&settings.stored)) {
+        return Ok(());
+    }
+    format.require(Format::V4, pools::POOL)
 }
 
 /// The shard and command that create a topic.

@@ -457,3 +457,16 @@ fn repeated_broker_resources_hit_the_row_limit() {
     assert!((100..5_000).contains(&told), "{told}");
     assert!(results[told..].iter().all(|result| result.error_code == 44));
 }
+
+#[test]
+fn the_head_refuses_a_new_pool_before_its_format() {
+    use crate::config::TopicConfig;
+    use crate::map::{check_pool, topic_settings};
+    use model::format::{Format, FormatGate};
+
+    let config = TopicConfig::check([("placement.pool", Some("payments"))].into_iter()).unwrap();
+    let previous = FormatGate::new(Format::V3);
+    assert!(check_pool(&previous, &config, None).unwrap_err().contains("upgrade finalize"));
+    assert_eq!(check_pool(&previous, &config, Some(&topic_settings(&config, None))), Ok(()));
+    assert_eq!(check_pool(&FormatGate::default(), &config, None), Ok(()));
+}

@@ -13,8 +13,9 @@ use kernel::check::Check;
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
 use kernel::drops::Drops;
 use kernel::reply::Described;
-use kernel::{Command, Reply};
+use kernel::{Command, Reply, pools};
 use model::TopicId;
+use model::format::Format;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -253,6 +254,11 @@ async fn settings_after(
     // Unchecked: this only reads the broker's defaults, and the kernel checks the change itself.
     let system = scope.acting_as(Principal::System);
     let settings = scope.host.log_dialect().topic_settings(&system, current, &changes).await?;
+    // A cell of the previous version would store the pool without checking a right.
+    let pool = pools::named_in(&settings.stored);
+    if pool.is_some() && pool != current.and_then(|before| pools::named_in(&before.stored)) {
+        scope.host.catalog().format().require(Format::V4, pools::POOL).map_err(AdminError::conflict)?;
+    }
     let stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().chain(own).collect();
     Ok(TopicSettings { stored: stored.into_iter().collect(), ..settings })
 }
