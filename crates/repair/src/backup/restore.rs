@@ -276,7 +276,7 @@ impl Restored {
             _ => (self.check.to_text(), ", except for the damage"),
         };
         format!(
-            "{damage}Restored {} ({}) from {origin}.\n\
+            "{damage}Restored {}, with {} of segments and checkpoints, from {origin}.\n\
              The result has everything that was acknowledged before {}{except}.\nStart: {start}\n",
             count(self.shard_count as u64, "shard"),
             ops::text::bytes(self.bytes),
