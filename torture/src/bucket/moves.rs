@@ -60,7 +60,7 @@ pub fn rpc(trial: &mut Trial) -> Outcome {
 }
 
 fn move_to(nodes: &Nodes, node: u64) -> Outcome {
-    let kept = || nodes.metric("polylog_shard_handovers_total{outcome=\"kept\"}");
+    let kept = || nodes.metric("polylog_shard_live_states_total{outcome=\"kept\"}");
     let before = kept()?;
     http::fetch(Some(nodes.address("http")?), "POST /v1/shards/0/move", &format!("{{\"node\":{node}}}"))?;
     eventually(|| if kept()? > before { Ok(()) } else { Err("the move has not kept its sessions".into()) })

@@ -170,7 +170,7 @@ impl Scrape {
         let outcomes =
             levels().flat_map(|_| [("kept", self.metrics.live_states_taken.get())].into_iter().chain(fallbacks));
         let help = "Planned moves that kept their sessions and non-durable queues, and the reasons of the other moves";
-        page.counts("shard_handovers", Measure::Count, help, labelled("outcome", outcomes))?;
+        page.counts("shard_live_states", Measure::Count, help, labelled("outcome", outcomes))?;
         let bytes = levels().flat_map(|all| [("waiting", all.waiting_bytes), ("in_flight", all.in_flight_bytes)]);
         let help = "Commands that wait for an owner, and unanswered records at other nodes";
         page.levels("forward_backlog", Measure::Bytes, help, labelled("state", bytes))

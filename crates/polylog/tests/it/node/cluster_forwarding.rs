@@ -186,7 +186,7 @@ fn a_move_keeps_sessions_deliveries_and_volatile_queues(nodes: &[Node; 3], succe
     sessions[1].consume("consumed", true);
     let mut subscriber = MqttClient::connect(&nodes[0], "id=clean");
     assert_eq!(subscriber.ask("subscribe 1 moved:0"), "suback 1 00");
-    let kept = || nodes[1].figure(r#"polylog_shard_handovers_total{outcome="kept"}"#);
+    let kept = || nodes[1].figure(r#"polylog_shard_live_states_total{outcome="kept"}"#);
     let before = kept();
     // A stalled store makes the node refuse an order for a moment.
     until(json!(0), || json!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0));
