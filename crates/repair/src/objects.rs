@@ -91,6 +91,16 @@ pub fn highest_epoch(store: &Store, shard: ShardId) -> Result<ShardEpoch, Cannot
     Ok(list(store, &names::shard(shard))?.iter().filter_map(epoch_of).max().unwrap_or(ShardEpoch(0)))
 }
 
+/// The highest number of a layout that any heartbeat knows.
+pub fn announced_layout(store: &Store) -> Result<u64, CannotRun> {
+    let reads = list(store, names::NODES)?.iter().map(|key| get(key)).collect();
+    let numbers = ask_all(store, reads)?.into_iter().map(|answer| match answer {
+        Answer::Object { bytes, .. } => cluster::members::layout_number(&bytes),
+        _ => 0,
+    });
+    Ok(numbers.max().unwrap_or(0))
+}
+
 /// The highest frame of a shard that any heartbeat calls durable.
 pub fn known_end(store: &Store, shard: ShardId, shard_count: u32) -> Result<Lsn, CannotRun> {
     let reads = list(store, names::NODES)?.iter().map(|key| get(key)).collect();

@@ -12,7 +12,6 @@ use s3::{Purpose, Store};
 use secrets::{keys, random};
 use storage::bucket::identity::{ClusterName, KeyPrint, Shared, is_intact};
 use storage::bucket::names;
-use storage::bucket::store::Answer;
 use storage::bucket::store::Request;
 use storage::identity::Identity;
 
@@ -66,12 +65,7 @@ impl SharedValues {
     fn check_layout(&mut self, store: &Store) -> Result<(), CannotRun> {
         let number_of = |key: &String| u64::from_str_radix(key.strip_prefix(layout::PREFIX)?, 16).ok();
         let listed: Vec<u64> = objects::list(store, layout::PREFIX)?.iter().filter_map(number_of).collect();
-        let reads = objects::list(store, names::NODES)?.iter().map(|key| objects::get(key)).collect();
-        let announced = objects::ask_all(store, reads)?.into_iter().map(|answer| match answer {
-            Answer::Object { bytes, .. } => cluster::members::layout_number(&bytes),
-            _ => 0,
-        });
-        let newest = announced.chain(listed.last().copied()).max().unwrap_or(0);
+        let newest = objects::announced_layout(store)?.max(listed.last().copied().unwrap_or(0));
         let mut intact = Layout::first(self.identity.shard_count);
         for number in listed.into_iter().rev() {
             let stored = objects::fetch(store, &layout::key(number), |bytes| layout::decode(&bytes, number))?;

@@ -57,7 +57,8 @@ pub(super) fn add_instant(
     let writer = Writer { place, nonce: AtomicU64::new(0), images: Mutex::default() };
     let moved = transfer(source, &writer, blobs_among(&listed), progress)?;
     let ends: Vec<(u32, u64)> = moved.ends.iter().map(|(epoch, next)| (epoch.0, next.0)).collect();
-    if before.is_some_and(|before| before.ends.iter().zip(&ends).any(|(before, now)| now < before)) {
+    let is_ahead = |earlier: &[(u32, u64)]| earlier.len() > ends.len() || earlier.iter().zip(&ends).any(|(a, b)| b < a);
+    if before.is_some_and(|before| is_ahead(&before.ends)) {
         let from = source.place();
         return Err(CannotRun(format!("{from} is older than instant {newest} in {place}. Choose a new target")));
     }

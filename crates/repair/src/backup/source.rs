@@ -66,12 +66,16 @@ pub(super) fn common(store: &Store) -> Result<Common, CannotRun> {
 /// One entry for each shard of the newest layout.
 fn pools(store: &Store, identity: Identity) -> Result<Vec<Option<String>>, CannotRun> {
     let number_of = |key: &String| u64::from_str_radix(key.strip_prefix(layout::PREFIX)?, 16).ok();
-    let Some(number) = objects::list(store, layout::PREFIX)?.iter().filter_map(number_of).max() else {
+    // The listing alone would hide a lost layout, and the copy would lack the shards that the layout has added.
+    let announced = objects::announced_layout(store)?;
+    let number = objects::list(store, layout::PREFIX)?.iter().filter_map(number_of).fold(announced, u64::max);
+    if number == 0 {
         return Ok(vec![None; identity.shard_count as usize]);
-    };
+    }
     let key = layout::key(number);
     let found = objects::fetch(store, &key, |bytes| layout::decode(&bytes, number))?.intact();
-    let (newest, _) = found.ok_or_else(|| CannotRun(format!("{store}: `{key}` is damaged. Restore the object")))?;
+    let advice = "Restore the object, or let `polylog salvage` rebuild the object";
+    let (newest, _) = found.ok_or_else(|| CannotRun(format!("{store}: `{key}` is missing or damaged. {advice}")))?;
     Ok(newest.shards.iter().map(|row| row.pool.as_deref().map(str::to_owned)).collect())
 }
 
@@ -86,6 +90,8 @@ pub(super) fn with_source<T>(
     if !is_cluster(store)? {
         return work(&Tiered(place));
     }
+    // No waiting for a cut can mend a lost layout.
+    pools(store, identity(store)?)?;
     Nodes::order((&place, progress), target, |nodes| work(&Cluster { store, place: &place, nodes }), record)
 }
 
