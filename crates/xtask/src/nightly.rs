@@ -70,6 +70,8 @@ const STEPS: &[Step] = &[
     more(2, "sim --release bucket --require-sometimes", "--seeds", 10_000),
     more(2, "sim --release owners --shards 2", "--seeds", 2_000),
     more(6, "sim --release cluster --require-sometimes", "--seeds", 8_000),
+    more(1, "sim --release moves", "--seeds", 300),
+    more(2, "sim --release balance", "--seeds", 50),
     more(1, "sim --release overload --shards 2 --require-sometimes", "--seeds", 1_500),
     more(1, "sim --release cut --shards 3 --require-sometimes", "--seeds", 1_500),
     more(2, "sim --release events --shards 2 --require-sometimes", "--seeds", 400),

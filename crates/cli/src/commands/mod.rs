@@ -165,8 +165,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
-    Row::new(Task::Operation, &["log-store"], "See the fast stores that hold the log"),
-    Row::new(Task::Operation, &["node", "shard", "upgrade"], "Drain nodes, move and add shards, upgrade"),
+    Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain nodes, move and add shards, see stores"),
     Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];

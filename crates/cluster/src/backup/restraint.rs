@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The tag of every delete that was withheld. The kernel counts its tags from 0, and its loader uses the highest tag.
-const LATE_DELETE: BlobTag = BlobTag(u64::MAX - 1);
+const LATE_DELETE: BlobTag = BlobTag(u64::MAX - 2);
 
 /// The restraint on all shards of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -79,13 +79,10 @@ impl Admin {
     /// Allows the newest format. A node that misses the news reads the format from the bucket within 10 s.
     pub async fn finalize_upgrade(&self) -> Result<Upgrade> {
         self.require(Right::Administer)?;
-        let before = self.upgrade()?.format;
         self.host.finalize_upgrade().await?;
         self.ask_all(&RefreshFormat).await?;
         let upgrade = self.upgrade()?;
-        if upgrade.format != before {
-            self.trusted("").requester().changed(format_args!("format {}", upgrade.format), "allowed");
-        }
+        self.trusted("").requester().changed(format_args!("format {}", upgrade.format), "allowed");
         Ok(upgrade)
     }
 }

@@ -7,7 +7,7 @@ use cli::help::{COLUMNS_MAX, Row, Task, overview};
 
 const USAGE: &str = "polylog [COMMAND]";
 const ROWS: &[Row] = &[
-    Row::new(Task::Operation, &["serve", "ready"], "Run the broker, also without a command; probe it"),
+    Row::new(Task::Operation, &["serve", "ready", "upgrade"], "Run (the default), probe and upgrade the broker"),
     Row::new(Task::Operation, &["settings", "console", "context"], "Change settings; log in; choose a cluster"),
     Row::new(Task::Repair, &["fsck", "inspect", "salvage"], "Verify checksums; show a file; save intact data"),
     Row::new(Task::Repair, &["backup", "restore"], "Copy one instant of a cluster; bring it back"),

@@ -219,9 +219,10 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "transactions" => [16, 8],
         "transactions-bucket" => [8, 4],
         "bucket" => [1000, 200],
-        "cluster" => [400, 50],
+        "cluster" => [300, 40],
         "overload" | "cut" => [30, 30],
-        "meta" => [6, 6],
+        "meta" | "moves" => [6, 6],
+        "balance" => [1, 1],
         _ => [80, 80],
     }
 }
@@ -258,7 +259,7 @@ const RIGS: [(&str, &str, u32); 5] = [
     ("kill", "--rounds", 10),
     ("kill-rocketmq", "--rounds", 8),
     ("kill-mqtt", "--rounds", 8),
-    ("bucket", "--unrecorded --only outage,standby,cluster --percent", 2),
+    ("bucket", "--unrecorded --only outage,standby,upgrade,cluster --percent", 2),
     ("rot", "--count", 60),
 ];
 

@@ -90,7 +90,8 @@ impl Survey {
                 stores.requests(index).read_label(Job::ReadLabel);
             }
             (Job::ReadLabel, found) => {
-                if view.id.insert(id_in(found)).is_ok() {
+                view.id = Some(id_in(found));
+                if matches!(view.id, Some(Ok(_))) {
                     let with_frames = view.listed.iter().filter(|(_, has_frames)| **has_frames);
                     view.wanted = with_frames.map(|(at, _)| *at).filter(|at| !self.copies.contains_key(at)).collect();
                 }
