@@ -137,7 +137,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Zone", "可用区"), |it| text::maybe(it.zone.as_deref(), text::name))
         .text(("Address", "地址"), |it| text::maybe(it.address.as_deref(), text::code))
         .text(("Version", "版本"), |it| text::name(&it.version))
-        .text(("Shards", "分片"), |it| text::names(&it.shards))
+        .text(("Shard numbers", "分片编号"), |it| text::names(&it.shards))
         .actions(|it| match it.state {
             NodeWord::Active => action("drain", it.id),
             NodeWord::Draining | NodeWord::Drained => action("resume", it.id),
