@@ -4,6 +4,7 @@
 //! Owns: log semantics, the catalogs, durability and visibility, and the on-disk formats.
 //! Must not know: protocols, sockets, files, clocks, threads or random sources. Time and random bits are arguments.
 
+mod arrival;
 pub mod auth;
 pub mod backpressure;
 pub mod browse;

@@ -15,6 +15,7 @@
 //! The body is borsh, and lives for about a second. Any doubt costs the fallback: the shard opens as after a crash.
 //! Source: `docs/internals/moves.md`.
 
+pub use crate::arrival::Arrival;
 use crate::auth::{Access, Caller};
 use crate::command::Ctx;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -99,21 +100,6 @@ pub struct Parting {
 impl Parting {
     pub fn of(state: &impl BorshSerialize) -> Parting {
         Parting { state: borsh::to_vec(state).expect("no list has 2^32 items"), replies: Vec::new() }
-    }
-}
-
-/// Relates the monotonic clocks of the two owners. No time passes for a timer while its shard moves.
-#[derive(Clone, Copy, Debug)]
-pub struct Arrival {
-    /// The former owner's monotonic time at the capture.
-    pub left_us: u64,
-    pub now: Now,
-}
-
-impl Arrival {
-    /// Converts a monotonic time of the former owner. A time before the start of this clock becomes 0.
-    pub fn mono_us(self, former_us: u64) -> u64 {
-        former_us.saturating_add(self.now.mono_us).saturating_sub(self.left_us)
     }
 }
 

@@ -28,7 +28,7 @@
 //! | `WAITING_MAX` | delayed retries | further retries are ready immediately |
 //! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
-use crate::live_state::Arrival;
+use crate::arrival::Arrival;
 use crate::queue_ledger::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::queue_ledger::lane::{Lane, Lease, LeaseOwner};
 use crate::queue_ledger::outcome::{Outcome, SettleReason, push_settled};

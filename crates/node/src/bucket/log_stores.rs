@@ -7,11 +7,12 @@
 //! - Nothing is written anywhere until the cluster's format allows log stores.
 //! - Two entries that lead to one store count as one store.
 
-use crate::node::Node;
 use model::ShardId;
 use model::format::Format;
+use model::format::FormatGate;
 use ops::log_stores::{LogStoreWord, NodeLogStore, NodeLogStores};
 use ops::metrics::bucket::RequestKind;
+use ops::{Health, Metrics};
 use parking_lot::Mutex;
 use s3::{LogStoreError, Store};
 use std::collections::BTreeMap;
@@ -34,7 +35,9 @@ const PUT_WINDOW: Duration = Duration::from_secs(5);
 
 /// The stores of this node's `bucket.log_url`.
 pub struct LogStores {
-    node: Arc<Node>,
+    format: FormatGate,
+    health: Arc<Health>,
+    metrics: Arc<Metrics>,
     /// For each open shard, whether the shard writes to each store.
     uses: Mutex<BTreeMap<ShardId, Vec<bool>>>,
     cluster_id: [u8; 16],
@@ -63,16 +66,23 @@ impl LogStores {
     ///
     /// # Errors
     /// Most stores refuse the node, or are foreign. The text names a store and the remedy.
-    pub async fn start(node: &Arc<Node>, main: &Store, cluster_id: [u8; 16]) -> Result<Arc<LogStores>, String> {
+    pub async fn start(
+        format: FormatGate,
+        health: Arc<Health>,
+        metrics: Arc<Metrics>,
+        main: &Store,
+        cluster_id: [u8; 16],
+    ) -> Result<Arc<LogStores>, String> {
         let unknown = Err(LogStoreError::Away("no answer yet. Check the store, its endpoint and the network".into()));
         let unseen = Seen { id: None, verdict: unknown, asked: None, put_us: None, window: (Instant::now(), (0, 0)) };
         let watch_one = |store: &Store| Watched { store: store.clone(), seen: Mutex::new(unseen.clone()) };
         let watched = main.logs().iter().map(watch_one).collect();
-        let stores = Arc::new(LogStores { node: node.clone(), uses: Mutex::default(), cluster_id, watched });
+        let stores = Arc::new(LogStores { format, health, metrics, uses: Mutex::default(), cluster_id, watched });
         if stores.watched.is_empty() {
             return Ok(stores);
         }
-        node.metrics
+        stores
+            .metrics
             .log_stores
             .requests
             .get_or_init(|| stores.watched.iter().map(|it| it.store.metrics().clone()).collect());
@@ -83,7 +93,7 @@ impl LogStores {
         }
         stores.wait_for_enough().await?;
         let reported = Arc::downgrade(&stores);
-        node.runtime.spawn(async move {
+        tokio::spawn(async move {
             while reported.upgrade().map(|stores| stores.report()).is_some() {
                 tokio::time::sleep(REPORT_PAUSE).await;
             }
@@ -112,19 +122,19 @@ impl LogStores {
                 tracing::warn!(trouble, "starting without the log stores: the bucket takes the log meanwhile");
                 return Ok(());
             }
-            self.node.health.starting("waiting for the log stores");
+            self.health.starting("waiting for the log stores");
             tokio::time::sleep(REPORT_PAUSE / 10).await;
         }
     }
 
     fn report(&self) -> NodeLogStores {
-        let obstacle = self.node.format.require(Format::V4, "bucket.log_url").err();
+        let obstacle = self.format.require(Format::V4, "bucket.log_url").err();
         let uses = self.uses.lock().clone();
         let count = |at: usize| uses.values().filter(|used| used[at]).count() as u32;
         let stores = self.watched.iter().enumerate().map(|(at, it)| it.describe(count(at))).collect();
         let waiting_shards = uses.iter().filter(|(_, used)| used.contains(&false)).map(|(shard, _)| shard.0).collect();
         let seen = NodeLogStores { stores, waiting_shards, obstacle };
-        *self.node.metrics.log_stores.seen.lock() = seen.clone();
+        *self.metrics.log_stores.seen.lock() = seen.clone();
         seen
     }
 
@@ -137,7 +147,7 @@ impl LogStores {
         let known = seen.lock().id;
         // An idle log never shows that puts work again, but the probe does.
         let do_puts_fail = store.metrics().of(RequestKind::Put).trouble(Instant::now()).is_some();
-        if !self.node.format.allows(Format::V4) || (found.is_some() && found == known && !do_puts_fail) {
+        if !self.format.allows(Format::V4) || (found.is_some() && found == known && !do_puts_fail) {
             return Ok(found);
         }
         let id = store.adopt_log(self.cluster_id, PATIENCE_US);

@@ -79,6 +79,11 @@ impl Admin {
         Ok(ClusterFigures { nodes, missing_nodes })
     }
 
+    pub async fn placement(&self) -> Result<super::placement::Placement> {
+        self.require(Right::Monitor)?;
+        self.host.placement().await
+    }
+
     /// The id of the answering node.
     pub(super) fn node_id(&self) -> u32 {
         self.host.cluster().nodes.iter().find(|node| node.is_local).map_or(0, |node| node.id)

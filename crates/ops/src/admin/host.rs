@@ -176,7 +176,7 @@ pub trait Host: Send + Sync {
     fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;
 
     /// The versions of all nodes that have not said goodbye.
-    fn node_versions(&self) -> Vec<super::upgrade::NodeVersions>;
+    fn node_versions(&self) -> Vec<super::node_state::NodeVersions>;
 
     /// Allows the newest stored format, if every node reads that format.
     fn finalize_upgrade(&self) -> Pending<'_, Result<()>>;

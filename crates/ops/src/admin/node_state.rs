@@ -41,6 +41,21 @@ pub struct ClusterNode {
     pub shards: Vec<u32>,
 }
 
+/// The versions of one node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeVersions {
+    /// The node's id.
+    pub id: u32,
+    /// The node's state.
+    pub state: NodeWord,
+    /// The version of the node's binary.
+    pub version: String,
+    /// The newest version of the messages between nodes that the node speaks.
+    pub link_version: u32,
+    /// The newest stored format that the node reads.
+    pub format_max: u16,
+}
+
 /// A shard with its owner.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterShard {

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The load of each node against the mean, and the planned and past moves of shards.
 //!
-//! Owns: the shapes and the right. Must not know: how the cluster decides on a move.
+//! Owns: the shapes. Must not know: how the cluster decides on a move.
 //!
 //! A *load* is the bytes of records a second, and 1 KiB for each command, averaged over `cluster.balance_window_ms`.
 
-use super::{Admin, Result, Right};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -119,12 +118,5 @@ impl PlacementMove {
             Some(MoveWait::Notice) => ("shortly", "即将开始"),
             Some(MoveWait::Turn) => ("after other moves", "其他迁移完成后"),
         }
-    }
-}
-
-impl Admin {
-    pub async fn placement(&self) -> Result<Placement> {
-        self.require(Right::Monitor)?;
-        self.host.placement().await
     }
 }

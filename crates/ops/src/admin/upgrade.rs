@@ -3,7 +3,7 @@
 //!
 //! Owns: the shapes and the rights of these operations. Must not know: where the format is stored.
 
-use super::cluster::NodeWord;
+pub use super::node_state::NodeVersions;
 use super::questions::Question;
 use super::{Admin, Result, Right};
 use schemars::JsonSchema;
@@ -20,21 +20,6 @@ pub struct Upgrade {
     pub format_max: u16,
     /// All nodes that have not stopped in good order.
     pub nodes: Vec<NodeVersions>,
-}
-
-/// The versions of one node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct NodeVersions {
-    /// The node's id.
-    pub id: u32,
-    /// The node's state.
-    pub state: NodeWord,
-    /// The version of the node's binary.
-    pub version: String,
-    /// The newest version of the messages between nodes that the node speaks.
-    pub link_version: u32,
-    /// The newest stored format that the node reads.
-    pub format_max: u16,
 }
 
 /// The state of an upgrade.

@@ -59,7 +59,14 @@ impl Member {
         store.report_to(&node.metrics);
         let resources = Resources {
             store: store.clone(),
-            log_stores: LogStores::start(node, store, cluster_id).await?,
+            log_stores: LogStores::start(
+                node.format.clone(),
+                node.health.clone(),
+                node.metrics.clone(),
+                store,
+                cluster_id,
+            )
+            .await?,
             reads: BucketReads::start(
                 &node.runtime,
                 store,

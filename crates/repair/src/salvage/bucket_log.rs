@@ -109,10 +109,10 @@ fn read_everywhere(
     }
     let in_bucket = read_objects(store, identity, start)?;
     // Without this check, a forgotten flag would give up a log that is intact.
-    let names_stores = |object: &Object| object.head.is_some_and(|head| !head.stores.is_empty());
-    if store.logs().is_empty() && in_bucket.values().any(names_stores) {
+    let mut counts = in_bucket.values().filter_map(|object| Some(object.head?.stores.len()));
+    if let Some(count) = counts.rfind(|count| *count > 0).filter(|count| *count > store.logs().len()) {
         return Err(CannotRun(format!(
-            "shard {} keeps its log in log stores. Name them with --log-url, or name an empty store if all are lost",
+            "shard {} keeps its log in log stores. Name all {count} with --log-url, and an empty store for each lost one",
             start.shard
         )));
     }

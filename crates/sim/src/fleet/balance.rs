@@ -5,6 +5,7 @@
 
 use super::mishap::Kind;
 use super::node::Node;
+use super::role::{POOL, POOL_NODE, WINDOW_US};
 use super::{Fleet, Options};
 use crate::bucket::Knobs;
 use crate::rng::Rng;
@@ -14,10 +15,6 @@ use model::{NodeId, ShardId};
 use std::sync::Arc;
 
 pub const SHARD_COUNT: u32 = 7;
-/// The last node is the pool's only node, and the last shard is the pool's only shard.
-pub(super) const POOL_NODE: usize = 3;
-pub(super) const POOL: &str = "own";
-pub(super) const WINDOW_US: u64 = 2_000_000;
 const TICK_US: u64 = 50_000;
 /// Covers a take-over, a probation and a whole plan.
 const CALM_US: u64 = 15_000_000;

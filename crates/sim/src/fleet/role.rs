@@ -7,7 +7,6 @@
 //! Must not know: how a shard opens or closes.
 
 use super::Surroundings;
-use super::balance::{POOL, POOL_NODE, WINDOW_US};
 use super::options::Layout;
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Listener, Members, Profile};
 use model::{NodeId, ShardEpoch, ShardId};
@@ -15,6 +14,11 @@ use std::collections::BTreeMap;
 use storage::bucket::probe::Probe;
 use storage::bucket::retry::FOREVER;
 use storage::bucket::store::StoreClient;
+
+/// In the scenario `balance`, the last node is the pool's only node, and the last shard is the pool's only shard.
+pub(super) const POOL_NODE: usize = 3;
+pub(super) const POOL: &str = "own";
+pub(super) const WINDOW_US: u64 = 2_000_000;
 
 pub enum Role {
     Probing(Box<Probe>),
