@@ -3,7 +3,7 @@
 
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse, table};
-use crate::terminal::output::Column;
+use crate::terminal::output::{Column, Output};
 use clap::Subcommand;
 use ops::admin::upgrade::{Upgrade, UpgradeWord};
 use serde_json::json;
@@ -31,11 +31,11 @@ impl UpgradeCommand {
                 let answer = api.call("upgrade", "GET", "upgrade", None)?;
                 let nodes = table(answer["nodes"].as_array().map_or(&[], Vec::as_slice), NODES);
                 let lines = nodes.lines().map(str::to_owned).chain([next_step(&parse(answer.clone())?)]);
-                api.report(&answer, lines)
+                Output::new(api.json).document_or_texts(&answer, lines)
             }
             UpgradeCommand::Finalize(api) => {
                 let answer = api.call("upgrade", "POST", "upgrade/finalize", Some(&json!({})))?;
-                api.report(&answer, std::iter::once(next_step(&parse(answer.clone())?)))
+                Output::new(api.json).document_or_texts(&answer, std::iter::once(next_step(&parse(answer.clone())?)))
             }
         }
     }
