@@ -23,7 +23,7 @@ use bytes::Bytes;
 use model::crc::crc32c;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobOp};
-use model::{HolderId, Lsn, NamespaceId, NodeId, Now, ShardEpoch, Ticket};
+use model::{HolderId, Lsn, NamespaceId, NodeId, ShardEpoch, Ticket};
 use std::{fmt, io};
 
 /// Raise the version with every change of a type in the body, also in a coordinator's part.
