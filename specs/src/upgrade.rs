@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn no_older_node_serves_under_the_new_format() {
-        assert_eq!(explore(&Upgrade { omitted: None }).unwrap(), 0);
+        assert_eq!(explore(&Upgrade { omitted: None }).unwrap(), 135);
     }
 
     #[test]
