@@ -148,7 +148,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     let document = broker.ok("GET /v1/openapi.json");
     // A drain needs a second node, so a drain succeeds only in `cluster_members.rs`.
     // A cancellation needs a job that lasts, as in `dead_letters.rs`.
-    let mut succeeded = BTreeSet::from(["drain_node", "cancel_job"].map(|id| json!(id).to_string()));
+    // Only a cluster adds shards while it runs, as in `cluster_growth.rs`.
+    let mut succeeded = BTreeSet::from(["drain_node", "cancel_job", "add_shards"].map(|id| json!(id).to_string()));
     // These operations need a SQL worker, as in `node/sql_worker.rs`.
     let of_sql = ["start_sql_query", "fetch_sql_query", "cancel_sql_query", "renew_sql_token"];
     succeeded.extend(of_sql.map(|id| json!(id).to_string()));

@@ -65,7 +65,8 @@ fn reservations_reach_the_shards_of_another_node() {
     let dir = TestDir::new();
     let nodes = ["a", "b"].map(|name| {
         let mut command = member(&bucket, &dir, name, 1);
-        command.envs([BUDGET]);
+        // Of several brokers in a route, only the owner would answer the search by key.
+        command.envs([BUDGET, ("POLYLOG_ROCKETMQ_ROUTE_NODES_MAX", "1")]);
         Node::from(command)
     });
     cluster_members::until(json!([1, 0]), || counts(&nodes[1], 2));

@@ -256,4 +256,9 @@ impl Drop for Node {
 /// Sends a signal such as `-STOP` with the shell's own `kill`, because a minimal system has no such program.
 pub fn signal(pid: u32, flag: &str) {
     assert!(Command::new("sh").args(["-c", &format!("kill {flag} {pid}")]).status().unwrap().success());
+    // On a busy machine, a thread can still answer a request after `kill` has returned.
+    let is_stopped = |task: std::fs::DirEntry| {
+        std::fs::read_to_string(task.path().join("stat")).map_or(true, |stat| stat.contains(") T "))
+    };
+    until(|| flag != "-STOP" || std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().all(is_stopped));
 }
