@@ -112,7 +112,7 @@ fn read_everywhere(
     let mut counts = in_bucket.values().filter_map(|object| Some(object.head?.stores.len()));
     if let Some(count) = counts.rfind(|count| *count > 0).filter(|count| *count > store.logs().len()) {
         return Err(CannotRun(format!(
-            "shard {} keeps its log in log stores. Name all {count} with --log-url, and an empty store for each lost one",
+            "shard {} keeps its log in log stores. Name all {count} with --log-url, and an empty one for each lost",
             start.shard
         )));
     }

@@ -65,7 +65,7 @@ fn reservations_reach_the_shards_of_another_node() {
     let dir = TestDir::new();
     let nodes = ["a", "b"].map(|name| {
         let mut command = member(&bucket, &dir, name, 1);
-        // Of several brokers in a route, only the owner would answer the search by key.
+        // A second broker in the route would leave the search by key to the owner.
         command.envs([BUDGET, ("POLYLOG_ROCKETMQ_ROUTE_NODES_MAX", "1")]);
         Node::from(command)
     });
