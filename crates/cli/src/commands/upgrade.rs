@@ -30,12 +30,13 @@ impl UpgradeCommand {
             UpgradeCommand::Status(api) => {
                 let answer = api.call("upgrade", "GET", "upgrade", None)?;
                 let nodes = table(answer["nodes"].as_array().map_or(&[], Vec::as_slice), NODES);
-                let lines = nodes.lines().map(str::to_owned).chain([next_step(&parse(answer.clone())?)]);
+                let lines = nodes.lines().map(str::to_owned).chain([next_step(&parse(answer.clone())?) + "\n"]);
                 Output::new(api.json).document_or_texts(&answer, lines)
             }
             UpgradeCommand::Finalize(api) => {
                 let answer = api.call("upgrade", "POST", "upgrade/finalize", Some(&json!({})))?;
-                Output::new(api.json).document_or_texts(&answer, std::iter::once(next_step(&parse(answer.clone())?)))
+                Output::new(api.json)
+                    .document_or_texts(&answer, std::iter::once(next_step(&parse(answer.clone())?) + "\n"))
             }
         }
     }
