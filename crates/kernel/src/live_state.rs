@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_timer_keeps_its_remaining_time_on_a_younger_clock() {
-        let arrival = Arrival { left_us: 1_000, now: Now { mono_us: 10, wall_ms: 0 } };
+        let arrival = Arrival { left_us: 1_000, now: model::Now { mono_us: 10, wall_ms: 0 } };
         assert_eq!([1_500, 995, 3].map(|former_us| arrival.mono_us(former_us)), [510, 5, 0]);
     }
 }
