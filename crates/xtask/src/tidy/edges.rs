@@ -33,6 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("kafka-client", &["model", "kafka-wire"]),
+    ("imports", &["model", "kernel", "contract", "head", "service", "ops", "node", "kafka-wire", "kafka-client"]),
     ("cli", &["sql-api", "model", "kernel", "contract", "head", "schemas", "ops", "secrets", "kafka-client"]),
     ("repair", &["model", "storage", "kernel", "cluster", "head", "ops", "secrets", "s3"]),
     (
@@ -52,6 +53,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "node",
             "admin-http",
             "cli",
+            "imports",
             "repair",
         ],
     ),
