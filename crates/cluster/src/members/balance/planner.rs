@@ -6,8 +6,8 @@
 //! Owns: the samples of past weights, and one plan for each busy pool. Must not know: who carries out a plan.
 //!
 //! A plan narrows today's gap between the fullest and the emptiest node. Under each remembered sample, the gap either
-//! does not grow or stays below today's gap. The sorted list of all gaps thus falls with each plan, so traffic that
-//! repeats within the memory cannot move a shard back and forth.
+//! does not grow or stays well below today's gap. The sorted list of all gaps thus falls with each plan, so traffic
+//! that repeats within the memory cannot move a shard back and forth.
 
 use super::Track;
 use super::report::{PoolPlan, Step, Wait};
@@ -21,6 +21,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A plan must narrow the gap by this share of the mean load.
 const MARGIN: f64 = 0.1;
+/// Under past traffic, a plan may open a gap up to this share of today's gap. A plan with a wider gap only shifts the
+/// imbalance to another time.
+const PAST_GAP_SHARE_MAX: f64 = 0.75;
 /// A pool with less load in all samples is placed by count. Skew below 1 MiB a second costs nothing.
 const BUSY_KIB_PER_S: u64 = 1024;
 const SAMPLES_PER_WINDOW: usize = 10;
@@ -146,7 +149,8 @@ impl Planner {
             return None;
         }
         let (before, after) = (&pool.spread, pool.spread.after(moves));
-        let ceiling = before.gap(&pool.weights) - MARGIN * before.mean(&pool.weights);
+        let gap = before.gap(&pool.weights);
+        let ceiling = (gap - MARGIN * before.mean(&pool.weights)).min(PAST_GAP_SHARE_MAX * gap);
         self.samples.iter().rev().enumerate().find_map(|(age, sample)| {
             let weights = weights_of(sample, &pool.shards);
             let (old_gap, new_gap) = (before.gap(&weights), after.gap(&weights));
