@@ -34,6 +34,8 @@ const STRANGER_US: u64 = SECOND_US / 10;
 const LOOK_UPS_MAX: usize = 16;
 /// Beyond this many open requests, the machine forgets the oldest request.
 const REQUESTS_MAX: usize = 4096;
+/// A node opens this many shards at once. More would crowd out the lease renewals of the shards that already serve.
+const OPENINGS_MAX: usize = 64;
 /// The wait after a failed open doubles five times, from 10 s to 320 s.
 const FAILURE_WAIT_US: u64 = 10 * SECOND_US;
 const FAILURE_DOUBLINGS_MAX: u32 = 5;
@@ -501,16 +503,24 @@ impl Members {
     }
 
     fn place(&mut self, now_us: u64) {
-        let plan = Placer::new(&self.survey(), &self.balance).duties();
+        let survey = self.survey();
+        let plan = Placer::new(&survey, &self.balance).duties();
+        let is_busy = |node: &NodeId| survey.status(*node).opening_count() > OPENINGS_MAX / 2;
+        let busy: Vec<NodeId> = survey.nodes.keys().copied().filter(is_busy).collect();
+        let mut opening_count = self.own.status.opening_count();
         for shard in (0..self.shards.len() as u32).map(ShardId) {
             let notes = &mut self.shards[shard.0 as usize];
             let Some(first) = plan.orphans.get(&shard) else {
                 notes.orphan_since_us = None;
                 continue;
             };
+            // A node with many openings is not late: it comes to this shard in turn.
+            notes.orphan_since_us.take_if(|_| busy.contains(first));
             // The first choice may have another picture, so the other candidates do not wait for ever.
             let is_overdue = now_us >= *notes.orphan_since_us.get_or_insert(now_us) + self.config.dead_after_us;
-            if (*first == self.id || is_overdue) && now_us >= notes.retry_at_us && self.may_take(shard) {
+            let is_due = (*first == self.id || is_overdue) && now_us >= notes.retry_at_us;
+            if is_due && opening_count < OPENINGS_MAX && self.may_take(shard) {
+                opening_count += 1;
                 let own = self.own.status.shard_mut(shard);
                 (own.hold, own.epoch) = (Hold::Opening, ShardEpoch(own.claim.epoch.0.saturating_add(1)));
                 self.actions.push_back(Action::Take { shard, after: own.claim.epoch });

@@ -207,6 +207,10 @@ impl Status {
         !self.is_full || shard == ShardId::META || self.shard(shard).hold.is_held()
     }
 
+    pub(super) fn opening_count(&self) -> usize {
+        self.shards.iter().filter(|shard| shard.hold == Hold::Opening).count()
+    }
+
     pub(super) fn shard_mut(&mut self, shard: ShardId) -> &mut ShardStatus {
         &mut self.shards[shard.0 as usize]
     }

@@ -381,7 +381,7 @@ impl State {
         match output {
             Output::Shard(shard, input) => {
                 node.shards[shard.0 as usize].put(mail(input));
-                if !deferred.shards.contains(&shard) {
+                if deferred.shards.last() != Some(&shard) {
                     deferred.shards.push(shard);
                 }
             }
@@ -405,7 +405,9 @@ impl State {
 }
 
 impl Deferred {
-    fn finish(self, node: &Arc<Node>, drain: Drain) {
+    fn finish(mut self, node: &Arc<Node>, drain: Drain) {
+        self.shards.sort_unstable();
+        self.shards.dedup();
         node.loops.wake(self.sleepers);
         for wire in self.wires {
             let _encoder = wire.encoder.lock();

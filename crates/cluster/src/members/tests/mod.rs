@@ -32,6 +32,15 @@ fn nodes_find_an_unannounced_layout_and_share_its_new_shards() {
 }
 
 #[test]
+fn hundreds_of_added_shards_open_in_turns_and_need_no_move() {
+    let mut world = World::balanced(3, 3);
+    let claim_count = world.claim_count();
+    world.grow(1, 300);
+    world.within(25_000, World::is_balanced);
+    assert_eq!(world.claim_count(), claim_count + 297);
+}
+
+#[test]
 fn a_node_takes_only_the_shards_for_which_it_has_memory() {
     let mut world = World::new(6);
     world.start_as(Profile { shards_max: 2, ..Profile::default() }, None);

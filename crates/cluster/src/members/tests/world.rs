@@ -250,6 +250,8 @@ impl World {
             Action::Take { shard, after } => {
                 assert!(after.0 as usize <= self.claims[shard.0 as usize].len(), "a claim would leave a gap");
                 assert!(cells.insert(shard, (Cell::Claiming, after.0 as usize + 1, due_us)).is_none(), "taken twice");
+                let is_opening = |cell: &&(Cell, usize, u64)| matches!(cell.0, Cell::Claiming | Cell::Opening);
+                assert!(cells.values().filter(is_opening).count() <= 64, "too many shards open at once");
             }
             Action::Release(shard) => {
                 cells.entry(shard).and_modify(|cell| *cell = (Cell::Releasing, cell.1, due_us));
