@@ -93,20 +93,21 @@ pub fn highest_epoch(store: &Store, shard: ShardId) -> Result<ShardEpoch, Cannot
 
 /// The highest number of a layout that any heartbeat knows.
 pub fn announced_layout(store: &Store) -> Result<u64, CannotRun> {
+    Ok(heartbeats(store)?.iter().map(|bytes| cluster::members::layout_number(bytes)).max().unwrap_or(0))
+}
+
+/// The objects of all nodes. A running node replaces its object every second.
+pub fn heartbeats(store: &Store) -> Result<Vec<Bytes>, CannotRun> {
     let reads = list(store, names::NODES)?.iter().map(|key| get(key)).collect();
-    let numbers = ask_all(store, reads)?.into_iter().map(|answer| match answer {
-        Answer::Object { bytes, .. } => cluster::members::layout_number(&bytes),
-        _ => 0,
+    let found = ask_all(store, reads)?.into_iter().filter_map(|answer| match answer {
+        Answer::Object { bytes, .. } => Some(bytes),
+        _ => None,
     });
-    Ok(numbers.max().unwrap_or(0))
+    Ok(found.collect())
 }
 
 /// The highest frame of a shard that any heartbeat calls durable.
 pub fn known_end(store: &Store, shard: ShardId, shard_count: u32) -> Result<Lsn, CannotRun> {
-    let reads = list(store, names::NODES)?.iter().map(|key| get(key)).collect();
-    let ends = ask_all(store, reads)?.into_iter().filter_map(|answer| match answer {
-        Answer::Object { bytes, .. } => cluster::members::log_ends(&bytes, shard_count).get(shard.0 as usize).copied(),
-        _ => None,
-    });
-    Ok(ends.max().unwrap_or(Lsn(0)))
+    let end_in = |bytes: &Bytes| cluster::members::log_ends(bytes, shard_count).get(shard.0 as usize).copied();
+    Ok(heartbeats(store)?.iter().filter_map(end_in).max().unwrap_or_default())
 }

@@ -12,6 +12,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use storage::bucket::store::{Outcome, Request, StoreError, UploadStep};
@@ -55,6 +56,8 @@ struct Shared {
     /// `None` for the main bucket.
     log_address: Option<LogAddress>,
     logs: OnceLock<Vec<Store>>,
+    /// The `BACKUP_AWS_` variables hold the key, so a refusal names those variables.
+    has_backup_key: AtomicBool,
     prices: Prices,
     cluster_name: String,
     put_rate_max: Option<u32>,
@@ -95,8 +98,11 @@ impl Store {
         let endpoint = setting(&options.endpoint, [Key::S3Endpoint, Key::Endpoint]);
         let region = setting(&options.region, [Key::Region, Key::DefaultRegion]);
         let options = Options { url: options.url.clone(), endpoint, region, ..Options::default() };
-        let environment = if value(Key::AccessKeyId).is_some() { own.clone() } else { inherited };
-        Store::open_in(environment, &options).map_err(|why| why.replace("bucket.url (--bucket)", "a backup's URL"))
+        let has_own_key = value(Key::AccessKeyId).is_some();
+        let store = Store::open_in(if has_own_key { own.clone() } else { inherited }, &options);
+        let store = store.map_err(|why| why.replace("bucket.url (--bucket)", "a backup's URL"))?;
+        store.0.has_backup_key.store(has_own_key, Relaxed);
+        Ok(store)
     }
 
     pub(crate) fn open_in(environment: AmazonS3Builder, options: &Options) -> Result<Store, String> {
@@ -143,6 +149,7 @@ impl Store {
         let (prices, cluster_name) = (options.prices, options.cluster_name.clone());
         Ok(Store(Arc::new(Shared {
             logs: OnceLock::new(),
+            has_backup_key: AtomicBool::new(false),
             account,
             log_address,
             prices,
@@ -158,6 +165,12 @@ impl Store {
     /// Shows this store's requests, cost and trouble on `/metrics`, `/v1/node` and `/readyz`.
     pub fn report_to(&self, metrics: &Metrics) {
         metrics.bucket.get_or_init(|| self.0.metrics.clone());
+    }
+
+    /// True if the other store's objects lie below this store's prefix.
+    pub fn contains(&self, other: &Store) -> bool {
+        let (outer, inner) = (&self.0.account.location, &other.0.account.location);
+        (&outer.endpoint, &outer.bucket) == (&inner.endpoint, &inner.bucket) && inner.prefix.starts_with(&outer.prefix)
     }
 
     /// The log stores, by the index that `StoreClient::log_store_of` gives.
@@ -215,6 +228,9 @@ impl Store {
         };
         let outcome = match (outcome, &self.0.log_address) {
             (Err(StoreError::Refused(why)), Some(address)) => Err(StoreError::Refused(address.reword(&why))),
+            (Err(StoreError::Refused(why)), None) if self.0.has_backup_key.load(Relaxed) => {
+                Err(StoreError::Refused(why.replace("AWS_", "BACKUP_AWS_")))
+            }
             (outcome, _) => outcome,
         };
         self.record(&request, &outcome);

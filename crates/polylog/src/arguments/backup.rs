@@ -103,7 +103,13 @@ impl Backup {
             (None, Some(url), Some(to)) => (url, to),
             (None, ..) => return Err(CommandError::usage("name the bucket, and the target with --to")),
         };
-        let ((store, _), to) = (open_bucket(url, &self.flags)?, open_place(to, &self.flags)?);
+        let (store, _) = open_bucket(url, &self.flags)?;
+        if to.contains("://") && store.contains(&open_store(to, &self.flags)?) {
+            return Err(CommandError::usage(format!(
+                "{to} lies inside {store}, so deleting the cluster would delete its backups. Choose another prefix"
+            )));
+        }
+        let to = open_place(to, &self.flags)?;
         let saved = with_bar(|progress| backup::save(&store, &to, self.keep, progress)).map_err(cannot_run)?;
         self.format.finish(|| saved.to_text(), || saved.to_json(), saved.exit_code())
     }
@@ -191,11 +197,12 @@ impl Restore {
 }
 
 fn open_place(name: &str, flags: &SettingFlags) -> Result<Place, CommandError> {
-    if !name.contains("://") {
-        return Ok(Place::new(Folder(name.into())));
-    }
-    let options = s3::Options { url: name.to_owned(), ..flags.load()?.settings.store_options() };
-    Store::open_for_backups(&options).map(Place::new).map_err(CommandError::usage)
+    if name.contains("://") { open_store(name, flags).map(Place::new) } else { Ok(Place::new(Folder(name.into()))) }
+}
+
+fn open_store(url: &str, flags: &SettingFlags) -> Result<Store, CommandError> {
+    let options = s3::Options { url: url.to_owned(), ..flags.load()?.settings.store_options() };
+    Store::open_for_backups(&options).map_err(CommandError::usage)
 }
 
 /// Shows the progress of `work` on a terminal.

@@ -117,11 +117,15 @@ impl Source for Cluster<'_, '_> {
             }
         };
         loop {
+            let heartbeats = objects::heartbeats(self.store)?;
             if let Some(cut) = self.nodes.wait_for_cut(id, ANSWER_WAIT)? {
                 return Ok(cut);
             }
             match read_at_rest(self.store, self.place) {
                 Ok(cut) => return Ok(cut),
+                Err(why) if objects::heartbeats(self.store)? == heartbeats => {
+                    return Err(CannotRun(format!("no node of {} runs, and {why}", self.store)));
+                }
                 Err(why) if began.elapsed() >= CUT_TIME_MAX => {
                     return Err(CannotRun(format!(
                         "{} gives no instant: {}. Without the nodes' help: {why}. Check `polylog status`, or stop the \

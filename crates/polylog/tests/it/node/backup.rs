@@ -64,7 +64,15 @@ fn a_cluster_under_load_and_a_stopped_cluster_come_back_as_one_instant() {
     assert_ne!(cluster_id(&local), original_id);
 
     nodes.iter_mut().for_each(Node::kill);
+    let refusal = |target: &str, key: &str| {
+        let mut command = polylog();
+        command.args(["backup", &bucket.url(), "--to", target]).envs(bucket.env());
+        let output = command.env("BACKUP_AWS_ACCESS_KEY_ID", key).env("BACKUP_AWS_SECRET_ACCESS_KEY", key).output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
     let target = format!("{}-backups", copy.url());
+    assert!(refusal(&format!("{}/backups", bucket.url()), "").contains("lies inside"));
+    assert!(refusal(&target, "wrong-key").contains("Check BACKUP_AWS_ACCESS_KEY_ID"));
     tool(&bucket, &format!("backup {} --to {target}", bucket.url()));
     assert_eq!(tool(&bucket, &format!("backup verify {target}"))["clean"], true);
     tool(&bucket, &format!("restore {target} --to {}", copy.url()));
