@@ -41,6 +41,8 @@ tests:
       - { series: 'polylog_bucket_failing{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_log_store_up{instance="a", store="1"}', values: 0+0x30 }
       - { series: 'polylog_log_store_up{instance="b", store="1"}', values: 1+0x30 }
+      - { series: 'polylog_backup_age_seconds{instance="a"}', values: 172000+60x30 }
+      - { series: 'polylog_backup_age_seconds{instance="b"}', values: 86400+60x30 }
       - { series: 'polylog_tier_backup_age_seconds{instance="a"}', values: 0+60x30 }
       - { series: 'polylog_tier_backup_age_seconds{instance="b"}', values: 300+0x30 }
       - { series: 'polylog_certificate_left_days{instance="a"}', values: 13+0x30 }
@@ -151,6 +153,11 @@ tests:
         exp_alerts:
           - exp_labels: { rule: backup-stale, severity: warning, instance: a }
             exp_annotations: { summary: "The backup of a is stale" }
+      - alertname: PolylogBackupOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: backup-overdue, severity: warning, instance: a }
+            exp_annotations: { summary: "The cluster of a has no backup of the last two days" }
       - alertname: PolylogCertificateExpiring
         eval_time: 20m
         exp_alerts:

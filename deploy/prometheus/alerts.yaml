@@ -130,6 +130,12 @@ groups:
         labels: { rule: backup-stale, severity: warning }
         annotations:
           summary: "The backup of {{ $labels.instance }} is stale"
+      - alert: PolylogBackupOverdue
+        expr: polylog_backup_age_seconds > 172800
+        for: 0s
+        labels: { rule: backup-overdue, severity: warning }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} has no backup of the last two days"
       - alert: PolylogCertificateExpiring
         expr: polylog_certificate_left_days < 14
         for: 60s

@@ -139,6 +139,12 @@ pub fn mailbox_bytes(node: &Node) -> u64 {
     node.shards.iter().map(|cell| cell.mailbox_bytes() as u64).sum()
 }
 
+/// The age of the last instant that `polylog backup` has saved.
+pub fn instant_age_s(node: &Node) -> Option<u64> {
+    let taken_at_ms = node.metrics.backup.lock().as_ref()?.last.as_ref()?.taken_at_ms;
+    Some(node.clock.now().wall_ms.saturating_sub(taken_at_ms) / 1000)
+}
+
 /// The text of the disk alarm.
 pub const DISK_FULL: &str = "the disk is full, so publishes are refused; consume or delete data, or add space";
 

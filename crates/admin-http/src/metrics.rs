@@ -50,10 +50,7 @@ async fn levels(pages: &Pages) -> Levels {
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
-        backup_age_s: node.and_then(|node| {
-            let taken_at_ms = node.metrics.backup.lock().as_ref()?.last.as_ref()?.taken_at_ms;
-            Some(node.clock.now().wall_ms.saturating_sub(taken_at_ms) / 1000)
-        }),
+        backup_age_s: node.and_then(|node| about::instant_age_s(node)),
         stored: node.map(about::stored).unwrap_or_default(),
         forward: node.and_then(|node| node.forwarding.get()).map(|forwarding| forwarding.levels()),
         session_bytes: pages.about.memory.used_bytes() as u64,

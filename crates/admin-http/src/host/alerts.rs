@@ -170,6 +170,7 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
             failing_log_stores: (!log_stores.stores.is_empty()).then(|| log_stores.failing_count() as u64),
             is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.trouble(Instant::now()).is_some()),
             backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
+            instant_age_s: about::instant_age_s(&node),
             certificate_expiry_ms: offers.iter().filter_map(Offer::expiry_ms).min(),
             is_unfit: node.unfitness().is_some(),
             throttled_users: throttled.users.clone(),

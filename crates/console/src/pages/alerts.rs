@@ -179,7 +179,7 @@ fn fact(view: &View, alert: &Alert) -> String {
         AlertSeries::DiskFull => view.t(("The disk is full", "磁盘已满")).to_owned(),
         AlertSeries::BucketFailing => view.t(("Requests to the bucket fail", "存储桶请求失败")).to_owned(),
         AlertSeries::LogStoresFailing => say!(view, "Failing log stores: {value}", "{value} 个日志存储出现故障"),
-        AlertSeries::BackupAge => say!(view, "No backup for {age}", "已有 {age}没有备份"),
+        AlertSeries::BackupAge | AlertSeries::InstantAge => say!(view, "No backup for {age}", "已有 {age}没有备份"),
         AlertSeries::CertificateDaysLeft => say!(view, "Certificate has {value} d left", "证书剩余 {value} 天"),
         AlertSeries::ShardZeroUnreachable => view.t(("Shard 0 is unreachable", "无法访问分片 0")).to_owned(),
     }

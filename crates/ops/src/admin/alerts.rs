@@ -225,8 +225,8 @@ impl Admin {
         if rule.built_in && rule.series != old.series {
             return Err(AdminError::invalid("a built-in rule keeps its series: add a rule with another name"));
         }
-        if rule.series == AlertSeries::LogStoresFailing {
-            self.require_format(model::format::Format::V4, "a rule about log stores")?;
+        if matches!(rule.series, AlertSeries::LogStoresFailing | AlertSeries::InstantAge) {
+            self.require_format(model::format::Format::V4, "a rule with this series")?;
         }
         if rule.pattern.is_empty() {
             return Err(AdminError::invalid("the pattern is empty; * matches every name"));

@@ -116,7 +116,7 @@ impl State {
             DiskFull => "has a full disk, and refuses publishes".to_owned(),
             BucketFailing => "cannot use the bucket".to_owned(),
             LogStoresFailing => format!("cannot use {value} of its log stores"),
-            BackupAge => format!("has no backup of the last {value} s"),
+            BackupAge | InstantAge => format!("has no backup of the last {value} s"),
             CertificateDaysLeft => format!("has a certificate with {value} days left"),
             ShardZeroUnreachable => "cannot reach shard 0".to_owned(),
         };

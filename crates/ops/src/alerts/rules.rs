@@ -83,6 +83,8 @@ series! {
     LogStoresFailing "log_stores_failing" true,
     /// The age of a tiered node's newest backup.
     BackupAge "backup_age_seconds" true,
+    /// The age of the last instant that `polylog backup` has saved. A cluster without a backup has no value.
+    InstantAge "instant_age_seconds" true,
     /// The time until the first certificate of a node's listeners expires.
     CertificateDaysLeft "certificate_days_left" true,
     /// 1 while a node cannot reach shard 0, whose owner evaluates the cluster's rules.
@@ -214,6 +216,7 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("bucket-failing", BucketFailing, 0.0, 30, Critical),
         ("log-store-failing", LogStoresFailing, 0.0, 30, Warning),
         ("backup-stale", BackupAge, 900.0, 0, Warning),
+        ("backup-overdue", InstantAge, 172_800.0, 0, Warning),
         ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),
     ];
     let rule = |(name, series, threshold, duration_s, severity): (&str, AlertSeries, f64, u64, _)| AlertRule {

@@ -44,6 +44,7 @@ pub struct NodeFacts {
     pub is_bucket_failing: bool,
     pub failing_log_stores: Option<u64>,
     pub backup_age_s: Option<u64>,
+    pub instant_age_s: Option<u64>,
     /// The earliest expiry among the listeners' certificates, in Unix milliseconds.
     pub certificate_expiry_ms: Option<u64>,
     /// The node lacks links or a current catalog.
@@ -85,6 +86,9 @@ pub(super) fn read_node(
     }
     if let Some(age_s) = facts.backup_age_s {
         observe(Series::BackupAge, &node, count(age_s));
+    }
+    if let Some(age_s) = facts.instant_age_s {
+        observe(Series::InstantAge, &node, count(age_s));
     }
     if let Some(expiry_ms) = facts.certificate_expiry_ms {
         observe(Series::CertificateDaysLeft, &node, Value::Exactly(expiry_ms.saturating_sub(now_ms) as f64 / 864e5));
