@@ -86,6 +86,12 @@ owners)
         sleep 0.5
     done
     ;;
+served)
+    until polylog shard list | awk 'NR > 1 && $4 != "serving" { waits = 1 } END { exit waits || NR < 2 }'; do
+        if ((SECONDS > 180)); then fail "a shard has no owner"; fi
+        sleep 0.5
+    done
+    ;;
 restore) polylog restore "$bucket" --data-dir "$demo/node-$2" "${@:3}" ;;
 backup) polylog backup "$bucket" "${@:2}" ;;
 salvage) polylog salvage "$bucket" "${@:2}" ;;
@@ -93,8 +99,8 @@ stop) signal TERM "node-$2" ;;
 kill) signal KILL "node-$2" ;;
 clean) clean ;;
 *)
-    echo "usage: $0 store | node N [FLAGS] | owners N... | restore N [FLAGS] | salvage [FLAGS]" \
-        "| backup FLAGS | stop N | kill N | clean" >&2
+    echo "usage: $0 store | node N [FLAGS] | owners N... | served | restore N [FLAGS]" \
+        "| salvage [FLAGS] | backup FLAGS | stop N | kill N | clean" >&2
     exit 2
     ;;
 esac

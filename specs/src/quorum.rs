@@ -293,7 +293,6 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "takes about ten seconds"]
     fn a_wiped_store_loses_neither_of_two_objects_in_flight() {
         assert_eq!(explore(&WIPE).unwrap(), 1_794_322);
     }

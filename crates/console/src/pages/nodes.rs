@@ -190,15 +190,10 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
 /// Compares the nodes. A node's traffic is the bytes of its own clients.
 fn loads(view: &View, nodes: &[NodeAnswer]) -> Markup {
     let traffic = |node: &NodeAnswer| node.load.bytes_in_rate + node.load.bytes_out_rate;
-    let mean = nodes.iter().map(traffic).sum::<f64>() / nodes.len() as f64;
     let table = Table::new(view, nodes)
         .text(("Node", "节点"), |it| html! { b { (it.node_id) } })
         .number(("Connections", "连接数"), |it| text::count(it.connections))
         .number(("Traffic", "流量"), |it| html! { (text::bytes(traffic(it) as u64)) span.unit { "/s" } })
-        .number(("Against the mean", "相对均值"), |it| {
-            let percent = (mean > 0.0 && nodes.len() > 1).then(|| (100.0 * (traffic(it) / mean - 1.0)).round() as i64);
-            text::maybe(percent, |percent| html! { (format!("{percent:+}")) span.unit { "%" } })
-        })
         .number(("Busy", "繁忙度"), |it| html! { (it.load.busy_percent) span.unit { "%" } })
         .number(("Memory", "内存"), |it| text::maybe(it.memory.resident_bytes, text::bytes))
         .number(("Free disk", "磁盘可用"), |it| text::maybe(it.storage.disk_free_bytes, text::bytes));
