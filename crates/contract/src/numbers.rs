@@ -24,4 +24,5 @@ pub enum CoordinatorNumber {
     Schemas = 150,
     SqlJobs = 151,
     Events = 152,
+    Links = 153,
 }

@@ -7,12 +7,14 @@ use contract::numbers::CoordinatorNumber;
 use node::heads::Service;
 
 const _: () = assert!(service_schemas::SCHEMAS == CoordinatorNumber::Schemas as u8);
+const _: () = assert!(service_links::requests::LINKS == CoordinatorNumber::Links as u8);
 const _: () = assert!(service_sql::SQL_JOBS == CoordinatorNumber::SqlJobs as u8);
 const _: () = assert!(service_events::definitions::EVENTS == CoordinatorNumber::Events as u8);
 
 #[rustfmt::skip]
 pub const SERVICES: &[Service] = &[
     Service::of(service_schemas::coordinator, service_schemas::purge),
+    Service::of(service_links::coordinator, service_links::purge),
     Service::of(service_sql::coordinator, service_sql::purge),
     Service {
         sessions: &[service_events::router::open, service_events::sender::open],

@@ -1,0 +1,310 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Answers the requests about one cell's links.
+//!
+//! Owns: who may ask, the bounds on links, and the name of a twin. Must not know: what a link carries.
+//!
+//! Links belong to their site. No mirror carries these notes, and a mirror's own links keep working.
+
+mod hearing;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, Tls};
+use crate::report::cut;
+use crate::requests::{Answer, Change, LINKS, PROGRESS_BYTES_MAX, QUESTION, REPORT, Refusal, Request, Runner};
+use crate::requests::{Shown, Verb, json};
+use bytes::Bytes;
+use kernel::Ctx;
+use kernel::auth::{Action, Resource};
+use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::live_state::Parting;
+use kernel::room::{Bound, Room};
+use model::{Now, Ticket};
+use store::{Entry, Key, Store};
+
+/// A cell refuses further links and progress.
+const STORE_BYTES_MAX: u64 = 64 << 20;
+/// Twins leave this many places for the links of administrators.
+const SPARED_COUNT: usize = 100;
+
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    store: Store,
+    room: Room,
+}
+
+/// One request on its way to an answer.
+struct Turn<'a> {
+    now: Now,
+    ctx: &'a Ctx,
+    notes: Vec<Note>,
+}
+
+impl Turn<'_> {
+    fn key(&self, name: String) -> Key {
+        Key { namespace: self.ctx.namespace, name }
+    }
+
+    fn is_administrator(&self) -> bool {
+        self.ctx.allows(Resource::Node, Action::Write)
+    }
+
+    fn may_run(&self, link: &Link) -> bool {
+        self.is_administrator() || link.definition.local_user.as_deref() == Some(self.user())
+    }
+
+    /// An anonymous client has the empty name.
+    fn user(&self) -> &str {
+        self.ctx.user().map_or("", |user| user)
+    }
+}
+
+impl Links {
+    fn decide(&mut self, turn: &mut Turn<'_>, request: Request) -> Result<Answer, Refusal> {
+        let (now, namespace) = (turn.now, turn.ctx.namespace);
+        let is_open = matches!(request, Request::Run { .. } | Request::Accept { .. });
+        if !is_open && !turn.ctx.may(Resource::Node, Action::Write) {
+            return Err(Refusal::Denied);
+        }
+        match request {
+            Request::List => Ok(list(now, self.store.within(namespace))),
+            Request::All => Ok(list(now, self.store.entries.iter())),
+            Request::Runners => {
+                self.store.entries.values_mut().for_each(|entry| entry.hearing.notice(now));
+                let needy = self.store.entries.iter().filter(|(_, entry)| entry.link.needs_runner());
+                let runners = needy.map(|(key, Entry { link, .. })| Runner {
+                    namespace: key.namespace.0,
+                    name: key.name.clone(),
+                    id: link.id,
+                    revision: link.revision,
+                });
+                Ok(Answer::Runners(runners.collect()))
+            }
+            Request::Get { name } => {
+                let key = turn.key(name);
+                let link = self.store.entries.get(&key).ok_or(Refusal::Missing)?.link.clone();
+                self.put(turn, &key, link)
+            }
+            Request::Create { definition, .. } if definition.remote.is_none() => {
+                Err(Refusal::Invalid("a link needs the address of the other side".into()))
+            }
+            Request::Create { id, definition, is_paused } => {
+                self.create(turn, Link { is_paused, ..new_link(now, id, *definition) }, PER_NAMESPACE_MAX)
+            }
+            Request::Steer { name, verb } => self.steer(turn, &turn.key(name), verb),
+            Request::Run { name, id, change } => self.run(turn, &turn.key(name), id, change),
+            Request::Accept { id, definition } => self.accept(turn, id, *definition),
+            Request::Purge => {
+                turn.notes.extend(self.store.within(namespace).flat_map(|(key, entry)| key.remove(entry)));
+                Ok(Answer::Done)
+            }
+        }
+    }
+
+    fn create(&self, turn: &mut Turn<'_>, link: Link, count_max: usize) -> Result<Answer, Refusal> {
+        link.definition.check().map_err(Refusal::Invalid)?;
+        let key = turn.key(link.definition.name.clone());
+        if self.store.entries.contains_key(&key) {
+            return Err(Refusal::Exists);
+        }
+        if self.store.within(key.namespace).count() >= count_max {
+            return Err(Refusal::Full(format!("the namespace has {count_max} links; delete one")));
+        }
+        self.put(turn, &key, link)
+    }
+
+    fn accept(&mut self, turn: &mut Turn<'_>, id: u64, mut definition: Definition) -> Result<Answer, Refusal> {
+        if !definition.kind.joins_sites() {
+            return Err(Refusal::Invalid("a site accepts only mirrors and copies".into()));
+        }
+        if matches!(definition.kind, Kind::Mirror(_)) && !turn.ctx.may(Resource::Node, Action::Write) {
+            return Err(Refusal::Denied);
+        }
+        (definition.remote, definition.local_user) = (None, Some(turn.user().to_owned()));
+        definition.check().map_err(Refusal::Invalid)?;
+        let is_twin = |link: &Link| link.is_accepted() && link.id == id && turn.may_run(link);
+        let twin = self.store.within(turn.ctx.namespace).find(|(_, entry)| is_twin(&entry.link));
+        if let Some((key, entry)) = twin {
+            let definition = Definition { name: key.name.clone(), ..definition };
+            return self.put(turn, key, Link { definition, ..entry.link.clone() });
+        }
+        if self.store.entries.contains_key(&turn.key(definition.name.clone())) {
+            let suffix = format!("-{:08x}", id as u32);
+            cut(&mut definition.name, NAME_BYTES_MAX - suffix.len());
+            definition.name += &suffix;
+        }
+        self.create(turn, new_link(turn.now, id, definition), PER_NAMESPACE_MAX - SPARED_COUNT)
+    }
+
+    fn steer(&mut self, turn: &mut Turn<'_>, key: &Key, verb: Verb) -> Result<Answer, Refusal> {
+        let entry = self.store.entries.get(key).ok_or(Refusal::Missing)?;
+        let mut link = entry.link.clone();
+        let conflict = |why: &str| Err(Refusal::Conflict(why.to_owned()));
+        match verb {
+            Verb::Delete => {
+                turn.notes.extend(key.remove(entry));
+                return Ok(Answer::Done);
+            }
+            _ if link.is_finished => return conflict("the import is finished; delete the link"),
+            Verb::Pause => link.is_paused = true,
+            Verb::Resume => link.is_paused = false,
+            Verb::Redefine(_) if link.is_accepted() => return conflict("change the link at the site that dials"),
+            Verb::Redefine(new) => {
+                new.check().map_err(Refusal::Invalid)?;
+                if new.name != key.name || new.kind.name() != link.definition.kind.name() || new.remote.is_none() {
+                    return conflict("a link keeps its name and its kind, and needs an address");
+                }
+                link.definition = *new;
+            }
+            Verb::Order(Some(order)) if !link.definition.kind.takes(order) => {
+                return conflict("only a mirror, or an import from Kafka or RocketMQ, has a home that can move");
+            }
+            Verb::Order(Some(order)) if link.is_paused && order != Order::Promote => {
+                return conflict("the link is paused; resume the link first");
+            }
+            Verb::Order(order) => link.order = order,
+        }
+        let restarts = link.is_paused != entry.link.is_paused || link.definition != entry.link.definition;
+        link.revision += u64::from(restarts);
+        if restarts && let Some(entry) = self.store.entries.get_mut(key) {
+            entry.hearing.restart(turn.now);
+        }
+        self.put(turn, key, link)
+    }
+
+    fn run(&mut self, turn: &mut Turn<'_>, key: &Key, id: u64, change: Change) -> Result<Answer, Refusal> {
+        let entry = self.store.entries.get_mut(key).filter(|entry| entry.link.id == id).ok_or(Refusal::Missing)?;
+        if !turn.may_run(&entry.link) {
+            return Err(Refusal::Denied);
+        }
+        let mut link = entry.link.clone();
+        match change {
+            Change::Report(report) => entry.hearing.hear(turn.now, turn.ctx.holder, *report),
+            Change::Progress => return Ok(Answer::Progress(entry.progress.clone())),
+            Change::Note(values) => {
+                let (mut new_bytes, mut freed_bytes) = (0, 0);
+                // The last value of a key wins, and counts once.
+                for (name, value) in values.into_iter().collect::<std::collections::BTreeMap<_, _>>() {
+                    let (before, note) = (entry.progress.get(&name), key.put_progress(&name, value.as_deref()));
+                    if before != value.as_ref() {
+                        freed_bytes += before.map_or(0, |before| store::price(&note.key, before.as_bytes()));
+                        new_bytes += note.value.as_ref().map_or(0, |value| store::price(&note.key, value));
+                        turn.notes.push(note);
+                    }
+                }
+                let used_bytes = entry.progress_bytes;
+                let bound = Bound { setting: "a link's progress", bytes_max: PROGRESS_BYTES_MAX, used_bytes };
+                self.check_room(&self.room.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
+            }
+            Change::EndOrder(order) if link.order == Some(order) => {
+                (link.order, link.is_finished) = (None, !link.definition.kind.joins_sites());
+            }
+            Change::EndOrder(_) => {}
+        }
+        self.put(turn, key, link)
+    }
+
+    /// Notes the link if it has changed, and shows the link.
+    fn put(&self, turn: &mut Turn<'_>, key: &Key, link: Link) -> Result<Answer, Refusal> {
+        let entry = self.store.entries.get(key);
+        if entry.is_none_or(|entry| entry.link != link) {
+            let note = key.put(&link);
+            // A pause or an order must work without room, and adds only a few bytes.
+            if entry.is_none_or(|entry| entry.link.definition != link.definition) {
+                let price = |link: &Link| store::price(&note.key, &json(link));
+                self.check_room(&self.room, key, price(&link).saturating_sub(entry.map_or(0, |it| price(&it.link))))?;
+            }
+            turn.notes.push(note);
+        }
+        let status = entry.map_or(&Default::default(), |entry| &entry.hearing).status(turn.now, &link);
+        Ok(Answer::Link(Box::new(Shown { namespace: key.namespace.0, link, status })))
+    }
+
+    fn check_room(&self, room: &Room, key: &Key, bytes: u64) -> Result<(), Refusal> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        let bound = Bound { setting: "the links of a shard", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
+        let checked = room.within(bound).check(format_args!("link {}", key.name), bytes);
+        checked.map_err(|full| Refusal::Full(full.to_string()))
+    }
+}
+
+fn new_link(now: Now, id: u64, definition: Definition) -> Link {
+    Link { id, revision: 0, created_ms: now.wall_ms, definition, is_paused: false, is_finished: false, order: None }
+}
+
+fn list<'a>(now: Now, entries: impl Iterator<Item = (&'a Key, &'a Entry)>) -> Answer {
+    let shown = entries.map(|(key, entry)| {
+        let mut link = entry.link.clone();
+        if let Some(Tls { ca, certificate, key, .. }) = link.definition.remote.as_mut().and_then(|it| it.tls.as_mut()) {
+            ca.iter_mut().chain(certificate).chain(key.iter_mut().map(|key| &mut key.0)).for_each(String::clear);
+        }
+        Shown { namespace: key.namespace.0, status: entry.hearing.status(now, &link), link }
+    });
+    Answer::Links(shown.collect())
+}
+
+impl Coordinator for Links {
+    fn which(&self) -> u8 {
+        LINKS
+    }
+
+    /// `decide` asks, because a runner's right depends on the link.
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        true
+    }
+
+    /// Every runner reports again within a second.
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let mut turn = Turn { now, ctx, notes: Vec::new() };
+        let request = Request::decode(input).ok_or_else(|| Refusal::Invalid("the request is malformed".into()));
+        let (answer, notes) = match request.and_then(|request| self.decide(&mut turn, request)) {
+            Ok(answer) => (answer, turn.notes),
+            Err(refusal) => (Answer::Refused(refusal), Vec::new()),
+        };
+        Decision { notes, replies: vec![(ctx.holder, ticket, json(&answer))], ..Decision::default() }
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        matches!(input.first(), Some(&(QUESTION | REPORT)))
+    }
+
+    fn is_query(&self, input: &Bytes) -> bool {
+        input.first() == Some(&QUESTION)
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.store.bytes
+    }
+
+    fn note_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        store::price(key, value)
+    }
+
+    fn set_room(&mut self, room: &Room) -> bool {
+        self.room = room.clone();
+        true
+    }
+
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        store::knows(key, value)
+    }
+
+    fn apply(&mut self, note: &Note) {
+        self.store.apply(note);
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.store.snapshot(emit);
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.note(key)
+    }
+}

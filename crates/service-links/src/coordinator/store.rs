@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The links of a cell, and their notes.
+//!
+//! Owns: the stored form, and the price of a link. Must not know: why a link changes.
+//!
+//! ```text
+//! key:   0 | namespace u64, big-endian | name                  value: `Link` as JSON
+//! key:   1 | namespace u64, big-endian | name | 0 | key        value: one text of the link's progress
+//! ```
+//! A link's note precedes its progress, and a deletion removes the progress first.
+
+use super::hearing::Hearing;
+use crate::definitions::Link;
+use crate::requests::json;
+use bytes::Bytes;
+use kernel::coordinator::Note;
+use model::NamespaceId;
+use std::collections::BTreeMap;
+
+const LINK: u8 = 0;
+const PROGRESS: u8 = 1;
+/// A link's entry and its largest report: three texts of 1 KiB, and 20 names.
+const LINK_BYTES: u64 = 10 * 1024;
+/// An entry in a map, and two allocations.
+const PROGRESS_BYTES: u64 = 96;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub namespace: NamespaceId,
+    pub name: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub link: Link,
+    pub progress: BTreeMap<String, String>,
+    /// The price of `progress`.
+    pub progress_bytes: u64,
+    pub hearing: Hearing,
+    /// The price of `link`.
+    bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Store {
+    pub entries: BTreeMap<Key, Entry>,
+    pub bytes: u64,
+}
+
+impl Key {
+    fn encode(&self, progress: Option<&str>) -> Bytes {
+        let (namespace, name) = (&self.namespace.0.to_be_bytes()[..], self.name.as_bytes());
+        match progress {
+            None => [&[LINK][..], namespace, name].concat().into(),
+            Some(key) => [&[PROGRESS][..], namespace, name, &[0], key.as_bytes()].concat().into(),
+        }
+    }
+
+    fn decode(key: &[u8]) -> Option<(Key, Option<&str>)> {
+        let (kind, rest) = key.split_first()?;
+        let (namespace, rest) = rest.split_first_chunk()?;
+        let rest = str::from_utf8(rest).ok()?;
+        let (name, progress) = match *kind {
+            LINK => (rest, None),
+            PROGRESS => rest.split_once('\0').map(|(name, key)| (name, Some(key)))?,
+            _ => return None,
+        };
+        Some((Key { namespace: NamespaceId(u64::from_be_bytes(*namespace)), name: name.to_owned() }, progress))
+    }
+
+    pub fn put(&self, link: &Link) -> Note {
+        Note { key: self.encode(None), value: Some(json(link)) }
+    }
+
+    pub fn put_progress(&self, key: &str, value: Option<&str>) -> Note {
+        Note { key: self.encode(Some(key)), value: value.map(|value| Bytes::copy_from_slice(value.as_bytes())) }
+    }
+
+    pub fn remove(&self, entry: &Entry) -> Vec<Note> {
+        let progress = entry.progress.keys().map(|key| self.put_progress(key, None));
+        progress.chain([Note { key: self.encode(None), value: None }]).collect()
+    }
+}
+
+/// The memory of a note. A link pays for its reports in advance, so no report lacks room.
+pub(super) fn price(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + if key.first() == Some(&LINK) { LINK_BYTES } else { PROGRESS_BYTES }
+}
+
+/// False for a note of a newer version.
+pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
+    match Key::decode(key) {
+        Some((_, None)) => value.is_none_or(|value| serde_json::from_slice::<Link>(value).is_ok()),
+        Some((_, Some(_))) => value.is_none_or(|value| str::from_utf8(value).is_ok()),
+        None => false,
+    }
+}
+
+impl Store {
+    pub fn within(&self, namespace: NamespaceId) -> impl Iterator<Item = (&Key, &Entry)> {
+        let entries = self.entries.range(Key { namespace, name: String::new() }..);
+        entries.take_while(move |(key, _)| key.namespace == namespace)
+    }
+
+    pub fn apply(&mut self, note: &Note) {
+        let Some((key, progress)) = Key::decode(&note.key) else { return };
+        let mut entry = self.entries.remove(&key);
+        self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes + entry.progress_bytes);
+        match (progress, &note.value) {
+            (None, None) => entry = None,
+            (None, Some(value)) => {
+                if let Ok(link) = serde_json::from_slice(value) {
+                    let bytes = price(&note.key, value);
+                    let (progress, progress_bytes, hearing) =
+                        entry.map(|it| (it.progress, it.progress_bytes, it.hearing)).unwrap_or_default();
+                    entry = Some(Entry { link, progress, progress_bytes, hearing, bytes });
+                }
+            }
+            (Some(name), value) => {
+                if let Some(entry) = &mut entry {
+                    let before = entry.progress.remove(name);
+                    entry.progress_bytes -= before.map_or(0, |before| price(&note.key, before.as_bytes()));
+                    if let Some(text) = value.as_deref().and_then(|value| str::from_utf8(value).ok()) {
+                        entry.progress_bytes += price(&note.key, text.as_bytes());
+                        entry.progress.insert(name.to_owned(), text.to_owned());
+                    }
+                }
+            }
+        }
+        if let Some(entry) = entry {
+            self.bytes += entry.bytes + entry.progress_bytes;
+            self.entries.insert(key, entry);
+        }
+    }
+
+    /// Link notes sort before progress notes, so the order of keys is also an order that `apply` accepts.
+    pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (key, entry) in &self.entries {
+            emit(key.put(&entry.link));
+            entry.progress.iter().for_each(|(name, text)| emit(key.put_progress(name, Some(text))));
+        }
+    }
+
+    pub fn note(&self, key: &[u8]) -> Option<Bytes> {
+        let (key, progress) = Key::decode(key)?;
+        let entry = self.entries.get(&key)?;
+        match progress {
+            None => key.put(&entry.link).value,
+            Some(name) => key.put_progress(name, Some(entry.progress.get(name)?)).value,
+        }
+    }
+}

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A running link's account of itself, and the status that operators see.
+//!
+//! Owns: the states of a link, and the meaning of lag. Must not know: how a runner measures anything.
+//!
+//! Reports are volatile. The counts begin at 0 when the cell's shard opens.
+
+use serde::{Deserialize, Serialize};
+
+/// A longer error or warning is cut.
+pub const TEXT_BYTES_MAX: usize = 1024;
+/// The coordinator keeps this many topics and queues of a report. A runner sends the most lagging ones first.
+pub const PARTS_MAX: usize = 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The link has not reached the other side yet, or waits for the other site to dial.
+    #[default]
+    Connecting,
+    /// The link works, and has not yet been level with its source on this connection.
+    CatchingUp,
+    Running,
+    /// A switch or a cut-over is under way.
+    Switching,
+    /// Both sites are mirrors of a third site, so the link has nothing to carry.
+    Idle,
+    Paused,
+    /// The link does not work, and tries again by itself. The error says why.
+    Broken,
+    /// Both sites believe that they are home. An operator must choose.
+    Split,
+    /// The import has been cut over.
+    Finished,
+}
+
+/// Totals that only grow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub records_in: u64,
+    pub records_out: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    /// Offsets that the source's retention removed before the link had carried them.
+    pub missed_records: u64,
+}
+
+/// The lag of one topic or queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    pub name: String,
+    pub lag_records: u64,
+}
+
+/// The other site, as the last contact showed it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherSite {
+    /// The site's id, in hexadecimal.
+    pub id: String,
+    /// The version of Polylog there.
+    pub version: String,
+    /// For a mirror: `home`, `stopped` or `mirror`.
+    pub role: Option<String>,
+    pub term: Option<u64>,
+}
+
+/// A runner sends a report about once a second, and at once when the state changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub state: State,
+    /// The target holds everything that the source held this long ago. `None`: the runner cannot tell.
+    pub lag_ms: Option<u64>,
+    pub lag_records: Option<u64>,
+    /// The totals of the reporting session, which the coordinator adds to those of earlier sessions.
+    pub counts: Counts,
+    /// The reason for `Broken` or `Split`, with what to do. A sentence without its full stop, and without any secret.
+    pub error: Option<String>,
+    /// A fault that stops only a part of the link, such as one topic.
+    pub warning: Option<String>,
+    /// The number of topics and queues that the link carries.
+    pub part_count: u64,
+    pub parts: Vec<Part>,
+    pub other_site: Option<OtherSite>,
+}
+
+/// A link's latest report, as of now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The counts cover all sessions. While no report tells the lag, the last known lag grows with the time.
+    pub report: Report,
+    /// The time for which the state has been the same.
+    pub state_ms: u64,
+    /// The latest error, even if the link has recovered, with its wall-clock time in milliseconds.
+    pub last_error: Option<(String, u64)>,
+}
+
+impl State {
+    pub const ALL: [State; 9] = [
+        State::Connecting,
+        State::CatchingUp,
+        State::Running,
+        State::Switching,
+        State::Idle,
+        State::Paused,
+        State::Broken,
+        State::Split,
+        State::Finished,
+    ];
+
+    /// The word in `/v1`, the CLI and the metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Connecting => "connecting",
+            State::CatchingUp => "catching_up",
+            State::Running => "running",
+            State::Switching => "switching",
+            State::Idle => "idle",
+            State::Paused => "paused",
+            State::Broken => "broken",
+            State::Split => "split",
+            State::Finished => "finished",
+        }
+    }
+
+    /// True while the link has a connection that does its job.
+    pub fn is_working(self) -> bool {
+        matches!(self, State::CatchingUp | State::Running | State::Switching | State::Idle)
+    }
+}
+
+impl Counts {
+    /// Adds the growth of a session's totals. A total that fell has begun again at 0.
+    pub(crate) fn add_growth(&mut self, before: &Counts, now: &Counts) {
+        let add = |sum: &mut u64, before: u64, now: u64| {
+            *sum = sum.saturating_add(now.checked_sub(before).unwrap_or(now));
+        };
+        add(&mut self.records_in, before.records_in, now.records_in);
+        add(&mut self.records_out, before.records_out, now.records_out);
+        add(&mut self.bytes_in, before.bytes_in, now.bytes_in);
+        add(&mut self.bytes_out, before.bytes_out, now.bytes_out);
+        add(&mut self.missed_records, before.missed_records, now.missed_records);
+    }
+}
+
+impl Report {
+    /// The report of a link that does not work.
+    pub fn broken(error: impl Into<String>) -> Report {
+        Report { state: State::Broken, error: Some(error.into()), ..Report::default() }
+    }
+
+    /// Cuts every text and list to its bound.
+    pub(crate) fn cut(&mut self) {
+        self.parts.truncate(PARTS_MAX);
+        self.error.iter_mut().chain(&mut self.warning).for_each(|text| cut(text, TEXT_BYTES_MAX));
+        self.parts.iter_mut().for_each(|part| cut(&mut part.name, 255));
+        if let Some(OtherSite { id, version, role, .. }) = &mut self.other_site {
+            [id, version].into_iter().chain(role).for_each(|text| cut(text, 64));
+        }
+    }
+}
+
+pub(crate) fn cut(text: &mut String, bytes_max: usize) {
+    text.truncate(text.floor_char_boundary(bytes_max));
+    text.shrink_to_fit();
+}
