@@ -20,6 +20,7 @@ pub enum CoordinatorNumber {
     Outbox = kernel::outbox::OUTBOX,
     Writers = kernel::writers::WRITERS,
     Jobs = kernel::jobs::JOBS,
+    Sites = kernel::mirror::table::SITES,
     Holdings = kernel::holdings::HOLDINGS,
     Schemas = 150,
     SqlJobs = 151,

@@ -10,6 +10,7 @@ use kernel::error::{
 };
 use kernel::find::FindError;
 use kernel::lease::LeaseError;
+use kernel::mirror::MirrorError;
 use kernel::queue::QueueError;
 use kernel::transaction::TransactionError;
 use kernel::{Catalog, Reply};
@@ -33,6 +34,7 @@ fn is_unserved(reply: &Reply) -> bool {
         Reply::Producer(result) => matches!(result, Err(ProducerError::NotOwner | ProducerError::LogFailed)),
         Reply::Coordinated(result) => matches!(result, Err(CoordinatorError::NotOwner | CoordinatorError::LogFailed)),
         Reply::Transaction(result) => matches!(result, Err(TransactionError::NotOwner | TransactionError::LogFailed)),
+        Reply::Mirror(result) => matches!(result, Err(MirrorError::NotOwner | MirrorError::LogFailed)),
         Reply::Acquired(result) => is_lease_unserved(result),
         Reply::Resolved(result) => is_lease_unserved(result),
         Reply::Ledgers(result) => is_lease_unserved(result),

@@ -233,6 +233,9 @@ pub enum Command {
     Pipeline,
     /// Follows the last command of a paused holder. No reply, but [`crate::queue::Notice::Resume`].
     Barrier,
+
+    /// A request of a link between sites. Replies with [`crate::Reply::Mirror`].
+    Mirror(Box<crate::mirror::Request>),
 }
 
 /// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
@@ -297,6 +300,7 @@ impl Command {
             | Command::Peek(_)
             | Command::Browse(_)
             | Command::Survey(_) => Owner::Cell,
+            Command::Mirror(request) => request.owner(),
         }
     }
 

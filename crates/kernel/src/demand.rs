@@ -49,6 +49,7 @@ impl Reply {
             Reply::Described(_)
             | Reply::Ledgers(_)
             | Reply::Surveyed(_)
+            | Reply::Mirror(_)
             | Reply::Received(_)
             | Reply::Transaction(_) => unless_free(borsh::object_length(self).unwrap_or(usize::MAX)),
             // These replies have a fixed size, or are no larger than their command.

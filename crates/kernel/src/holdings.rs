@@ -172,9 +172,9 @@ impl Coordinator for Holdings {
     }
 }
 
-/// False for the notes that belong to the node: users and grants, transfers between shards, and the payers themselves.
+/// False for the notes that belong to the node: users and grants, transfers, standings, and the payers themselves.
 pub(crate) fn has_payers(which: u8) -> bool {
-    !matches!(which, crate::auth::ACCESS | crate::outbox::OUTBOX | HOLDINGS)
+    !matches!(which, crate::auth::ACCESS | crate::outbox::OUTBOX | crate::mirror::table::SITES | HOLDINGS)
 }
 
 /// The charge for a piece of a coordinator's volatile state: its key, the coordinator's own bytes, and the payer.

@@ -31,6 +31,7 @@ pub mod lease;
 pub mod live_queue;
 pub mod live_state;
 pub mod log;
+pub mod mirror;
 pub mod origin;
 pub mod outbox;
 pub mod payer;

@@ -9,6 +9,7 @@ use crate::error::{
 };
 use crate::find::{FindError, Found};
 use crate::lease::{Acquired, LeaseError, LedgerFigures, Resolved};
+use crate::mirror::{self, MirrorError};
 use crate::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
 use crate::survey::Surveyed;
 use crate::transaction::{self, TransactionError};
@@ -50,6 +51,7 @@ pub enum Reply {
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
     Browsed(Result<crate::browse::Browsed, QueueError>),
     Surveyed(Result<Surveyed, QueueError>),
+    Mirror(Result<Box<mirror::Answer>, MirrorError>),
 }
 
 impl Reply {
@@ -96,6 +98,7 @@ impl Reply {
             Command::Take { .. } | Command::Peek(_) => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Browse(_) => Reply::Browsed(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
+            Command::Mirror(_) => Reply::Mirror(Err(MirrorError::NotOwner)),
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
             Command::Pipeline | Command::Barrier => return None,
         })
@@ -221,5 +224,6 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Browsed(_) => Reply::Browsed(Err(QueueError::LogFailed)),
         Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),
+        Reply::Mirror(_) => Reply::Mirror(Err(MirrorError::LogFailed)),
     }
 }

@@ -149,6 +149,14 @@ impl Principal {
         self.edited(|user| (user.is_superuser, user.is_unchecked) = (true, true))
     }
 
+    /// True if the principal may configure, write and read everything in its namespace, as a mirror's link must.
+    pub fn has_every_right(&self) -> bool {
+        match self {
+            Principal::Anonymous | Principal::System => true,
+            Principal::User(user) => user.has_every_right(),
+        }
+    }
+
     /// False if the broker acts by itself, or a head acts on a client's behalf.
     pub fn is_client(&self) -> bool {
         match self {

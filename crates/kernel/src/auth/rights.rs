@@ -385,6 +385,14 @@ impl User {
         }
     }
 
+    /// True if the user may configure, write and read every name and key of its namespace.
+    pub(super) fn has_every_right(&self) -> bool {
+        let Expressions { change, write, read, keys, .. } = &*self.expressions;
+        let has_denial = self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict != Verdict::Allow);
+        let is_granted = [change, write, read].iter().all(|pattern| **pattern == Pattern::Any) && keys.is_empty();
+        self.is_superuser || (is_granted && !has_denial)
+    }
+
     /// True if a rule allows anything at all.
     pub(super) fn has_allowing_rule(&self) -> bool {
         self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == Verdict::Allow)

@@ -21,6 +21,7 @@ pub use senders::{Senders, Share};
 
 use crate::command::{Command, Ctx};
 use crate::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
+use crate::mirror::MirrorError;
 use crate::queue::QueueError;
 use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -44,6 +45,7 @@ pub fn batch_bytes(command: &Command) -> Option<usize> {
         Command::Route(route) => Some(route.batch.bytes().len()),
         Command::Atomic(atomic) => Some(atomic.batch_bytes()),
         Command::PublishVia { input, .. } => Some(input.len()),
+        Command::Mirror(request) => request.batch_bytes(),
         Command::Move(request) if request.to != crate::queue::MoveTo::Nowhere => Some(0),
         _ => None,
     }
@@ -133,6 +135,7 @@ impl Refusal {
             }
             Command::DeclareTopic(_) => Reply::Declared(Err(error!(DeclareError))),
             Command::AlterTopic(_) => Reply::Altered(Err(error!(AlterError))),
+            Command::Mirror(_) => Reply::Mirror(Err(error!(MirrorError))),
             Command::Handshake(_) => Reply::Received(Err(error)),
             Command::Route(_) => Reply::Routed(Err(error)),
             Command::Move(_) => Reply::Moved(Err(error)),

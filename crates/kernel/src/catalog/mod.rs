@@ -15,12 +15,16 @@ pub mod update;
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
+use crate::coordinator::Note;
+use crate::mirror::logs::MIRROR_SETTING;
+use crate::mirror::table::SiteTable;
+use crate::mirror::{SiteRole, Standing};
 use crate::system;
 use crate::trail::Trail;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::format::FormatGate;
 use model::nodes::NodeTable;
-use model::{LeaderEpoch, NamespaceId, PartitionId, ShardEpoch, ShardId, TopicId};
+use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ShardEpoch, ShardId, TopicId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -58,6 +62,7 @@ pub struct Catalog {
     nodes: Arc<NodeTable>,
     /// Only [`Catalog::with_format`] sets this gate.
     format: FormatGate,
+    sites: SiteTable,
     /// Namespaces, users and permissions.
     pub access: Arc<Access>,
 }
@@ -84,6 +89,11 @@ pub struct Placement {
 }
 
 impl Topic {
+    /// True if an import fills this topic, which then refuses clients' records. See [`Catalog::site_role`] too.
+    pub fn is_mirror(&self) -> bool {
+        self.settings.stored.iter().any(|(name, _)| **name == *MIRROR_SETTING)
+    }
+
     /// True if every partition is on the same shard as the namespace's queues.
     pub(crate) fn is_beside_queues(&self, cell: ShardId) -> bool {
         self.partitions.iter().all(|placement| placement.shard == cell)
@@ -226,6 +236,39 @@ impl Catalog {
         let cell = self.cell(namespace);
         let owners = self.part(namespace).on_shards.range((namespace, ShardId(0))..=(namespace, ShardId(u32::MAX)));
         [cell].into_iter().chain(owners.map(|((_, shard), _)| *shard).filter(move |shard| *shard != cell))
+    }
+
+    /// The namespace's role at this site. A promotion shows here only once every shard obeys it.
+    #[inline]
+    pub fn site_role(&self, namespace: NamespaceId) -> SiteRole {
+        self.part(namespace).sites.role(namespace)
+    }
+
+    /// The namespace's standing, with the role of [`Catalog::site_role`].
+    pub fn standing(&self, namespace: NamespaceId) -> Standing {
+        self.part(namespace).sites.standing(namespace)
+    }
+
+    /// Moves an offset inside the gap of a forced promotion to the gap's end. No record lies in between.
+    pub fn past_gaps(&self, namespace: NamespaceId, partition: PartitionId, offset: Offset) -> Offset {
+        let gaps = self.part(namespace).sites.gaps(partition).iter();
+        gaps.fold(offset, |offset, gap| if (gap.from..gap.to).contains(&offset) { gap.to } else { offset })
+    }
+
+    /// The number of offsets in `from..to`, without the gaps of forced promotions. A reader's lag is such a number.
+    pub fn offsets_between(&self, namespace: NamespaceId, partition: PartitionId, from: Offset, to: Offset) -> u64 {
+        let gaps = self.part(namespace).sites.gaps(partition).iter();
+        let skipped: u64 = gaps.map(|gap| gap.to.min(to).0.saturating_sub(gap.from.max(from).0)).sum();
+        to.0.saturating_sub(from.0).saturating_sub(skipped)
+    }
+
+    #[inline]
+    pub(crate) fn sites(&self) -> &SiteTable {
+        &self.sites
+    }
+
+    pub(crate) fn fold_site_note(&mut self, note: &Note) {
+        self.sites.fold(note);
     }
 
     /// The number of shards, as the meta shard has published it last. The number never falls.

@@ -21,7 +21,7 @@ pub struct Update {
     pub shard_epochs: Arc<[ShardEpoch]>,
     pub topics: Vec<Arc<Topic>>,
     pub deleted: Vec<TopicId>,
-    /// In the layout of `auth/facts.rs`.
+    /// In the layouts of `auth/facts.rs` and `mirror/table.rs`, whose keys differ in their first byte.
     pub facts: Vec<Note>,
 }
 
@@ -48,7 +48,10 @@ impl Catalog {
             shard_epochs: self.shard_epochs.clone(),
             topics: ids.iter().filter_map(|id| self.get(*id).cloned()).collect(),
             deleted: ids.into_iter().filter(|id| self.get(*id).is_none()).collect(),
-            facts: changed_facts(&self.access, &before.access),
+            facts: changed_facts(&self.access, &before.access)
+                .into_iter()
+                .chain(self.sites.since(&before.sites))
+                .collect(),
         }
     }
 
@@ -59,11 +62,13 @@ impl Catalog {
         if update.is_snapshot {
             deleted.extend(self.all().map(|topic| topic.id));
             facts.extend(self.access.keys().map(|key| (key, None)));
+            self.sites = Default::default();
         }
         // Deletions come first, because a new topic may take a deleted topic's name.
         deleted.into_iter().for_each(|id| drop(self.remove(id)));
         update.topics.iter().for_each(|topic| self.insert(topic.clone()));
         self.set_shard_epochs(update.shard_epochs.clone());
+        update.facts.iter().for_each(|note| self.sites.fold(note));
         facts.extend(update.facts.iter().filter_map(read_fact));
         for (key, fact) in facts {
             if self.access.fact(&key) != fact {

@@ -38,6 +38,7 @@ pub fn check_known<'a>(
         &Jobs::default(),
         &Outbox::default(),
         &Writers::default(),
+        &crate::mirror::table::SiteTable::default(),
         &Holdings::default(),
     ];
     let check_note = |which: u8, key: &[u8], value: Option<&[u8]>| {

@@ -66,6 +66,7 @@ pub(crate) fn open(
         Box::<crate::jobs::Jobs>::default(),
         Box::new(Outbox::new(wal.epoch)),
         Box::<Writers>::default(),
+        Box::<crate::mirror::table::SiteTable>::default(),
         Box::<Holdings>::default(),
     ];
     let coordinators = coordinators.into_iter().chain(own);

@@ -20,6 +20,7 @@ mod admission;
 mod coordinators;
 mod inbox;
 mod leases;
+mod mirrors;
 mod moving;
 mod placements;
 mod producers;
@@ -423,6 +424,7 @@ impl Shard {
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
                 self.coordinators().coordinate(now, (ctx, ticket), which, &input, None)
             }
+            Command::Mirror(request) => self.handle_mirror(now, ctx, ticket, *request),
             Command::Pipeline => self.gate.pace(ctx.holder),
             Command::Barrier => self.gate.resume(&mut self.journal, ctx.holder),
             Command::Gone => self.gone(now, ctx.holder),

@@ -33,6 +33,8 @@ use crate::log::partition::Partition;
 use crate::log::producers;
 use crate::log::tail::TailEntry;
 use crate::log::transactions::Change;
+use crate::mirror::SiteRole;
+use crate::mirror::table::{SITES, SiteTable};
 use crate::queue::VOLATILE_FROM;
 use crate::queue_ledger::Outcome;
 use capture::Changes;
@@ -299,6 +301,18 @@ impl State {
         machine.downcast_ref()
     }
 
+    /// The standings and the gaps that this shard knows, durable or not.
+    #[inline]
+    pub fn sites(&self) -> &SiteTable {
+        self.topics.catalog.sites()
+    }
+
+    /// The role that this shard obeys. The hidden twin of a namespace has that namespace's role.
+    #[inline]
+    pub fn site_role(&self, namespace: NamespaceId) -> SiteRole {
+        self.sites().role(namespace)
+    }
+
     pub(crate) fn holdings(&self) -> Option<&Holdings> {
         self.machine(HOLDINGS)
     }
@@ -514,6 +528,10 @@ impl State {
         coordinator.machine.apply(note);
         if let Some(access) = coordinator.machine.access() {
             self.topics.set_access(lsn, access);
+        }
+        if which == SITES {
+            self.topics.catalog.fold_site_note(note);
+            self.topics.last_lsn = lsn;
         }
         if let Some(follower) = coordinator.machine.follower().and_then(|which| self.coordinators.get_mut(&which)) {
             follower.machine.follow(note);

@@ -33,6 +33,7 @@ impl Cost {
             Command::Route(route) => Cost::Bytes(route.batch.bytes().len()),
             Command::Atomic(atomic) if atomic.brings_records(&ctx.principal) => Cost::Bytes(atomic.batch_bytes()),
             Command::PublishVia { input, .. } => Cost::Bytes(input.len()),
+            Command::Mirror(request) => request.batch_bytes().map_or(Cost::Free, Cost::Bytes),
             Command::Coordinator { input, .. } => match message_bytes(input) {
                 0 => Cost::Free,
                 bytes => Cost::Bytes(bytes),

@@ -101,6 +101,7 @@ impl Mail {
             Mail::Command { command: Command::PublishIf { publish, .. }, .. } => publish.batch.bytes().len(),
             Mail::Command { command: Command::Route(route), .. } => route.batch.bytes().len(),
             Mail::Command { command: Command::Atomic(atomic), .. } => atomic.batch_bytes(),
+            Mail::Command { command: Command::Mirror(request), .. } => request.batch_bytes().unwrap_or(0),
             Mail::Command { command: Command::Coordinator { input, .. }, .. } => input.len(),
             _ => 0,
         }

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod entry;
 pub(crate) mod fields;
 pub mod head;
+pub(crate) mod history;
 pub(crate) mod ledger;
 pub mod object;
 pub(crate) mod queue;

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The encoding of a partition's gaps and orphans, for notes and for the wire between sites.
+//!
+//! Layout (every number is a varint; list = count, then the items):
+//! ```text
+//! lineage:  version = 1 | start | end | compacted | list of gaps
+//! gap:      term | stretch
+//! stretch:  from | to | list of { producer id, first offset }
+//! ```
+
+use crate::format::v1::OFFSET_MAX;
+use crate::format::v1::fields::Fields;
+use crate::mirror::logs::{Gap, Lineage, Stretch};
+use bytes::Bytes;
+use model::varint::write_u64;
+use model::{Offset, ProducerId};
+
+const VERSION: u64 = 1;
+/// A partition remembers this many gaps. A site that has missed more forced promotions copies the partition afresh.
+pub(crate) const GAPS_MAX: usize = 8;
+/// A gap names this many aborted transactions, the oldest first.
+pub(crate) const ABORTED_MAX: usize = 4_096;
+
+pub(crate) fn encode_lineage(lineage: &Lineage) -> Bytes {
+    let mut out = Vec::new();
+    [VERSION, lineage.start.0, lineage.end.0, lineage.compacted.0].into_iter().for_each(|n| write_u64(&mut out, n));
+    put_gaps(&mut out, &lineage.gaps);
+    out.into()
+}
+
+pub(crate) fn decode_lineage(bytes: &[u8]) -> Option<Lineage> {
+    let mut fields = Fields::of(bytes);
+    let version = fields.varint();
+    let [start, end, compacted] = [(); 3].map(|()| read_offset(&mut fields));
+    let gaps = read_gaps(&mut fields);
+    fields.require(version == VERSION && start <= end);
+    fields.end().ok().map(|()| Lineage { start, end, compacted, gaps })
+}
+
+pub(crate) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {
+    write_u64(out, gaps.len() as u64);
+    for gap in gaps {
+        write_u64(out, gap.term);
+        put_stretch(out, (gap.from, gap.to), &gap.aborted);
+    }
+}
+
+pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
+    let count = fields.count(4);
+    fields.require(count <= GAPS_MAX);
+    let mut gaps: Vec<Gap> = Vec::new();
+    for _ in 0..count.min(GAPS_MAX) {
+        let (term, Stretch { from, to, aborted }) = (fields.varint(), read_stretch(fields));
+        fields.require(gaps.last().is_none_or(|last| last.to <= from));
+        gaps.push(Gap { term, from, to, aborted });
+    }
+    gaps
+}
+
+pub(crate) fn put_stretch(out: &mut Vec<u8>, (from, to): (Offset, Offset), aborted: &[(ProducerId, Offset)]) {
+    [from.0, to.0, aborted.len() as u64].into_iter().for_each(|number| write_u64(out, number));
+    for (producer, first) in aborted {
+        write_u64(out, producer.0 as u64);
+        write_u64(out, first.0);
+    }
+}
+
+pub(crate) fn read_stretch(fields: &mut Fields<'_>) -> Stretch {
+    let (from, to, count) = (read_offset(fields), read_offset(fields), fields.count(2));
+    fields.require(from <= to && count <= ABORTED_MAX);
+    let aborted = (0..count.min(ABORTED_MAX)).map(|_| (ProducerId(fields.varint() as i64), read_offset(fields)));
+    Stretch { from, to, aborted: aborted.collect() }
+}
+
+fn read_offset(fields: &mut Fields<'_>) -> Offset {
+    let offset = fields.varint();
+    fields.require(offset <= OFFSET_MAX);
+    Offset(offset)
+}

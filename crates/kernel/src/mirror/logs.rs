@@ -1,0 +1,424 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests that change a namespace's standing, and that mirror the records of topics at their own offsets.
+//!
+//! Owns: the requests, their answers, and the order in which a link sends them. Must not know: the wire between sites.
+//!
+//! ```text
+//! a connection  home: Ends without a cursor -> mirror: Align, [Recopy, Align] -> the offsets to read from
+//! a round       home: Ends with the cursor, then Command::Read at Isolation::High -> mirror: Append
+//! a switch      old home: Stopped, drain, Mirror in the next term -> mirror: Home in that term, without gaps
+//! a failover    mirror: Home in the next term, with gaps -> old home, later: Mirror; Align finds its orphans
+//! an import     PutTopic -> Append of foreign batches -> PromoteTopic
+//! ```
+//! A link aligns each partition before its first append, on every connection and in every term.
+//!
+//! Invariant: an offset of a topic names the same record on every site, or none.
+
+use crate::catalog::Placement;
+use crate::command::{Origin, Owner, TopicSettings};
+use crate::error::{AlterError, DeclareError};
+use crate::format::v1::history;
+use crate::log::read::Walk;
+use crate::mirror::Standing;
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use model::batch::{Batch, BatchError, Header};
+use model::{Lsn, Offset, PartitionId, ProducerId, ShardEpoch, TopicId};
+use std::ops::Range;
+use std::sync::Arc;
+use std::{fmt, io};
+
+/// The stored setting that makes one topic of a home namespace a mirror. Only [`Request::PutTopic`] writes it.
+pub const MIRROR_SETTING: &str = "polylog.mirror";
+/// A topic that its source has deleted stays this long.
+pub const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
+/// The bounds of a gap. One empty batch covers the whole gap.
+pub const GAP_OFFSETS: Range<u32> = 1_024..1 << 30;
+/// An answer lists at most this many partitions.
+pub const ROWS_MAX: usize = 16_384;
+
+/// The size of a gap that exceeds ten times the records that the old home may have added to one partition.
+pub fn gap_offsets(unseen_records_max: u64) -> u32 {
+    unseen_records_max.saturating_mul(11).clamp(GAP_OFFSETS.start.into(), GAP_OFFSETS.end.into()) as u32
+}
+
+/// A request about the caller's namespace.
+///
+/// The caller must configure, write and read the whole namespace, or must be an administrator. An administrator's tag
+/// alone allows no `Align`, `Append` or `Recopy`. A single mirror topic needs only the usual rights on that topic.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Request {
+    /// In the cell. Answered with `Standing`.
+    Standing,
+    /// In the cell: changes the standing if the standing is `seen`. Answered with `Standing` once every shard with a
+    /// partition obeys durably, and the catalog shows the role. A repeat waits again.
+    ///
+    /// After the answer to `Stopped`, no transaction is open, and no record of the namespace travels between shards.
+    ///
+    /// A promotion with `gap_offsets` is *forced*: each partition gets a [`Gap`] of that size, and open transactions
+    /// abort.
+    SetStanding { seen: Standing, to: Standing, gap_offsets: Option<u32> },
+    /// On each of [`crate::Catalog::shards_of`]: lists the shard's partitions of the namespace, in any role. With
+    /// `since`, lists only the partitions that have changed. Answered with `Ends`.
+    Ends { since: Option<Cursor>, after: Option<PartitionId> },
+    /// On the shard of the partitions: compares each partition with its source. Answered with `Aligned`.
+    Align { term: u64, partitions: Vec<(PartitionId, Lineage)> },
+    /// In the cell: after [`Aligned::Recopy`], sets a partition aside and puts an empty one in its place. Answered with
+    /// `Done` once the catalog shows the new partition.
+    Recopy { topic: TopicId, partition: PartitionId, has_orphans: bool },
+    /// On the shard of the partitions. Answered with `Appended` once the records are durable. Requests may be
+    /// pipelined, and a repeat changes nothing. A single mirror topic ignores `term`.
+    Append { term: u64, appends: Vec<Append> },
+    /// In the cell of a home namespace: creates a topic that is a mirror, or changes such a topic. Answered with `Done`
+    /// once the catalog shows the result. The topic refuses only clients' records, trims and changes.
+    PutTopic { topic: TopicId, name: Arc<str>, partition_count: u32, settings: TopicSettings },
+    /// In the cell: makes a single mirror topic an ordinary topic. Answered with `Done`, also for a repeat.
+    PromoteTopic { topic: TopicId, gap_offsets: Option<u32> },
+    /// On each of [`crate::Catalog::shards_of`]. Answered with `Orphans`.
+    Orphans { after: Option<PartitionId> },
+    /// On the partition's shard: releases all orphans of a partition that is not set aside. Retention may then remove
+    /// those records. Answered with `Done`.
+    ForgetOrphans { partition: PartitionId },
+    /// In the cell: lists the topics that are set aside. Answered with `Kept`.
+    Kept,
+    /// In the cell of a home namespace: brings a topic of `Kept` back, under its own name by default. Answered with
+    /// `Done`.
+    Restore { topic: TopicId, name: Option<Arc<str>> },
+    /// In the cell: deletes a topic of `Kept` with its records. Answered with `Done`.
+    Discard { topic: TopicId },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Answer {
+    Done,
+    Standing {
+        standing: Standing,
+        /// False while a promotion is under way. The namespace refuses clients until then.
+        is_settled: bool,
+        /// The random part of this site's producer ids. Two linked sites must differ in this number.
+        producer_prefix: u16,
+    },
+    /// By partition id. After [`ROWS_MAX`] rows, ask again with `after`, and keep the first answer's cursor.
+    Ends {
+        ends: Vec<End>,
+        cursor: Cursor,
+    },
+    /// One result for each partition, in order.
+    Aligned(Vec<Result<Aligned, Error>>),
+    /// One result for each append, in order.
+    Appended(Vec<Result<Appended, Error>>),
+    /// By partition id. An empty list is the end.
+    Orphans(Vec<Orphans>),
+    Kept(Vec<Kept>),
+}
+
+/// A moment in one shard's log. After a restart or a move, an old cursor selects every partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Cursor {
+    pub epoch: ShardEpoch,
+    pub lsn: Lsn,
+}
+
+/// A partition at its source. A read finds every record below `lineage.end` once the answer has come.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct End {
+    pub topic: TopicId,
+    pub index: u32,
+    pub partition: PartitionId,
+    pub lineage: Lineage,
+}
+
+/// The facts from which a mirror tells how far its partition agrees with the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Lineage {
+    pub start: Offset,
+    pub end: Offset,
+    /// A compaction may have removed tombstones below this offset.
+    pub compacted: Offset,
+    /// Ascending. A partition remembers its latest gaps.
+    pub gaps: Vec<Gap>,
+}
+
+impl Lineage {
+    /// The bytes that cross between sites (`format/v1/history.rs`).
+    pub fn encode(&self) -> Bytes {
+        history::encode_lineage(self)
+    }
+
+    /// `None` if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Lineage> {
+        history::decode_lineage(bytes)
+    }
+}
+
+/// The offsets that a forced promotion has skipped, because the old home may have given them to records.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Gap {
+    /// The term that the promotion began, or 0 for the promotion of a single topic.
+    pub term: u64,
+    pub from: Offset,
+    pub to: Offset,
+    /// The transactions that the promotion has aborted, each with its first offset. The old home may have committed
+    /// them.
+    pub aborted: Vec<(ProducerId, Offset)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Aligned {
+    /// The mirror needs the records from `next` on. `has_orphans` is true if this request has found new orphans.
+    From { next: Offset, has_orphans: bool },
+    /// The partition cannot follow its source. Send [`Request::Recopy`], and align the new partition.
+    Recopy { why: Divergence, has_orphans: bool },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Divergence {
+    /// Both sites have given one offset to different records.
+    Offsets,
+    /// The partition is compacted, and its orphans may have superseded other records.
+    CompactedOrphans,
+    /// The link was broken for so long that the source may have removed tombstones.
+    MissedTombstones,
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Divergence::Offsets => "this site has used offsets that the home site has used for other records",
+            Divergence::CompactedOrphans => "the topic is compacted and has orphans",
+            Divergence::MissedTombstones => "the link was broken for longer than delete.retention.ms",
+        })
+    }
+}
+
+/// The source's offsets `from..next` of one partition: usually one [`crate::reply::ReadReply`].
+///
+/// Empty batches fill the offsets that no batch covers. Without batches, an append only fills or trims.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Append {
+    pub partition: PartitionId,
+    /// Must not lie beyond both the mirror's end and `start`. A refused append therefore stops the later appends.
+    pub from: Offset,
+    pub next: Offset,
+    /// The source's start. The mirror trims its partition to this offset.
+    pub start: Offset,
+    pub batches: Batches,
+    /// `None` for the stored batches of another site, which keep every byte.
+    ///
+    /// A batch of another broker gets this origin and the local leader epoch. Such a batch must belong to no producer.
+    pub foreign: Option<Origin>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Appended {
+    /// The mirror's end.
+    pub next: Offset,
+    /// The offsets that the source's retention has removed before they came here. On a first copy, these offsets are no
+    /// loss.
+    pub skipped_count: u64,
+}
+
+/// Validated batches with their own offsets, in ascending order. They may be empty, compacted or markers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Batches(Vec<Batch>);
+
+impl Batches {
+    /// Splits pieces of whole batches, without a copy, and verifies every checksum.
+    ///
+    /// # Errors
+    /// A batch is malformed, too large, or overlaps the batch before it.
+    pub fn check(pieces: impl IntoIterator<Item = Bytes>) -> Result<Batches, BatchError> {
+        let mut batches: Vec<Batch> = Vec::new();
+        for piece in pieces {
+            for walked in Walk::of(&piece) {
+                let (pos, header) = walked.map_err(|_| BatchError::Length)?;
+                if batches.last().is_some_and(|last| last.header().next_offset() > header.base_offset) {
+                    return Err(BatchError::Count);
+                }
+                batches.push(Batch::check_stored(piece.slice(pos..pos + header.bytes))?);
+            }
+        }
+        Ok(Batches(batches))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Batch> {
+        self.0.iter()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.iter().map(|batch| batch.bytes().len()).sum()
+    }
+
+    /// The number of records, without markers.
+    pub fn record_count(&self) -> u64 {
+        let headers = self.iter().map(Batch::header).filter(|header| !header.control());
+        headers.map(|header| u64::from(header.record_count.unsigned_abs())).sum()
+    }
+}
+
+impl BorshSerialize for Batches {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        self.0.serialize(writer)
+    }
+}
+
+impl BorshDeserialize for Batches {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Batches> {
+        Batches::check(Vec::<Bytes>::deserialize_reader(reader)?).map_err(io::Error::other)
+    }
+}
+
+/// Records of one partition that a former home has accepted, and that the new home lacks.
+///
+/// An administrator reads `offsets` with [`crate::Command::Read`] at [`crate::command::Isolation::Committed`], and
+/// keeps the batches that [`Orphans::holds`]. Retention spares orphans until they are released, unless the disk is full.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Orphans {
+    /// On the shard that has answered.
+    pub partition: PartitionId,
+    /// The topic's name and the partition's index, as clients knew them.
+    pub topic: Arc<str>,
+    pub index: u32,
+    /// Set if the partition is set aside. [`Request::Discard`] then deletes all partitions of this topic.
+    pub kept: Option<TopicId>,
+    pub stretch: Stretch,
+}
+
+impl Orphans {
+    /// The offsets that contain every orphan.
+    pub fn offsets(&self) -> Range<Offset> {
+        self.stretch.first()..self.stretch.to
+    }
+
+    pub fn holds(&self, header: &Header) -> bool {
+        let Stretch { from, to, aborted } = &self.stretch;
+        let began = |(producer, first): &(ProducerId, Offset)| {
+            header.transactional() && *producer == header.producer_id && *first <= header.base_offset
+        };
+        header.base_offset < *to && (header.base_offset >= *from || aborted.iter().any(began))
+    }
+}
+
+/// The place of orphans in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Stretch {
+    /// The new home has none of the offsets `from..to`.
+    pub from: Offset,
+    pub to: Offset,
+    /// The transactions that began before `from` and that only this site has committed, with their first offsets.
+    pub aborted: Vec<(ProducerId, Offset)>,
+}
+
+impl Stretch {
+    pub fn first(&self) -> Offset {
+        self.aborted.iter().map(|(_, first)| *first).fold(self.from, Offset::min)
+    }
+}
+
+/// A topic, or some partitions of a topic, that a mirror has set aside. No client sees such a topic.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Kept {
+    pub topic: TopicId,
+    /// The name that clients knew, and the former index of the first partition.
+    pub name: Arc<str>,
+    pub first_index: u32,
+    pub partitions: Vec<Placement>,
+    pub why: KeptFor,
+    /// Wall-clock time at which the topic was set aside.
+    pub since_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum KeptFor {
+    /// The source has deleted the topic. The topic stays for [`KEPT_MS`].
+    Deletion,
+    /// A fresh copy has replaced the partition. The partition stays for [`KEPT_MS`].
+    Recopy,
+    /// The partitions hold orphans, and stay until an operator discards them.
+    Orphans,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Error {
+    /// The namespace's standing is not the one that the request needs. Nothing has changed.
+    Standing(Standing),
+    /// A promotion is under way. Repeat that promotion, or wait.
+    Unsettled,
+    /// A shard has not confirmed the change in time. The change goes on, and a repeat waits again.
+    Unconfirmed,
+    /// The topic or the partition does not exist here.
+    NotFound,
+    /// The topic is no mirror.
+    NotMirror,
+    /// An earlier append is missing. The mirror ends at `next`.
+    Behind {
+        next: Offset,
+    },
+    /// A batch overlaps the mirror's end, so the logs differ.
+    Overlap {
+        next: Offset,
+    },
+    /// The offsets contradict each other, or a foreign batch belongs to a producer.
+    Malformed,
+    Declare(DeclareError),
+    Alter(AlterError),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Standing(Standing { role, term, .. }) => {
+                write!(f, "the vhost has the role {} in term {term} here, which does not allow this step", role.word())
+            }
+            Error::Unsettled => f.write_str("a promotion is under way; try again"),
+            Error::Unconfirmed => f.write_str("a shard has not confirmed the change yet; repeat the command"),
+            Error::NotFound => f.write_str("the topic or the partition does not exist"),
+            Error::NotMirror => f.write_str("the topic exists here and is no mirror; delete it, or leave it out"),
+            Error::Behind { next } => write!(f, "records are missing behind offset {next}, where the mirror ends"),
+            Error::Overlap { next } => write!(f, "the source's batches do not meet the mirror's end at offset {next}"),
+            Error::Malformed => f.write_str("the source has sent malformed offsets or batches"),
+            Error::Declare(DeclareError::Exists) => f.write_str("a topic with this name or id exists here"),
+            Error::Declare(DeclareError::Name(why) | DeclareError::Setting(why))
+            | Error::Alter(AlterError::Setting(why)) => f.write_str(why),
+            Error::Declare(DeclareError::Full(full)) | Error::Alter(AlterError::Full(full)) => full.fmt(f),
+            Error::Declare(error) => write!(f, "the topic cannot be created: {error:?}"),
+            Error::Alter(error) => write!(f, "the topic cannot be changed: {error:?}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl Request {
+    /// Wraps the request for a shard.
+    pub fn command(self) -> crate::Command {
+        crate::Command::Mirror(Box::new(super::Request::Logs(self)))
+    }
+
+    pub(super) fn owner(&self) -> Owner {
+        match self {
+            Request::Ends { .. }
+            | Request::Align { .. }
+            | Request::Append { .. }
+            | Request::Orphans { .. }
+            | Request::ForgetOrphans { .. } => Owner::Addressee,
+            Request::Standing
+            | Request::SetStanding { .. }
+            | Request::Recopy { .. }
+            | Request::PutTopic { .. }
+            | Request::PromoteTopic { .. }
+            | Request::Kept
+            | Request::Restore { .. }
+            | Request::Discard { .. } => Owner::Cell,
+        }
+    }
+
+    pub(super) fn batch_bytes(&self) -> Option<usize> {
+        // An empty batch, or a partition's note, with its entry.
+        const ROW_BYTES: usize = 96;
+        match self {
+            Request::Append { appends, .. } => Some(appends.iter().map(|one| ROW_BYTES + one.batches.bytes()).sum()),
+            _ => None,
+        }
+    }
+}

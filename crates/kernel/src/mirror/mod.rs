@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests of links between sites: [`crate::Command::Mirror`] and its reply.
+//!
+//! Owns: the envelope, and the errors that every request can meet. Must not know: the wire between sites.
+//! Source: `docs/internals/mirrors.md`.
+
+pub mod logs;
+pub mod standing;
+pub mod table;
+
+pub use standing::{SiteId, SiteRole, Standing};
+
+use crate::command::Owner;
+use crate::error::Full;
+use borsh::{BorshDeserialize, BorshSerialize};
+use std::fmt;
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Request {
+    Logs(logs::Request),
+}
+
+/// The variant matches the request's variant.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Answer {
+    Logs(Result<logs::Answer, logs::Error>),
+}
+
+impl Request {
+    pub(crate) fn owner(&self) -> Owner {
+        match self {
+            Request::Logs(request) => request.owner(),
+        }
+    }
+
+    /// The size of the records that the request stores. Such a request waits for room like a publish.
+    pub fn batch_bytes(&self) -> Option<usize> {
+        match self {
+            Request::Logs(request) => request.batch_bytes(),
+        }
+    }
+}
+
+/// The reason why a shard has not looked at a request. Only `LogFailed` can follow an effect.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum MirrorError {
+    Denied,
+    /// The stored format does not allow links yet.
+    Format,
+    Full(Full),
+    Overloaded {
+        retry_after_ms: u32,
+    },
+    StorageFull,
+    LogFailed,
+    /// The shard is not on this node, or is not the namespace's cell.
+    NotOwner,
+}
+
+impl fmt::Display for MirrorError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MirrorError::Denied => f.write_str(
+                "the link's user lacks a right; a mirror's user must configure, write and read everything in the vhost",
+            ),
+            MirrorError::Format => {
+                f.write_str("links need format 4. Upgrade every node, and then run `polylog upgrade finalize`")
+            }
+            MirrorError::Full(full) => full.fmt(f),
+            MirrorError::Overloaded { .. } => f.write_str("the shard is busy"),
+            MirrorError::StorageFull => f.write_str("the disk is full; free some space"),
+            MirrorError::LogFailed => f.write_str("the shard's log has failed, or the shard has moved"),
+            MirrorError::NotOwner => f.write_str("the shard is moving to another node"),
+        }
+    }
+}
+
+impl std::error::Error for MirrorError {}

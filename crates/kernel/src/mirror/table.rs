@@ -1,0 +1,287 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The durable facts of mirrors on one shard: the orders about roles, and each partition's gaps and orphans.
+//!
+//! Owns: the notes, and the table that the catalog carries to every node. Must not know: who writes the notes.
+//!
+//! ```text
+//! key (big-endian)                      value (little-endian)
+//! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | home site 16 B | number u64 | is settled u8
+//!                                       | promotion u8: 0 none, 1 planned, 2 forced | gap offsets u32
+//! 0x81 | partition u64                  topic id 16 B | index u32 | heard ms u64 | list of gaps | list of stretches
+//! ```
+//! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
+
+use crate::command::Ctx;
+use crate::coordinator::{Coordinator, Decision, Note};
+use crate::format::v1::fields::Fields;
+use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
+use crate::live_state::Parting;
+use crate::mirror::logs::{Gap, Stretch};
+use crate::mirror::{SiteId, SiteRole, Standing};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use model::{NamespaceId, Now, Offset, PartitionId, Ticket, TopicId, varint};
+use rpds::RedBlackTreeMapSync;
+
+/// The coordinator number of the table, as stored.
+pub const SITES: u8 = 143;
+
+const ORDER: u8 = 0x80;
+const HISTORY: u8 = 0x81;
+/// The memory of a row with one gap, in the coordinator and in the catalog.
+const ROW_BYTES: u64 = 640;
+
+/// The object of an order: a namespace, or one topic of a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Scope {
+    pub namespace: NamespaceId,
+    /// [`TopicId::NONE`] stands for all topics.
+    pub topic: TopicId,
+}
+
+/// A cell's latest order about a scope.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Order {
+    pub standing: Standing,
+    /// Counts the scope's orders, so that a shard ignores a repeat.
+    pub number: u64,
+    /// Set if the order makes a mirror the home.
+    pub promotion: Option<Promotion>,
+    /// False until this shard has done its part of a promotion. A cell also waits for the other shards.
+    pub is_settled: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Promotion {
+    /// The mirror holds everything that the old home had.
+    Planned,
+    Forced {
+        gap_offsets: u32,
+    },
+}
+
+/// The marks that promotions have left on one partition. The partition's cell keeps a copy of the gaps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct History {
+    pub topic: TopicId,
+    pub index: u32,
+    /// For a compacted partition of a mirror: a wall-clock time at which the link still worked, or 0.
+    pub heard_ms: u64,
+    /// Ascending. A mirror also knows the gaps that it has not reached yet.
+    pub gaps: Vec<Gap>,
+    pub orphans: Vec<Stretch>,
+}
+
+/// Persistent maps, so a clone takes constant time.
+#[derive(Clone, Debug, Default)]
+pub struct SiteTable {
+    orders: RedBlackTreeMapSync<Scope, Order>,
+    histories: RedBlackTreeMapSync<PartitionId, History>,
+}
+
+/// The namespace of a client, also for the hidden twin that holds delayed records and kept topics.
+pub(crate) fn visible(namespace: NamespaceId) -> NamespaceId {
+    NamespaceId(namespace.0.min(!namespace.0))
+}
+
+impl Scope {
+    pub(crate) fn of(namespace: NamespaceId) -> Scope {
+        Scope { namespace, topic: TopicId::NONE }
+    }
+
+    pub(crate) fn note(self, order: Option<&Order>) -> Note {
+        let key = [&[ORDER][..], &self.namespace.0.to_be_bytes(), &self.topic.0].concat();
+        Note { key: key.into(), value: order.map(Order::encode) }
+    }
+}
+
+impl Order {
+    /// A promotion takes effect only once it is settled.
+    fn role(&self) -> SiteRole {
+        if self.is_settled { self.standing.role } else { SiteRole::Stopped }
+    }
+
+    fn encode(&self) -> Bytes {
+        let (promotion, gap_offsets) = match self.promotion {
+            None => (0, 0),
+            Some(Promotion::Planned) => (1, 0),
+            Some(Promotion::Forced { gap_offsets }) => (2, gap_offsets),
+        };
+        let Standing { role, term, home } = self.standing;
+        let (term, number, flags) =
+            (term.to_le_bytes(), self.number.to_le_bytes(), [self.is_settled.into(), promotion]);
+        [&[role as u8][..], &term, &home.0, &number, &flags, &gap_offsets.to_le_bytes()].concat().into()
+    }
+
+    fn decode(value: &[u8]) -> Option<Order> {
+        let mut fields = Fields::of(value);
+        let role = *[SiteRole::Home, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
+        let standing = Standing { role, term: fields.u64(), home: SiteId(fields.id()) };
+        let (number, is_settled) = (fields.u64(), fields.u8() == 1);
+        let promotion = match (fields.u8(), fields.u32()) {
+            (0, _) => None,
+            (1, _) => Some(Promotion::Planned),
+            (2, gap_offsets) => Some(Promotion::Forced { gap_offsets }),
+            _ => return None,
+        };
+        fields.end().ok().map(|()| Order { standing, number, promotion, is_settled })
+    }
+}
+
+impl History {
+    pub(crate) fn note(partition: PartitionId, history: Option<&History>) -> Note {
+        Note { key: [&[HISTORY][..], &partition.0.to_be_bytes()].concat().into(), value: history.map(History::encode) }
+    }
+
+    fn encode(&self) -> Bytes {
+        let mut out = [&self.topic.0[..], &self.index.to_le_bytes(), &self.heard_ms.to_le_bytes()].concat();
+        put_gaps(&mut out, &self.gaps);
+        varint::write_u64(&mut out, self.orphans.len() as u64);
+        self.orphans.iter().for_each(|one| put_stretch(&mut out, (one.from, one.to), &one.aborted));
+        out.into()
+    }
+
+    fn decode(value: &[u8]) -> Option<History> {
+        let mut fields = Fields::of(value);
+        let (topic, index, heard_ms) = (TopicId(fields.id()), fields.u32(), fields.u64());
+        let gaps = read_gaps(&mut fields);
+        let orphans = (0..fields.count(3)).map(|_| read_stretch(&mut fields)).collect();
+        fields.end().ok().map(|()| History { topic, index, heard_ms, gaps, orphans })
+    }
+}
+
+enum Key {
+    Order(Scope),
+    History(PartitionId),
+}
+
+impl Key {
+    fn decode(key: &[u8]) -> Option<Key> {
+        let mut fields = Fields::of(key);
+        let key = match (fields.u8(), fields.u64().swap_bytes()) {
+            (ORDER, id) => Key::Order(Scope { namespace: NamespaceId(id), topic: TopicId(fields.id()) }),
+            (HISTORY, id) => Key::History(PartitionId(id)),
+            _ => return None,
+        };
+        fields.end().ok().map(|()| key)
+    }
+}
+
+impl SiteTable {
+    /// True on a shard that no mirror has ever concerned.
+    #[inline]
+    pub fn has_no_orders(&self) -> bool {
+        self.orders.is_empty()
+    }
+
+    #[inline]
+    pub fn role(&self, namespace: NamespaceId) -> SiteRole {
+        if self.has_no_orders() { SiteRole::Home } else { self.standing(namespace).role }
+    }
+
+    /// The standing with the role that the shard obeys now.
+    #[inline(never)]
+    pub fn standing(&self, namespace: NamespaceId) -> Standing {
+        let order = self.order(Scope::of(visible(namespace)));
+        order.map_or_else(Standing::default, |order| Standing { role: order.role(), ..order.standing })
+    }
+
+    pub fn order(&self, scope: Scope) -> Option<Order> {
+        self.orders.get(&scope).copied()
+    }
+
+    pub fn orders(&self) -> impl Iterator<Item = (Scope, Order)> {
+        self.orders.iter().map(|(scope, order)| (*scope, *order))
+    }
+
+    pub fn history(&self, partition: PartitionId) -> Option<&History> {
+        self.histories.get(&partition)
+    }
+
+    pub fn histories(&self) -> impl Iterator<Item = (PartitionId, &History)> {
+        self.histories.iter().map(|(id, history)| (*id, history))
+    }
+
+    pub fn gaps(&self, partition: PartitionId) -> &[Gap] {
+        self.history(partition).map_or(&[], |history| &history.gaps)
+    }
+
+    /// The first offset that retention and compaction must spare.
+    pub fn orphans_from(&self, partition: PartitionId) -> Option<Offset> {
+        self.history(partition)?.orphans.iter().map(Stretch::first).min()
+    }
+
+    /// Ignores a note with another kind of key.
+    pub(crate) fn fold(&mut self, note: &Note) {
+        let value = note.value.as_deref();
+        match Key::decode(&note.key) {
+            Some(Key::Order(scope)) => match value.and_then(Order::decode) {
+                Some(order) => self.orders.insert_mut(scope, order),
+                None => drop(self.orders.remove_mut(&scope)),
+            },
+            Some(Key::History(id)) => match value.and_then(History::decode) {
+                Some(history) => self.histories.insert_mut(id, history),
+                None => drop(self.histories.remove_mut(&id)),
+            },
+            None => {}
+        }
+    }
+
+    /// The notes that turn `before` into this table. An unchanged clone costs nothing.
+    pub(crate) fn since(&self, before: &SiteTable) -> Vec<Note> {
+        let orders = changed(&self.orders, &before.orders).map(|(scope, order)| scope.note(order));
+        orders.chain(changed(&self.histories, &before.histories).map(|(id, row)| History::note(id, row))).collect()
+    }
+}
+
+fn changed<'a, K: Ord + Copy, V: PartialEq>(
+    map: &'a RedBlackTreeMapSync<K, V>,
+    before: &'a RedBlackTreeMapSync<K, V>,
+) -> impl Iterator<Item = (K, Option<&'a V>)> {
+    let is_changed = !map.ptr_eq(before);
+    let put = map.iter().take_while(move |_| is_changed).filter(|(key, value)| before.get(*key) != Some(*value));
+    let removed = before.keys().take_while(move |_| is_changed).filter(|key| !map.contains_key(*key));
+    put.map(|(key, value)| (*key, Some(value))).chain(removed.map(|key| (*key, None)))
+}
+
+impl Coordinator for SiteTable {
+    fn which(&self) -> u8 {
+        SITES
+    }
+
+    fn hand_over(&self) -> Parting {
+        Parting::default()
+    }
+
+    /// The shard writes the notes, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    fn held_bytes(&self) -> u64 {
+        (self.orders.size() + self.histories.size()) as u64 * ROW_BYTES
+    }
+
+    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
+        match Key::decode(key) {
+            Some(Key::Order(_)) => value.is_none_or(|value| Order::decode(value).is_some()),
+            Some(Key::History(_)) => value.is_none_or(|value| History::decode(value).is_some()),
+            None => false,
+        }
+    }
+
+    fn apply(&mut self, note: &Note) {
+        self.fold(note);
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.since(&SiteTable::default()).into_iter().for_each(emit);
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        match Key::decode(key)? {
+            Key::Order(scope) => self.orders.get(&scope).map(Order::encode),
+            Key::History(id) => self.histories.get(&id).map(History::encode),
+        }
+    }
+}
