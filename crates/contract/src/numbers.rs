@@ -21,6 +21,7 @@ pub enum CoordinatorNumber {
     Writers = kernel::writers::WRITERS,
     Jobs = kernel::jobs::JOBS,
     Sites = kernel::mirror::table::SITES,
+    CopyPositions = kernel::copy_positions::COPY_POSITIONS,
     Holdings = kernel::holdings::HOLDINGS,
     Schemas = 150,
     SqlJobs = 151,

@@ -15,7 +15,7 @@ pub const ANONYMOUS: &str = "ANONYMOUS";
 /// Permission patterns match the exchange without a name under this name, as in RabbitMQ.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The setting of a user that names the namespace for protocols that cannot name one.
-pub const NAMESPACE_SETTING: &str = "namespace";
+pub const NAMESPACE_SETTING: &str = kernel::auth::mirrored::NAMESPACE_SETTING;
 /// A user has at most this many access keys and tokens, because a login tries each one. A further key is refused.
 pub const KEYS_MAX: usize = 32;
 /// The first field of a stored access key: `key$NAME$…`.

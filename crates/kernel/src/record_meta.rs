@@ -22,7 +22,7 @@
 
 use crate::auth::Sender;
 use crate::format::v1::fields::{Fields, put_text};
-use crate::origin::Origin;
+use crate::provenance;
 use crate::queue::{DeadLetterRoute, Death, Deaths};
 use crate::queue_ledger::SettleReason;
 use bytes::Bytes;
@@ -239,7 +239,7 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
         headers.extend_from_slice(record.headers);
         builder.push(record.timestamp_ms, record.key, record.value, (record.header_count + 1, &headers));
     }
-    Some(builder.finish(Origin::of_stored(batch.header()).numbering()))
+    Some(builder.finish(provenance::kept(batch.header())))
 }
 
 /// Splits a record into its metadata and its remaining fields. `None` if there is no metadata.
@@ -262,7 +262,7 @@ pub fn strip_all(batch: &Batch) -> Cow<'_, Batch> {
             builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
     }
-    Cow::Owned(builder.finish(Origin::of_stored(batch.header()).numbering()))
+    Cow::Owned(builder.finish(provenance::kept(batch.header())))
 }
 
 fn put_key(out: &mut Vec<u8>, key: &[u8]) {

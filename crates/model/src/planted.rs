@@ -283,6 +283,28 @@ pub enum Bug {
     MovedHolderNeverGone,
     /// A shard's live state stays in the bucket, and a later owner takes the state again.
     LiveStateUsedTwice,
+    /// A copy's position is logged in a later frame than its batch.
+    CopyPositionApart,
+    /// A copy is appended whatever the source's position is.
+    CopyPositionIgnored,
+    /// A batch that a spill has packed across the position is copied from its first record.
+    PackedBatchCopiedWhole,
+    /// A spill packs copied records together with the site's own records.
+    CopyMarkLostInSpill,
+    /// A copied record loses its first site on the way into a bound topic.
+    CopyMarkLostInFeed,
+    /// A client's batch keeps a producer id that passes for a copy's mark.
+    ForgedCopyMarkKept,
+    /// A site that is not home accepts a client's records.
+    MirrorTakesPublishes,
+    /// A forced promotion continues at the mirror's own end.
+    PromotedWithoutGap,
+    /// A planned switch moves the home before the mirror has every record.
+    SwitchedBeforeDrained,
+    /// A mirror applies a round's settlements before the round's records.
+    RemovalsBeforeRecords,
+    /// A former home forgets the records that its mirror never got.
+    OrphansDiscarded,
     /// A segment loses its local copy before the bucket has the segment.
     EvictedBeforeCopied,
     /// A checkpoint reaches the bucket before the segments that the checkpoint names.
@@ -311,7 +333,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 149] = [
+    pub const ALL: [Bug; 160] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -449,6 +471,17 @@ impl Bug {
         Bug::MoveSealsAtOnce,
         Bug::MovedHolderNeverGone,
         Bug::LiveStateUsedTwice,
+        Bug::CopyPositionApart,
+        Bug::CopyPositionIgnored,
+        Bug::PackedBatchCopiedWhole,
+        Bug::CopyMarkLostInSpill,
+        Bug::CopyMarkLostInFeed,
+        Bug::ForgedCopyMarkKept,
+        Bug::MirrorTakesPublishes,
+        Bug::PromotedWithoutGap,
+        Bug::SwitchedBeforeDrained,
+        Bug::RemovalsBeforeRecords,
+        Bug::OrphansDiscarded,
         Bug::EvictedBeforeCopied,
         Bug::CheckpointCopiedBeforeSegments,
         Bug::EpochOfCloneAccepted,
@@ -603,6 +636,17 @@ impl Bug {
             | Bug::MoveSealsAtOnce
             | Bug::MovedHolderNeverGone
             | Bug::LiveStateUsedTwice
+            | Bug::CopyPositionApart
+            | Bug::CopyPositionIgnored
+            | Bug::PackedBatchCopiedWhole
+            | Bug::CopyMarkLostInSpill
+            | Bug::CopyMarkLostInFeed
+            | Bug::ForgedCopyMarkKept
+            | Bug::MirrorTakesPublishes
+            | Bug::PromotedWithoutGap
+            | Bug::SwitchedBeforeDrained
+            | Bug::RemovalsBeforeRecords
+            | Bug::OrphansDiscarded
             | Bug::WillDelayIgnored => None,
         }
     }

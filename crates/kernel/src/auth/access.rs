@@ -19,6 +19,7 @@ use crate::trail::Trail;
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
 /// A user with this tag may do anything to the node, including managing users.
@@ -117,6 +118,14 @@ impl Access {
     /// The rules that name exactly this user, or [`EVERYONE`].
     pub fn rules_of<'a>(&'a self, namespace: NamespaceId, user: &str) -> impl Iterator<Item = &'a Arc<Rule>> + use<'a> {
         self.rule_set(namespace, user).into_iter().flat_map(|set| set.iter())
+    }
+
+    /// The first name from `from` on that has a grant or a rule in a namespace.
+    pub(super) fn next_name(&self, namespace: NamespaceId, from: Bound<&Arc<str>>) -> Option<Arc<str>> {
+        let range = (from.map(|name| (namespace, name.clone())), Bound::Unbounded);
+        let granted = self.grants.range(range.clone()).next().map(|(key, _)| key);
+        let (there, name) = granted.into_iter().chain(self.rules.range(range).next().map(|(key, _)| key)).min()?;
+        (*there == namespace).then(|| name.clone())
     }
 
     /// The rules of all namespaces.

@@ -15,6 +15,7 @@ pub mod documents;
 pub mod facts;
 mod key_filter;
 mod look_around;
+pub mod mirrored;
 mod network;
 mod pattern;
 pub mod quotas;

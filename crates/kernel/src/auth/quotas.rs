@@ -279,6 +279,11 @@ impl Quotas {
         self.0.iter()
     }
 
+    /// This subject, and the subjects that add a client id to it.
+    pub(super) fn beginning_with<'a>(&'a self, first: &'a Subject) -> impl Iterator<Item = (&'a Subject, &'a Amounts)> {
+        self.0.range(first.clone()..).take_while(|(subject, _)| subject.0.starts_with(&first.0))
+    }
+
     /// The quotas that are set for exactly this subject.
     pub fn of(&self, subject: &Subject) -> impl Iterator<Item = (Measure, Amount)> + use<'_> {
         self.0.get(subject).into_iter().flatten().map(|(measure, amount)| (*measure, *amount))

@@ -37,6 +37,7 @@ pub fn check_known<'a>(
         &DelayCounts::default(),
         &Jobs::default(),
         &Outbox::default(),
+        &crate::copy_positions::CopyPositions::default(),
         &Writers::default(),
         &crate::mirror::table::SiteTable::default(),
         &Holdings::default(),

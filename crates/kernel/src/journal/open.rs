@@ -65,6 +65,7 @@ pub(crate) fn open(
         Box::<DelayCounts>::default(),
         Box::<crate::jobs::Jobs>::default(),
         Box::new(Outbox::new(wal.epoch)),
+        Box::<crate::copy_positions::CopyPositions>::default(),
         Box::<Writers>::default(),
         Box::<crate::mirror::table::SiteTable>::default(),
         Box::<Holdings>::default(),

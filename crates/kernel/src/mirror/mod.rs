@@ -4,6 +4,7 @@
 //! Owns: the envelope, and the errors that every request can meet. Must not know: the wire between sites.
 //! Source: `docs/internals/mirrors.md`.
 
+pub mod copies;
 pub mod logs;
 pub mod standing;
 pub mod table;
@@ -17,18 +18,21 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
+    Copy(copies::Request),
     Logs(logs::Request),
 }
 
 /// The variant matches the request's variant.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Answer {
+    Copy(Result<copies::Answer, copies::Error>),
     Logs(Result<logs::Answer, logs::Error>),
 }
 
 impl Request {
     pub(crate) fn owner(&self) -> Owner {
         match self {
+            Request::Copy(_) => Owner::Addressee,
             Request::Logs(request) => request.owner(),
         }
     }
@@ -36,6 +40,7 @@ impl Request {
     /// The size of the records that the request stores. Such a request waits for room like a publish.
     pub fn batch_bytes(&self) -> Option<usize> {
         match self {
+            Request::Copy(request) => request.batch_bytes(),
             Request::Logs(request) => request.batch_bytes(),
         }
     }

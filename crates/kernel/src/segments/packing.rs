@@ -6,8 +6,8 @@
 //!
 //! A client-built batch is kept byte for byte. So is a batch that is compressed, sequenced, transactional,
 //! broker-stamped or without timestamps. Packing preserves the order, offset, timestamp, key, value and headers of
-//! every record; only batch boundaries are lost. The result is a v2 batch that every Kafka client can read, compressed
-//! with lz4 if that makes it smaller.
+//! every record, with its provenance; only batch boundaries are lost. The result is a v2 batch that every Kafka client
+//! can read, compressed with lz4 if that makes it smaller.
 //!
 //! Bounds: `RECORDS_MAX` records and `BYTES_MAX` uncompressed bytes per packed batch, which limits the cost of reading
 //! one record.
@@ -35,7 +35,8 @@ pub(super) fn neighbours(batches: &[PlannedBatch]) -> usize {
         bytes += header.bytes - HEADER_BYTES;
         let follows = header.base_offset == before.next_offset()
             && header.leader_epoch == before.leader_epoch
-            && header.producer_epoch == before.producer_epoch;
+            && header.producer_epoch == before.producer_epoch
+            && (header.producer_id == before.producer_id || planted(Bug::CopyMarkLostInSpill));
         if !follows || records > RECORDS_MAX || bytes > BYTES_MAX {
             break;
         }

@@ -206,7 +206,10 @@ impl Shard {
         }
     }
 
-    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, mut command: Command) {
+        if let Command::Publish(publish) = &mut command {
+            crate::provenance::clear_forged(&mut publish.batch);
+        }
         if !self.placements().owns(ctx, &command)
             && let Some(reply) = Reply::not_owner(&command)
         {
@@ -268,7 +271,8 @@ impl Shard {
             return None;
         }
         self.journal.ask_for(Some(ctx));
-        match self.queues().screen(now, ctx, &command) {
+        let copied = mirrors::copies::to_screen(&self.journal, &command);
+        match self.queues().screen(now, ctx, copied.as_ref().unwrap_or(&command)) {
             Screened::Waits => {
                 self.journal.ask_for(None);
                 return Some(command);
@@ -296,6 +300,7 @@ impl Shard {
             }
             Command::Atomic(_) => Reply::Committed(Err(QueueError::Invalid(why))),
             Command::PublishVia { .. } => Reply::Coordinated(Err(CoordinatorError::Invalid(why))),
+            Command::Mirror(_) => mirrors::copies::rejected(why),
             _ => Reply::Published(Err(PublishError::Invalid(why))),
         };
         self.journal.reply_now(ctx.holder, ticket, reply);

@@ -22,6 +22,7 @@ use crate::auth::Access;
 use crate::catalog::Catalog;
 use crate::catalog::cell::Topics;
 use crate::coordinator::{Coordinator, Note};
+use crate::copy_positions::COPY_POSITIONS;
 use crate::footprint::Tally;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::ObjectKey;
@@ -467,9 +468,19 @@ impl State {
             if hosted.partitions.is_empty() {
                 self.changes.hosted(topic);
                 self.hosted.remove(&topic);
+                self.forget_copy_positions(topic);
             }
         }
         self.dropped.push(*partition);
+    }
+
+    /// Only a cell sees the deletion of a topic, but every shard with a partition has positions.
+    fn forget_copy_positions(&mut self, topic: TopicId) {
+        let Some(positions) = self.coordinators.get_mut(&COPY_POSITIONS) else { return };
+        for key in positions.machine.forget_topic(topic) {
+            self.changes.note(COPY_POSITIONS, &key);
+            self.count_note(COPY_POSITIONS, &Note { key, value: None });
+        }
     }
 
     /// Checks that a replayed entry fits the current state. Bytes with a valid checksum can still come from another

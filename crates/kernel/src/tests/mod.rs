@@ -6,6 +6,7 @@ mod blob_names;
 mod cells;
 mod client;
 mod compaction;
+mod copies;
 mod counter;
 mod damage;
 mod demands;

@@ -700,10 +700,12 @@ fn write_nullable(out: &mut Vec<u8>, piece: Option<&[u8]>) {
 }
 
 mod marker;
+mod relabel;
 mod scan;
 mod stored;
 
 pub use marker::{Marker, is_transactional, transactional};
+pub use relabel::{dense_from, renumbered};
 pub use scan::{Keys, RecordSummary, look_for_keys, scan};
 pub use stored::EMPTY_OFFSETS_MAX;
 

@@ -72,6 +72,17 @@ pub fn named(name: &str) -> Option<Run> {
 pub fn suited(bug: Bug) -> &'static str {
     match bug {
         Bug::RottenBlockServed => "rot",
+        Bug::CopyPositionApart
+        | Bug::CopyPositionIgnored
+        | Bug::PackedBatchCopiedWhole
+        | Bug::CopyMarkLostInSpill
+        | Bug::CopyMarkLostInFeed
+        | Bug::ForgedCopyMarkKept => "copies",
+        Bug::MirrorTakesPublishes
+        | Bug::PromotedWithoutGap
+        | Bug::SwitchedBeforeDrained
+        | Bug::RemovalsBeforeRecords
+        | Bug::OrphansDiscarded => "mirrors",
         Bug::MoveForgetsLeases | Bug::MoveSealsAtOnce | Bug::MovedHolderNeverGone | Bug::LiveStateUsedTwice => "moves",
         // A shard's own fences leave almost no gap, so the gap must come from a connection.
         Bug::SequenceGapAccepted => "kafka",

@@ -3,6 +3,8 @@
 //!
 //! Owns: the checks that all requests share. Must not know: the wire between sites.
 
+pub(super) mod copies;
+
 use super::Shard;
 use crate::command::Ctx;
 use crate::mirror::{MirrorError, Request};
@@ -12,13 +14,16 @@ use model::{Now, Ticket};
 
 impl Shard {
     #[inline(never)]
-    pub(super) fn handle_mirror(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
+    pub(super) fn handle_mirror(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, request: Request) {
         let error = if self.journal.has_failed() {
             MirrorError::LogFailed
         } else if !self.journal.config().format.allows(Format::V4) {
             MirrorError::Format
         } else {
             match request {
+                Request::Copy(request) => {
+                    return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, ticket), &request);
+                }
                 Request::Logs(_) => MirrorError::Denied,
             }
         };

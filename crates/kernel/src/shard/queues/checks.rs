@@ -14,6 +14,7 @@ use crate::error::PublishError;
 use crate::journal::Asked;
 use crate::log::producers;
 use crate::origin::Origin;
+use crate::provenance;
 use crate::queue::{QueueError, Route};
 use crate::refusal::Requester;
 use crate::reply::Reply;
@@ -268,5 +269,5 @@ fn without(batch: &Batch, origin: Origin, flaws: &[Flaw]) -> Option<Batch> {
             builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
     }
-    (builder.count() > 0).then(|| builder.finish(origin.numbering()))
+    (builder.count() > 0).then(|| builder.finish(provenance::inherited(batch.header(), origin)))
 }

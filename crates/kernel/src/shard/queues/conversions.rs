@@ -21,6 +21,7 @@ use crate::drops::{DropReason, Dropped};
 use crate::format::v1::entry::{Entry, entry_bytes};
 use crate::outbox::NOTE_BYTES;
 use crate::payer::Payer;
+use crate::provenance::Provenance;
 use crate::queue::{Attributes, Route, Routed};
 use crate::routing::{Binding, Destination};
 use crate::shard::queues::QueueOps;
@@ -126,7 +127,12 @@ impl QueueOps<'_> {
             room: &room,
             noted_bytes: all.noted_bytes,
         };
-        let Converted { routes, notes, drops } = machine.convert(now, &unconverted);
+        let Converted { mut routes, notes, drops } = machine.convert(now, &unconverted);
+        if let Some(provenance) = Provenance::of(route.batch.header()) {
+            for Route { batch, origin, .. } in &mut routes {
+                *batch = model::batch::renumbered(batch, provenance.numbering(*origin));
+            }
+        }
         for note in notes {
             all.noted_bytes += note.value.as_ref().map_or(0, |value| machine.note_bytes(&note.key, value));
             all.copied_bytes += note.key.len() + note.value.as_ref().map_or(0, |value| value.len()) + NOTE_BYTES;

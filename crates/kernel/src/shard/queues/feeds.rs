@@ -25,13 +25,14 @@ use crate::journal::Journal;
 use crate::log::hosted::Hosted;
 use crate::log::transactions::Change;
 use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
+use crate::provenance;
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::copies::{Conversions, Passing, QueueCopy, Screened, is_conversion};
-use crate::shard::queues::intake::{WhenFull, batch_of_one};
+use crate::shard::queues::intake::{WhenFull, numbered_batch_of_one};
 use bytes::Bytes;
-use model::batch::{self, Batch, Builder, Record, Records};
+use model::batch::{self, Batch, Builder, Numbering, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
@@ -302,7 +303,7 @@ impl QueueOps<'_> {
             self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unreadable, count);
             return Vec::new();
         };
-        let mut copies = Vec::new();
+        let (mut copies, numbering) = (Vec::new(), provenance::inherited(batch.header(), source.origin));
         let mut open: Option<OpenCopy> = None;
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
             let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
@@ -316,7 +317,7 @@ impl QueueOps<'_> {
             if may_convert && set.queues.iter().any(is_conversion) {
                 let mut queues = set.queues.to_vec();
                 if let Some(conversions) = conversions.as_deref_mut() {
-                    let (keys, alone) = (vec![inner.slice_ref(subject)], batch_of_one(&record, source.origin));
+                    let (keys, alone) = (vec![inner.slice_ref(subject)], numbered_batch_of_one(&record, numbering));
                     let route = &Route::plain(source.name.clone(), keys, alone, source.origin);
                     let passing = Passing { namespace: source.namespace, route, user: None };
                     self.convert_all(now, &mut queues, passing, conversions);
@@ -336,26 +337,26 @@ impl QueueOps<'_> {
             let bytes = record.fields.len() + source.name.len() + RECORD_OVERHEAD_BYTES;
             let takes_record = |open: &OpenCopy| open.set.id == set.id && open.bytes + bytes <= COPY_BYTES_MAX;
             if let Some(before) = open.take_if(|open| !is_like_others || !takes_record(open)) {
-                copies.push(self.copy(now, source, before));
+                copies.push(self.copy(now, source, before, numbering));
             }
             let subject = inner.slice_ref(subject);
             let gathered = open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, bytes: 0 });
             gathered.bytes += bytes;
             put(&mut gathered.records, &record);
             if !is_like_others && let Some(alone) = open.take() {
-                copies.push(self.copy(now, source, alone));
+                copies.push(self.copy(now, source, alone, numbering));
             }
         }
-        copies.extend(open.map(|last| self.copy(now, source, last)));
+        copies.extend(open.map(|last| self.copy(now, source, last, numbering)));
         copies
     }
 
     /// Every copy gets metadata, so a client's header of the same name is never trusted.
-    fn copy(&self, now: Now, source: &Source, gathered: OpenCopy) -> QueueCopy {
+    fn copy(&self, now: Now, source: &Source, gathered: OpenCopy, numbering: Numbering) -> QueueCopy {
         let OpenCopy { set, records, subject, .. } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
         queues.retain(|queue| Some(*queue) != source.log);
-        let batch = records.finish(source.origin.numbering());
+        let batch = records.finish(numbering);
         let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
         let batch = self.with_record_meta(now, &queues, &route, true).into_owned();
         QueueCopy { queues, batch, chosen: None, is_expendable: false }

@@ -12,6 +12,7 @@ use crate::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::command::{Ctx, Origin};
 use crate::drops::DropReason;
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
+use crate::provenance;
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::queue_ledger::Overflow;
 use crate::reply::Reply;
@@ -113,15 +114,20 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     }
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Vec::new() };
     let records = Records::of(&inner, batch.header()).map_while(Result::ok);
-    let origin = Origin::of_stored(batch.header());
-    records.map(|record| batch_of_one(&record, origin)).collect()
+    let numbering = provenance::kept(batch.header());
+    records.map(|record| numbered_batch_of_one(&record, numbering)).collect()
 }
 
 /// Builds a batch that holds only this record.
 pub(super) fn batch_of_one(record: &Record<'_>, origin: Origin) -> Batch {
+    numbered_batch_of_one(record, origin.numbering())
+}
+
+/// Like [`batch_of_one`], for a record that may have a provenance.
+pub(super) fn numbered_batch_of_one(record: &Record<'_>, numbering: batch::Numbering) -> Batch {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
-    builder.finish(origin.numbering())
+    builder.finish(numbering)
 }
 
 impl QueueOps<'_> {

@@ -12,8 +12,9 @@
 
 use crate::auth::Action;
 use crate::catalog::Placement;
-use crate::command::{Ctx, Origin};
+use crate::command::Ctx;
 use crate::outbox::Transfer;
+use crate::provenance;
 use crate::queue::{Denied, QueueError, Route};
 use crate::record_meta;
 use crate::shard::queues::QueueOps;
@@ -130,7 +131,7 @@ fn stamped_at_arrival(now: Now, batch: Cow<'_, Batch>) -> Cow<'_, Batch> {
         for record in Records::of(&inner, header).map_while(Result::ok) {
             builder.push(now_ms, record.key, record.value, (record.header_count, record.headers));
         }
-        builder.finish(Origin::of_stored(header).numbering())
+        builder.finish(provenance::kept(header))
     });
     stamped.map_or(batch, Cow::Owned)
 }

@@ -19,6 +19,7 @@ use crate::journal::{Journal, QueueRead};
 use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
 use crate::log::transactions::Change;
 use crate::outbox::Stage;
+use crate::provenance;
 use crate::shard::queues::{QueueOps, Queues};
 use bytes::Bytes;
 use model::batch::{self, Builder, Header, Records};
@@ -186,7 +187,7 @@ impl QueueOps<'_> {
             self.log_fed(id, end);
             return Fed::Bytes(0);
         };
-        let (origin, mut slice) = (Origin::of_stored(header), Builder::default());
+        let mut slice = Builder::default();
         let mut previous = None;
         for record in Records::of(&inner, header).map_while(Result::ok) {
             // Nobody has checked the offsets inside a compressed batch, and a slice must end inside the batch.
@@ -196,7 +197,7 @@ impl QueueOps<'_> {
                 continue;
             }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
-                if !self.feed_slice(now, id, (origin, std::mem::take(&mut slice)), offset) {
+                if !self.feed_slice(now, id, (header, std::mem::take(&mut slice)), offset) {
                     return Fed::Undecided;
                 }
                 if !has_room(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
@@ -209,18 +210,18 @@ impl QueueOps<'_> {
             }
             slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
-        if self.feed_slice(now, id, (origin, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
+        if self.feed_slice(now, id, (header, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
     }
 
     /// Logs the copies of the records before `before` together with the entry that says so.
     /// Returns false if the records must wait for a verdict.
-    fn feed_slice(&mut self, now: Now, id: PartitionId, (origin, records): (Origin, Builder), before: Offset) -> bool {
+    fn feed_slice(&mut self, now: Now, id: PartitionId, (source, records): (&Header, Builder), before: Offset) -> bool {
         if records.count() == 0 {
             self.log_fed(id, before);
             return true;
         }
         let fed = Entry::Transactions { partition: id, change: Change::Fed { before } };
-        let batch = records.finish(origin.numbering());
+        let (origin, batch) = (Origin::of_stored(source), records.finish(provenance::kept(source)));
         if planted(Bug::OwedFedTwice) {
             self.feed_stored(now, id, (origin, &batch), 0, |_| {});
             self.journal.close_frame();

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests of a copy: a link that appends another partition's records to a writable partition.
+//!
+//! Owns: the requests, their answers, and the preparation of a batch. Must not know: the wire, or who reads the source.
+//!
+//! ```text
+//! source: Read (Committed) -> provenance::may_forward -> the stored batch crosses
+//! target: prepare -> Append { from, to } -> one frame { the batch, its copies in bound queues, the position `to` }
+//! ```
+//! The target keeps one *position* for each source: the first offset that the target has not dealt with. An `Append`
+//! succeeds only at that position. A link may therefore pipeline and repeat, and two links may carry the same source.
+//!
+//! Invariants:
+//! 1. Each record of a source is in the target once at most, in the source's order.
+//! 2. A refusal moves no position. The record waits at its source, and nothing overtakes that record.
+
+pub use crate::copy_positions::Source;
+
+use crate::command::{Command, Publish};
+use crate::error::PublishError;
+use crate::mirror::{self, MirrorError};
+use crate::origin::Origin;
+use crate::provenance::{Provenance, SiteTag};
+use crate::reply::Reply;
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use model::batch::{self, Batch, BatchError, Header};
+use model::planted::{Bug, planted};
+use model::{Offset, PartitionId};
+use std::fmt;
+
+/// A request to the shard of the target partitions. The caller needs the right to write their topics.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Request {
+    /// Answers with [`Answer::Appended`] once the position is durable.
+    Append(Append),
+    /// Answers with [`Answer::Positions`].
+    Positions(Vec<(PartitionId, Source)>),
+}
+
+impl Request {
+    pub fn command(self) -> Command {
+        Command::Mirror(Box::new(mirror::Request::Copy(self)))
+    }
+
+    /// An append without a batch waits in line too, so that the append overtakes nothing.
+    pub(super) fn batch_bytes(&self) -> Option<usize> {
+        let Request::Append(Append { batch, .. }) = self else { return None };
+        Some(batch.as_ref().map_or(0, |batch| batch.bytes().len()))
+    }
+}
+
+/// Moves a source's position, and appends the records between both positions.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Append {
+    /// The target.
+    pub partition: PartitionId,
+    pub source: Source,
+    /// The position that the caller expects: 0 for a new source, and then the `to` of the previous request.
+    pub from: Offset,
+    /// The source's offset after the batch, or after the records that the caller leaves out.
+    pub to: Offset,
+    /// The result of [`prepare`], or any other batch without a producer id. `None` moves only the position.
+    pub batch: Option<Batch>,
+}
+
+impl Append {
+    /// The batch as the shard judges and stores it.
+    pub(crate) fn publish(&self) -> Option<Publish> {
+        let (partition, batch) = (self.partition, self.batch.clone()?);
+        let origin = Origin::of_stored(batch.header());
+        Some(Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Answer {
+    Appended,
+    /// The durable positions, in the order of the request.
+    Positions(Vec<Offset>),
+}
+
+impl Answer {
+    /// Reads the reply to [`Request::command`].
+    ///
+    /// # Errors
+    /// The request has failed.
+    pub fn of(reply: Reply) -> Result<Answer, Error> {
+        match reply {
+            Reply::Mirror(Err(error)) => Err(Error::Shard(error)),
+            Reply::Mirror(Ok(answer)) => match *answer {
+                mirror::Answer::Copy(answer) => answer,
+                _ => Err(Error::Shard(MirrorError::LogFailed)),
+            },
+            _ => Err(Error::Shard(MirrorError::LogFailed)),
+        }
+    }
+}
+
+/// A request had no effect, unless the error is [`MirrorError::LogFailed`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Error {
+    /// The source has another position. The link goes on from `stored`.
+    Position { stored: Offset },
+    /// The target refuses the records, as the target would refuse them from a client.
+    Refused(PublishError),
+    /// The shard has not looked at the request.
+    Shard(MirrorError),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let refused = match self {
+            Error::Position { stored } => return write!(out, "the target expects offset {stored} of the source"),
+            Error::Shard(error) => return error.fmt(out),
+            Error::Refused(refused) => refused,
+        };
+        match refused {
+            PublishError::NotFound => out.write_str("the target topic does not exist"),
+            PublishError::Denied => out.write_str("the link's user may not write the target topic. Grant that right"),
+            PublishError::TooLarge { bytes_max } => {
+                write!(out, "a batch exceeds the target's limit of {bytes_max} bytes. Raise its max.message.bytes")
+            }
+            PublishError::KeyMissing { .. } => {
+                out.write_str("a record has no key, and the target is compacted. Change its cleanup.policy")
+            }
+            PublishError::Invalid(why) => {
+                write!(out, "the target refuses a record: {why}. Register the schema, or relax schema.validation")
+            }
+            PublishError::Malformed => out.write_str("a batch is malformed. Trim the source behind that batch"),
+            PublishError::Full(full) => write!(out, "{full}"),
+            PublishError::NotOwner => out.write_str("the target is a mirror. Point the link at the home site"),
+            _ => out.write_str("the target takes no records now"),
+        }
+    }
+}
+
+/// Turns one batch that the site `sender` has stored into the batch of an [`Append`] at the position `from`.
+///
+/// The batch loses its producer and its transaction, keeps its origin, and gets its provenance. A spill can pack
+/// records that have crossed together with later records, so the records before `from` are left out.
+/// Returns `None` if no record is left.
+///
+/// # Errors
+/// `stored` is not exactly one sound batch.
+pub fn prepare(stored: &Bytes, from: Offset, sender: SiteTag) -> Result<Option<Batch>, BatchError> {
+    let header = Header::read(stored).ok_or(BatchError::Length)?;
+    let from = if planted(Bug::PackedBatchCopiedWhole) { Offset(0) } else { from };
+    batch::dense_from(stored, from, Provenance::after_hop(&header, sender).numbering(Origin::of_stored(&header)))
+}

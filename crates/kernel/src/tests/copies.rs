@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Checks the rules of a copy's target. The simulator's scenario `copies` adds links, crashes and several sites.
+
+use super::client::{self, WRITER, ask, ask_as, batch, binding, declare, queue, spill};
+use super::system::{System, ctx};
+use crate::auth::{Action, Kind, Names, Principal, Rule};
+use crate::catalog::Placement;
+use crate::command::{Command, Compaction, Ctx, Isolation, Read, TopicSettings};
+use crate::error::PublishError;
+use crate::log::read::Walk;
+use crate::mirror::copies::{Answer, Append, Error, Request, Source, prepare};
+use crate::origin::Origin;
+use crate::provenance::{Provenance, SiteTag, may_forward};
+use crate::queue::QueueSettings;
+use crate::reply::Reply;
+use bytes::Bytes;
+use model::batch::{self, Batch, Header, NewRecord, Numbering, Records, Thinned, build};
+use model::compression::Compression;
+use model::{Offset, ProducerEpoch, ProducerId, TopicId};
+
+const SOURCE: Source = Source { topic: TopicId([9; 16]), index: 3 };
+
+fn edge() -> SiteTag {
+    SiteTag::of(b"edge")
+}
+
+fn request(system: &mut System, by: &Ctx, to: Placement, request: Request) -> Result<Answer, Error> {
+    Answer::of(ask_as(system, by, to.shard, request.command()))
+}
+
+fn append(to: Placement, from: u64, stored: &Batch) -> Request {
+    let batch = prepare(stored.bytes(), Offset(0), edge()).unwrap();
+    Request::Append(Append { partition: to.partition, source: SOURCE, from: Offset(from), to: Offset(from + 1), batch })
+}
+
+fn copy(system: &mut System, to: Placement, from: u64, text: &str) -> Result<Answer, Error> {
+    request(system, &ctx(1), to, append(to, from, &batch(text)))
+}
+
+fn position(system: &mut System, at: Placement) -> Result<Answer, Error> {
+    request(system, &ctx(1), at, Request::Positions(vec![(at.partition, SOURCE)]))
+}
+
+/// The hops of each record in a partition, with 0 for the site's own records.
+fn hops(system: &mut System, Placement { partition, shard, .. }: Placement) -> Vec<u8> {
+    let (from, isolation) = (Offset(0), Isolation::High);
+    let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
+    let Reply::Read(Ok(reply)) = ask(system, shard, Command::Read(read)) else { panic!("no read") };
+    let headers = reply.pieces.iter().flat_map(|piece| Walk::of(piece).map(|walked| walked.unwrap().1));
+    let of = |header: Header| vec![Provenance::of(&header).map_or(0, |it| it.hops); header.record_count as usize];
+    headers.flat_map(of).collect()
+}
+
+#[test]
+fn a_batch_arrives_once_and_in_order_and_its_position_ends_with_the_topic() {
+    let mut system = System::new(2, 1 << 20);
+    let places = declare(&mut system, "t", 2, TopicSettings::default());
+    for (index, to) in places.iter().copied().enumerate() {
+        assert_eq!(copy(&mut system, to, 1, "b"), Err(Error::Position { stored: Offset(0) }));
+        assert_eq!(copy(&mut system, to, 0, "a"), Ok(Answer::Appended));
+        system.crash(0);
+        assert_eq!(copy(&mut system, to, 0, "a"), Err(Error::Position { stored: Offset(1) }));
+        assert_eq!(copy(&mut system, to, 1, "b"), Ok(Answer::Appended));
+        spill(&mut system);
+        system.crash(0);
+        assert_eq!(position(&mut system, to), Ok(Answer::Positions(vec![Offset(2)])));
+        assert_eq!(system.read_all("t", index), ["a", "b"]);
+    }
+    system.call_all([Command::DeleteTopic { topic: TopicId([b't'; 16]) }]);
+    spill(&mut system);
+    system.crash(0);
+    for to in declare(&mut system, "t", 2, TopicSettings::default()) {
+        assert_eq!(position(&mut system, to), Ok(Answer::Positions(vec![Offset(0)])));
+    }
+}
+
+#[test]
+fn the_mark_survives_feeds_and_spills_and_no_client_can_write_it() {
+    let mut system = System::new(2, 1 << 20);
+    let to = declare(&mut system, "t", 1, TopicSettings::default())[0];
+    let bound = declare(&mut system, "u", 1, TopicSettings::default())[0];
+    system.call_all([queue("q", QueueSettings::default()), client::routed_topic("t")]);
+    system.call_all([Command::Bind(binding("t", "q")), Command::Bind(binding("t", "u"))]);
+    client::publish(&mut system, to, batch("own"));
+    copy(&mut system, to, 0, "copied").unwrap();
+    let forged = prepare(batch("forged").bytes(), Offset(0), edge()).unwrap().unwrap();
+    client::publish(&mut system, to, forged);
+    assert_eq!(system.take_all("q"), ["own", "copied", "forged"]);
+    spill(&mut system);
+    assert_eq!([hops(&mut system, to), hops(&mut system, bound)], [[0, 1, 0], [0, 1, 0]]);
+}
+
+#[test]
+fn a_refused_batch_moves_no_position() {
+    let mut system = System::new(1, 1 << 20);
+    let settings = TopicSettings { compaction: Some(Compaction::default()), batch_bytes_max: 99, ..Default::default() };
+    let to = declare(&mut system, "t", 1, settings)[0];
+    let with_right = |action| {
+        let rule = Rule::allow("link", action, Kind::Topic, Names::Literal("t".into()));
+        Ctx { principal: Principal::with_rules("link", [rule]), ..ctx(1) }
+    };
+    let (reader, writer) = (with_right(Action::Read), with_right(Action::Write));
+    for (by, stored, error) in [
+        (&reader, batch("a"), PublishError::Denied),
+        (&writer, batch(&"a".repeat(99)), PublishError::TooLarge { bytes_max: 99 }),
+        (&writer, build(&[NewRecord::default()], Numbering::NONE), PublishError::KeyMissing { records: [0].into() }),
+    ] {
+        assert_eq!(request(&mut system, by, to, append(to, 0, &stored)), Err(Error::Refused(error)));
+    }
+    assert_eq!(request(&mut system, &writer, to, append(to, 0, &batch("a"))), Ok(Answer::Appended));
+}
+
+#[test]
+fn a_prepared_batch_has_no_producer_no_hole_and_no_record_before_the_position() {
+    let record = |number| NewRecord { value: Some(vec![number; 100].into()), ..NewRecord::default() };
+    let numbering = Numbering { producer_id: ProducerId(4), producer_epoch: ProducerEpoch(0x5007), base_sequence: 9 };
+    let whole = batch::transactional(&build(&[0, 1, 2, 3, 4].map(record), numbering));
+    let whole = batch::compressed(&whole, Compression::Lz4).unwrap();
+    let Ok(Thinned::Thinner(thinned)) = batch::thinned(whole.bytes(), whole.header(), 0, |it| it.offset_delta != 2)
+    else {
+        panic!("a thinner batch")
+    };
+    let prepared = |stored: &Bytes, from| {
+        let batch = Batch::check(prepare(stored, Offset(from), edge()).unwrap()?.bytes().clone(), usize::MAX).unwrap();
+        let header = batch.header();
+        assert!(!header.idempotent() && !header.transactional() && Origin::of_stored(header) == Origin::VERBATIM);
+        let inner = batch::inflate(batch.bytes(), header).unwrap();
+        Some(Records::of(&inner, header).map(|record| record.unwrap().value.unwrap()[0]).collect::<Vec<_>>())
+    };
+    assert_eq!(prepared(whole.bytes(), 0), Some(vec![0, 1, 2, 3, 4]));
+    assert_eq!(prepared(whole.bytes(), 3), Some(vec![3, 4]));
+    assert_eq!(prepared(&thinned, 1), Some(vec![1, 3, 4]));
+    assert_eq!(prepared(&thinned, 5), None);
+    assert!(prepare(&thinned.slice(..thinned.len() - 1), Offset(0), edge()).is_err());
+}
+
+#[test]
+fn a_batch_never_returns_to_its_first_site_and_stops_at_the_last_hop() {
+    let (hub, cloud) = (SiteTag::of(b"hub"), SiteTag::of(b"cloud"));
+    let at_hub = prepare(batch("a").bytes(), Offset(0), edge()).unwrap().unwrap();
+    let at_cloud = prepare(at_hub.bytes(), Offset(0), hub).unwrap().unwrap();
+    assert_eq!(Provenance::of(at_cloud.header()), Some(Provenance { first_site: edge(), hops: 2 }));
+    assert_eq!(Origin::of_stored(at_cloud.header()), WRITER);
+    let ways = [(cloud, 1), (cloud, 2), (edge(), 8)];
+    assert_eq!(ways.map(|(to, hops_max)| may_forward(at_hub.header(), to, hops_max)), [false, true, false]);
+}
