@@ -12,6 +12,7 @@ pub mod bucket;
 pub mod budget;
 pub mod egress;
 pub mod heads;
+pub mod links;
 pub mod net;
 mod node;
 pub mod own_records;

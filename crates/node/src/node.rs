@@ -81,6 +81,8 @@ pub struct Node {
     pub logins: Logins,
     /// The way out to addresses that users chose.
     pub egress: Client,
+    /// Makes the supervisor of links look at the definitions now.
+    pub links_are_due: tokio::sync::Notify,
     pub sql_worker: Arc<Supervisor>,
     pub connection_limits: Arc<ConnectionLimits>,
 }
@@ -115,6 +117,7 @@ impl Node {
             damage: Damage::default(),
             administration: OnceLock::new(),
             visitors: Default::default(),
+            links_are_due: Default::default(),
             own_records: OwnRecords::default(),
             holders: Holders::new(fetch_memory.clone()),
             fetch_memory,

@@ -7,6 +7,7 @@
 
 mod arguments;
 mod heads;
+mod links;
 mod planted;
 mod serve;
 mod services;

@@ -27,6 +27,7 @@ use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
 use kernel::refusal::Requester;
 use model::{HolderId, NamespaceId};
+use ops::admin::OPERATOR;
 use secrets::random;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -174,6 +175,27 @@ impl Gate {
         });
         self.is_busy = matches!(step, Step::Later(_));
         step
+    }
+
+    /// Admits `user` without a proof, for a session that the node opens by itself. `None` stands for the operator.
+    ///
+    /// # Errors
+    /// As for [`Question::Enter`]. [`Refusal::Credentials`] means that the user does not exist.
+    pub fn vouch(&mut self, node: &Node, user: Option<&str>, namespace: &str) -> Result<Arc<Ctx>, Refusal> {
+        let access = node.catalog.load().access.clone();
+        let ctx = if let Some(user) = user {
+            access.user(user).ok_or(Refusal::Credentials)?;
+            self.identity = Some(Identity::of(user.into()));
+            self.enter(node, &access, Some(namespace), Access::principal)?
+        } else {
+            let id = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
+            self.memory.try_assign(Owner::Administrator(OPERATOR.into())).map_err(|_| Refusal::NodeFull)?;
+            // Unchecked: the operator, who has every right, has ordered this session.
+            let principal = Principal::trusted(OPERATOR).with_labels(self.endpoint.protocol.name, namespace);
+            Arc::new(Ctx { principal: principal.owning_nothing(), namespace: id, holder: self.holder })
+        };
+        self.has_granted = true;
+        Ok(ctx)
     }
 
     /// Takes the result of [`Step::Later`].

@@ -6,7 +6,7 @@
 
 use super::error::EgressError;
 use super::url::Origin;
-use crate::net::tls;
+use crate::net::{dial, tls};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -20,17 +20,14 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_rustls::TlsConnector;
 
 /// At this bound, the connection that has been idle longest closes.
 pub const IDLE_MAX: usize = 256;
 /// An older connection takes no further request, so a name's new addresses count within this time.
 const AGE_MAX: Duration = Duration::from_secs(60);
-/// A silent address gives way to the host's next address after this time.
-const ADDRESS_WAIT: Duration = Duration::from_secs(2);
 /// A longer head fails the request.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 
@@ -74,8 +71,7 @@ impl Pool {
 
     /// Connects to the first of the judged `addresses` that answers.
     pub async fn open(self: &Arc<Pool>, origin: &Origin, addresses: &[SocketAddr]) -> Result<Connection, EgressError> {
-        let socket = connect(addresses).await.and_then(|socket| socket.set_nodelay(true).map(|()| socket));
-        let socket = socket.map_err(|error| EgressError::network(&error))?;
+        let socket = dial::connect(addresses).await.map_err(|error| EgressError::network(&error))?;
         if !origin.uses_tls {
             return self.start(origin, socket).await;
         }
@@ -142,14 +138,4 @@ fn tls_config(ca_file: &str) -> Result<Arc<ClientConfig>, String> {
     }
     let config = ClientConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions();
     Ok(Arc::new(config.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth()))
-}
-
-async fn connect(addresses: &[SocketAddr]) -> std::io::Result<TcpStream> {
-    let (last, earlier) = addresses.split_last().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-    for address in earlier {
-        if let Ok(Ok(socket)) = timeout(ADDRESS_WAIT, TcpStream::connect(address)).await {
-            return Ok(socket);
-        }
-    }
-    TcpStream::connect(last).await
 }

@@ -82,9 +82,20 @@ pub struct Driver<S: Session> {
 impl<S: Session> Driver<S> {
     /// Takes over the session's holder, whose mailbox is `mailbox`.
     pub fn new(node: Arc<Node>, session: S, mailbox: Arc<ConnectionMailbox>, arrival: Arrival) -> Driver<S> {
+        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone(), arrival.memory.clone());
+        Driver::behind(gate, node, session, mailbox, arrival)
+    }
+
+    /// Like [`Driver::new`], for a session that `gate` may have admitted already.
+    pub fn behind(
+        gate: Gate,
+        node: Arc<Node>,
+        session: S,
+        mailbox: Arc<ConnectionMailbox>,
+        arrival: Arrival,
+    ) -> Driver<S> {
         let metrics = node.metrics.protocol(arrival.endpoint.protocol.name);
         metrics.opened.add(1);
-        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone(), arrival.memory.clone());
         Driver {
             session,
             mailbox,

@@ -74,6 +74,12 @@ impl Bound {
 }
 
 impl Endpoint {
+    /// Stands for the listener of the sessions that the node opens by itself.
+    pub(crate) fn outgoing(protocol: &'static Protocol, name: Arc<str>) -> Endpoint {
+        let (address, login) = (SocketAddr::from(([127, 0, 0, 1], 0)), ListenerLogin::default());
+        Endpoint { protocol, name, address, tls: None, login, advertised_host: None, advertised_port: 0 }
+    }
+
     /// The address to which other nodes send clients. The caller must replace a wildcard host.
     pub fn announcement(&self) -> Advertised {
         Advertised {

@@ -159,7 +159,7 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 
 /// The TLS state of one connection.
 pub struct Tls {
-    connection: ServerConnection,
+    connection: rustls::Connection,
     /// `None` once the first record is whole.
     greeting: Option<Greeting>,
     /// The client may still choose plaintext.
@@ -175,11 +175,11 @@ struct Greeting {
 }
 
 /// Starts the server's side of a handshake.
-fn connection(config: Arc<ServerConfig>) -> Result<ServerConnection, Error> {
+fn connection(config: Arc<ServerConfig>) -> Result<rustls::Connection, Error> {
     let mut connection = ServerConnection::new(config)?;
     // The caller drains the output after each write, so no limit is needed.
     connection.set_buffer_limit(None);
-    Ok(connection)
+    Ok(connection.into())
 }
 
 impl Tls {
@@ -189,6 +189,12 @@ impl Tls {
         let connection = connection(config.clone()).ok()?;
         let greeting = Some(Greeting { config, received: BytesMut::new() });
         Some(Tls { connection, greeting, is_optional: offer.allows_plaintext, held_bytes: 0 })
+    }
+
+    /// Continues an outgoing connection after its handshake.
+    pub fn dialled(mut connection: rustls::ClientConnection) -> Tls {
+        connection.set_buffer_limit(None);
+        Tls { connection: connection.into(), greeting: None, is_optional: false, held_bytes: 0 }
     }
 
     /// True if `received` are the first bytes of a client that may do without TLS and does so.

@@ -74,7 +74,7 @@ pub mod wishes;
 
 pub use error::{AdminError, ErrorKind, Result};
 pub use listing::{Page, Query};
-pub use rights::{Observed, Right};
+pub use rights::{OPERATOR, Observed, Right};
 pub use scope::Scope;
 
 use contract::memory::Charge;

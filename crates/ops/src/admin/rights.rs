@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The log's name for the holder of the operator's token.
-const OPERATOR: &str = "<operator>";
+pub const OPERATOR: &str = "<operator>";
 /// The log's name for the node's own SQL worker.
 const WORKER: &str = "<worker>";
 const PROTOCOL: &str = "http";

@@ -133,6 +133,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     let sql = sql::start(loaded, server.clone(), shared.clone())?;
     node::services::start(&shared, &loaded.values)?;
+    node::links::start(&shared, crate::links::import);
     node.health.ready();
     let report = Report {
         node_id,

@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps one thread for each link whose cell this node serves, and repeats the link's attempts.
+//!
+//! Must not know: what an attempt does.
+//! A link may still run for a moment on the cell's former owner. The kernel's terms and offsets make that harmless.
+
+use super::Import;
+use super::runner::{Runner, ask};
+use crate::net::accept::Shared;
+use crate::net::dial::Backoff;
+use crate::node::Node;
+use model::format::Format;
+use model::{NamespaceId, ShardId};
+use service_links::report::{Counts, Report};
+use service_links::requests::{self, Answer, Change, Refusal, Request};
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// A change through another node reaches the supervisor within this time.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After an attempt of this length, the waits begin again at the shortest wait.
+const STEADY_TIME: Duration = Duration::from_secs(10);
+
+/// Dropping a sender stops its link.
+type Threads = BTreeMap<requests::Runner, watch::Sender<()>>;
+
+/// One revision of one link, on its own thread.
+struct Post {
+    shared: Arc<Shared>,
+    wanted: requests::Runner,
+    import: Import,
+    stop: watch::Receiver<()>,
+}
+
+/// The end of one attempt.
+struct Ended {
+    outcome: Result<(), String>,
+    /// The counts that no report has carried.
+    counts: Counts,
+}
+
+/// Runs this node's links until the node stops.
+pub fn start(shared: &Arc<Shared>, import: Import) {
+    let (mut stop, shared) = (shared.stop.subscribe(), shared.clone());
+    shared.node.runtime.clone().spawn(async move {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = supervise(&shared, import) => {}
+        }
+    });
+}
+
+async fn supervise(shared: &Arc<Shared>, import: Import) {
+    let (node, mut by_cell) = (&shared.node, BTreeMap::<ShardId, Threads>::new());
+    loop {
+        let cells = served_cells(node);
+        by_cell.retain(|cell, _| cells.contains_key(cell));
+        for (cell, namespace) in cells {
+            // A cell that does not answer keeps its links.
+            let Ok(Answer::Runners(mut wanted)) = ask(node, namespace, &Request::Runners).await else { continue };
+            wanted.sort();
+            let threads = by_cell.entry(cell).or_default();
+            threads.retain(|running, stop| wanted.binary_search(running).is_ok() && !stop.is_closed());
+            wanted.retain(|wanted| !threads.contains_key(wanted));
+            for wanted in wanted {
+                let (sender, stop) = watch::channel(());
+                let post = Post { shared: shared.clone(), wanted: wanted.clone(), import, stop };
+                match std::thread::Builder::new().name("polylog-link".to_owned()).spawn(move || post.keep_filled()) {
+                    Ok(_) => drop(threads.insert(wanted, sender)),
+                    Err(error) => tracing::warn!(link = wanted.name, %error, "cannot start a link's thread"),
+                }
+            }
+        }
+        // Both ends of the wait lead to the next look.
+        _ = tokio::time::timeout(POLL_INTERVAL, node.links_are_due.notified()).await;
+    }
+}
+
+/// Each cell that this node serves, with one of the cell's namespaces.
+fn served_cells(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
+    let catalog = node.catalog.load();
+    let is_served = |cell: ShardId| node.shard(cell).is_some_and(|shard| *shard.is_served.borrow());
+    let cells = catalog.access.namespaces().map(|(_, namespace)| (catalog.cell(namespace.id), namespace.id));
+    cells.filter(|(cell, _)| node.format.get() >= Format::V4 && is_served(*cell)).collect()
+}
+
+impl Post {
+    fn keep_filled(self) {
+        let (mut backoff, mut last_error) = (Backoff::default(), None);
+        for number in 0.. {
+            let began = Instant::now();
+            let Some(Ended { outcome, counts }) = self.attempt(number) else { return };
+            if began.elapsed() > STEADY_TIME {
+                (backoff, last_error) = (Backoff::default(), None);
+            }
+            let rest = async {
+                if let Err(why) = outcome {
+                    if last_error.replace(why.clone()).as_ref() != Some(&why) {
+                        tracing::warn!(link = self.wanted.name, why, "a link does not work, and tries again");
+                    }
+                    self.report_failure(why, counts).await;
+                }
+                tokio::time::sleep(backoff.next_wait()).await;
+            };
+            if self.shared.node.runtime.block_on(self.unless_stopped(rest)).is_none() {
+                return;
+            }
+        }
+    }
+
+    /// A new runtime for each attempt ends every task that a library has left behind. `None`: the link must stop.
+    fn attempt(&self, number: usize) -> Option<Ended> {
+        let failed = |why: String| Ended { outcome: Err(why), counts: Counts::default() };
+        let node = &self.shared.node;
+        let runner = match node.runtime.block_on(self.unless_stopped(self.prepare(number)))? {
+            Ok(runner) => runner,
+            Err(why) => return Some(failed(why)),
+        };
+        let kind = &runner.definition().kind;
+        let Some(start) = (self.import)(kind) else {
+            return Some(failed(format!("this program has no link of the kind {}", kind.name())));
+        };
+        let runtime =
+            match tokio::runtime::Builder::new_current_thread().thread_name("polylog-link").enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return Some(failed(format!("cannot start the link's runtime: {error}"))),
+            };
+        // An end of a link between sites reports by itself.
+        let reporter = (!kind.joins_sites()).then(|| node.runtime.spawn(runner.clone().keep_reporting()));
+        let run = || runtime.block_on(self.unless_stopped(async { start(runner.clone()).await }));
+        let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
+            node.metrics.connection_panics.add(1);
+            Some(Err("the link has met a bug; the node's log has the details".to_owned()))
+        });
+        runner.stop();
+        reporter.inspect(tokio::task::JoinHandle::abort);
+        runtime.shutdown_background();
+        Some(Ended { outcome: outcome?, counts: runner.take_counts() })
+    }
+
+    async fn prepare(&self, number: usize) -> Result<Runner, String> {
+        let (namespace, name) = (NamespaceId(self.wanted.namespace), self.wanted.name.clone());
+        match ask(&self.shared.node, namespace, &Request::Get { name }).await.map_err(|why| why.to_string())? {
+            Answer::Link(shown) if (shown.link.id, shown.link.revision) != (self.wanted.id, self.wanted.revision) => {
+                // The supervisor ends this thread at its next look.
+                std::future::pending().await
+            }
+            Answer::Link(shown) => Runner::new(self.shared.clone(), namespace, shown.link, number),
+            _ => Err(Refusal::Unavailable.to_string()),
+        }
+    }
+
+    async fn report_failure(&self, why: String, counts: Counts) {
+        let change = Change::Report(Box::new(Report { counts, ..Report::broken(why) }));
+        let request = Request::Run { name: self.wanted.name.clone(), id: self.wanted.id, change };
+        // The log has the failure too, and the next attempt reports again.
+        _ = ask(&self.shared.node, NamespaceId(self.wanted.namespace), &request).await;
+    }
+
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            biased;
+            _ = stop.changed() => None,
+            outcome = work => Some(outcome),
+        }
+    }
+}

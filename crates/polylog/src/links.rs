@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The table of the links to other brokers. The node runs these links, and knows none of their protocols.
+
+use node::links::Start;
+use service_links::definitions::Kind;
+
+/// `None` for a link between two sites, which the node drives by itself.
+pub fn import(kind: &Kind) -> Option<Start> {
+    match kind {
+        Kind::Mirror(_) | Kind::Copy(_) => None,
+        Kind::Kafka(_) => None,
+        Kind::RocketMq(_) => None,
+
+        Kind::RabbitMq(_) => None,
+        Kind::Mqtt(_) => None,
+    }
+}
