@@ -94,6 +94,8 @@ fn main() -> std::io::Result<()> {
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
     put("event_pattern", "operators", EVENT_PATTERN.join("\0").as_bytes())?;
+    put("link_frame", "hello", b"\0polylog sitelink\x01\x01\x01/\x01\x03ann\x04hush")?;
+    put("link_frame", "append", b"\x05\x04\x01sixteen bytes id\x02\x05\x09\x01\x01\x05batch")?;
     put("http_framing", "pipeline", HTTP_PIPELINE.as_bytes())?;
     put("sqs_request", "json", SQS_JSON.as_bytes())?;
     put("sqs_request", "query", SQS_QUERY.as_bytes())?;

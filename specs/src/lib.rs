@@ -6,5 +6,6 @@
 pub mod ownership;
 pub mod quorum;
 pub mod search;
+pub mod sites;
 pub mod transactions;
 pub mod upgrade;

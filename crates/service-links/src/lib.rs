@@ -1,12 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Links between sites: their definitions, and both ends of the protocol that carries mirrors and copies.
 //!
-//! Must not know: any head, sockets, or another broker's protocol.
+//! Must not know: any head, sockets, or another broker's protocol. Source: `docs/internals/links.md`.
+//!
+//! | module | story |
+//! |---|---|
+//! | [`definitions`], [`report`] | a link as an administrator defines it, and as operators see it |
+//! | [`requests`], `coordinator` | the links of a cell |
+//! | `wire` | the frames between two sites |
+//! | `end` | one side of a connection: greeting, credit, pulses and reports |
+//! | `mirror` | the roles of two sites, and the rounds that keep a mirror level |
+//! | `copy` | topics that are copied between writable sites |
 
 mod coordinator;
+mod copy;
 pub mod definitions;
+mod end;
+mod mirror;
 pub mod report;
 pub mod requests;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub use end::End;
+pub use wire::{Site, check_frames};
 
 use kernel::Command;
 use kernel::coordinator::Coordinator;

@@ -55,7 +55,7 @@ pub struct Part {
 /// The other site, as the last contact showed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherSite {
-    /// The site's id, in hexadecimal.
+    /// The site's id, which is its cluster id.
     pub id: String,
     /// The version of Polylog there.
     pub version: String,

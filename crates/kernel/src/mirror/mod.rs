@@ -7,6 +7,7 @@
 pub mod copies;
 pub mod logs;
 pub mod standing;
+pub mod state;
 pub mod table;
 
 pub use standing::{SiteId, SiteRole, Standing};
@@ -20,6 +21,7 @@ use std::fmt;
 pub enum Request {
     Copy(copies::Request),
     Logs(logs::Request),
+    State(state::Request),
 }
 
 /// The variant matches the request's variant.
@@ -27,6 +29,7 @@ pub enum Request {
 pub enum Answer {
     Copy(Result<copies::Answer, copies::Error>),
     Logs(Result<logs::Answer, logs::Error>),
+    State(Result<state::Answer, state::Error>),
 }
 
 impl Request {
@@ -34,6 +37,7 @@ impl Request {
         match self {
             Request::Copy(_) => Owner::Addressee,
             Request::Logs(request) => request.owner(),
+            Request::State(request) => request.owner(),
         }
     }
 
@@ -42,6 +46,7 @@ impl Request {
         match self {
             Request::Copy(request) => request.batch_bytes(),
             Request::Logs(request) => request.batch_bytes(),
+            Request::State(request) => request.batch_bytes(),
         }
     }
 }

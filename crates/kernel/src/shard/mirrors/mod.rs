@@ -24,7 +24,7 @@ impl Shard {
                 Request::Copy(request) => {
                     return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, ticket), &request);
                 }
-                Request::Logs(_) => MirrorError::Denied,
+                Request::Logs(_) | Request::State(_) => MirrorError::Denied,
             }
         };
         self.journal.reply_now(ctx.holder, ticket, Reply::Mirror(Err(error)));

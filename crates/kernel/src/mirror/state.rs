@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests that mirror everything of a namespace but its topics' records.
+//!
+//! Owns: the requests, their answers, and the order in which a link sends them. Must not know: the wire between sites.
+//!
+//! Topics, routes, durable queues with their records, group ledgers and notes travel as [`Piece`]s. A link reads only
+//! a piece's [`Place`], and gives the piece to that place's shard at the other site. "Each shard" below means the
+//! namespace's cell and each shard with a partition of the namespace. One holder sends all requests of one end.
+//!
+//! A connection begins with a comparison, so that the home sends nothing that the mirror has:
+//! ```text
+//! home    each shard: Begin
+//! mirror  each shard: Inventory, until `is_last`   -- pieces -->   home: Compare, in any order
+//! ```
+//! The home drops a piece whose partition it lacks. A shard that gets its first partition later needs only `Begin`.
+//!
+//! Rounds follow, one at a time. An idle round costs each shard one cheap command, and writes nothing.
+//! ```text
+//! 1 home    each shard, the cell last: Follow, until a page has an `end`
+//! 2 mirror  Apply each page's `pieces` at once, in order
+//! 3 home    after the last page: note the end of every partition of the namespace
+//! 4 mirror  append the topics' records up to those ends
+//! 5 mirror  Apply the `closing` pieces of every `end`, in order, the cell first
+//! ```
+//! The home may begin the next round at once, but the mirror finishes step 5 before the next step 2. The closing pieces
+//! hold every settlement, position and deletion. **Removals therefore follow records.** A mirror that has finished
+//! step 5 of a complete round holds all that the home held at the start of that round.
+//!
+//! A home that has stopped is drained after two complete rounds in a row. The first round empties the outboxes.
+//!
+//! After [`Error::Busy`] a link repeats the request. After any other error, both ends begin again with a comparison.
+
+use crate::command::Owner;
+use crate::error::Full;
+use crate::queue::Route;
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use model::{PartitionId, TopicId};
+use std::fmt;
+use std::sync::Arc;
+
+/// A list of pieces ends once it has this size. One `Apply` or `Compare` should take one such list.
+pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// The largest piece: one record, one note or one ledger. A page can exceed [`PAGE_BYTES`] by one piece.
+pub const PIECE_BYTES_MAX: usize = model::limits::BATCH_BYTES_MAX + 256 * 1024;
+
+/// A request about the caller's namespace. The caller must configure, write and read the whole namespace.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Request {
+    /// At the home: the shard tracks changes for this holder, until the holder is gone. Answered with `Done`.
+    Begin,
+    /// At the mirror: lists what the shard has. The first request also fences every other holder's `Apply`.
+    Inventory { is_first: bool },
+    /// At the home: takes pieces of the mirror's inventory, before the first `Follow`. Answered with `Done`.
+    Compare(Vec<Bytes>),
+    /// At the home: asks for the next page. One request at a time. The page holds only durable facts.
+    Follow,
+    /// At the mirror: stores pieces. One request at a time. `Done` follows once the pieces are durable, and the
+    /// catalog shows their topics.
+    Apply(Vec<Bytes>),
+    /// In the cell: lists the queues' orphans, from this id on.
+    ListOrphans { from: PartitionId },
+    /// In the cell: reads about a page of one queue's orphans, from this offset on.
+    ReadOrphans { id: PartitionId, from: u64 },
+    /// In the cell: deletes one queue's orphans below this offset, such as after their republishing. Answered with
+    /// `Done`. `u64::MAX` deletes all.
+    DropOrphans { id: PartitionId, before: u64 },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Answer {
+    Done,
+    Inventory {
+        pieces: Vec<Piece>,
+        is_last: bool,
+    },
+    Page(Page),
+    /// At most 1,000 rows, by id. An empty list is the end.
+    OrphanQueues(Vec<OrphanQueue>),
+    /// An empty list is the end.
+    Orphans(Vec<Orphan>),
+}
+
+/// The shard that takes a piece at the other site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Place {
+    Cell,
+    /// The shard of the topic's partition with this index.
+    Partition(TopicId, u32),
+}
+
+/// One opaque fact. The bytes carry their own version (`format/v1/piece.rs`), and depend on no site's ids.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Piece {
+    pub place: Place,
+    pub bytes: Bytes,
+}
+
+/// A part of one shard's round. A page can be empty before the round's end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Page {
+    /// Definitions and the records of queues. All of them go to [`Place::Cell`].
+    pub pieces: Vec<Piece>,
+    /// The number of queue records in `pieces`.
+    pub record_count: u64,
+    pub end: Option<RoundEnd>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RoundEnd {
+    /// The pieces for step 5.
+    pub closing: Vec<Piece>,
+    /// The round has left nothing out. Otherwise the next round should follow without a pause, unless there is an
+    /// obstacle.
+    pub is_complete: bool,
+    /// The reason why rounds cannot become complete, as a sentence for the operator.
+    pub obstacle: Option<String>,
+}
+
+/// The unsettled records of one queue that a former home accepted, and that the new home has never seen.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct OrphanQueue {
+    pub id: PartitionId,
+    /// `None` for delayed records, which name their own destinations.
+    pub queue: Option<Arc<str>>,
+    pub record_count: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Orphan {
+    pub offset: u64,
+    /// The command `Route` publishes the record again: to its queue, or with the rest of its delay. The batch has one
+    /// uncompressed record.
+    pub route: Route,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Error {
+    /// The shard has no room in its log for the moment, and has done nothing.
+    Busy,
+    StorageFull,
+    /// The mirror has no memory or no quota for an object.
+    Full(Full),
+    /// The shard has restarted or moved, another holder has begun, or the piece does not fit the mirror's state.
+    OutOfStep(String),
+    /// Too many links follow the namespace.
+    TooManyLinks,
+    /// `Apply` needs a namespace that is a mirror.
+    NotMirror,
+    Malformed,
+    /// A newer version has made the piece, using this feature.
+    Newer(String),
+    /// Another namespace of the mirror's cell has a topic with the id of this topic.
+    TopicIdTaken(Arc<str>),
+    /// The mirror cannot hold an object, for this reason.
+    Unfit(String),
+    NoOrphans,
+    /// The stored records cannot be read.
+    Unreadable,
+}
+
+impl Request {
+    /// Wraps the request for a shard.
+    pub fn command(self) -> crate::Command {
+        crate::Command::Mirror(Box::new(super::Request::State(self)))
+    }
+
+    pub(super) fn owner(&self) -> Owner {
+        match self {
+            Request::Begin | Request::Inventory { .. } | Request::Compare(_) | Request::Follow | Request::Apply(_) => {
+                Owner::Addressee
+            }
+            Request::ListOrphans { .. } | Request::ReadOrphans { .. } | Request::DropOrphans { .. } => Owner::Cell,
+        }
+    }
+
+    pub(super) fn batch_bytes(&self) -> Option<usize> {
+        let Request::Apply(pieces) = self else { return None };
+        Some(pieces.iter().map(Bytes::len).sum())
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Busy => f.write_str("the shard is busy"),
+            Error::StorageFull => f.write_str("the disk is full; free some space"),
+            Error::Full(full) => write!(f, "the mirror has no room for an object: {full}"),
+            Error::OutOfStep(why) => write!(f, "the sites must compare their objects again: {why}"),
+            Error::TooManyLinks => f.write_str("too many links mirror this namespace; delete one"),
+            Error::NotMirror => f.write_str("the namespace is not a mirror"),
+            Error::Malformed => f.write_str("the other site has sent a malformed object"),
+            Error::Newer(feature) => {
+                write!(f, "the other site runs a newer version and has sent {feature}; upgrade this site")
+            }
+            Error::TopicIdTaken(name) => {
+                write!(f, "another namespace here already holds topic {name}; a site can mirror a namespace only once")
+            }
+            Error::Unfit(why) => write!(f, "the mirror cannot hold {why}"),
+            Error::NoOrphans => f.write_str("the namespace has no such orphans"),
+            Error::Unreadable => f.write_str("the stored records cannot be read; run `polylog doctor`"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}

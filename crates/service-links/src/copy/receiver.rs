@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Appends the records that the other site's copy sends.
+//!
+//! Owns: the targets, which this end creates or widens if its user may. Must not know: how the sender retries.
+//!
+//! Invariant: the other site reaches only the topics that this site's definition names, and only if that definition
+//! receives. The local user may have many more rights.
+
+use super::CARRIED_SETTINGS;
+use crate::definitions::Copying;
+use crate::end::bundle;
+use crate::end::exchange::Load;
+use crate::end::line::{Halt, Line, Sites};
+use crate::wire::{Address, Call, Offer, Prepared, Response, Stall, Stretch};
+use contract::tasks::Asked;
+use kernel::catalog::{Placement, Topic};
+use kernel::command::{AlterTopic, DeclareTopic, TopicSettings};
+use kernel::error::{AlterError, DeclareError, PublishError};
+use kernel::mirror::copies::{self, Append, Source};
+use kernel::mirror::{self, MirrorError};
+use kernel::provenance::SiteTag;
+use kernel::{Command, Reply};
+use model::{Offset, ShardId, TopicId};
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// The source topics of one connection. Beyond this number the connection ends, and the next one begins with none.
+const SOURCES_MAX: usize = 65_536;
+/// The partitions that one `Prepare` may name: a full list, and then the largest topic.
+const OFFERED_MAX: u64 = 2 * model::limits::PARTITIONS_PER_TOPIC_MAX as u64;
+/// The appends that wait for their sync at once. Rebuilding a batch can make it larger, so the bytes are bounded too.
+const OPEN_APPENDS_MAX: usize = 4096;
+const OPEN_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The looks at the catalog for a topic that has just been created.
+const LOOKS_MAX: usize = 100;
+const LOOK_PAUSE_MS: u64 = 20;
+
+struct Receiver {
+    line: Line,
+    copying: Copying,
+    sender: SiteTag,
+    /// The target's name for each source topic.
+    targets: BTreeMap<TopicId, Arc<str>>,
+}
+
+/// The appends of consecutive calls, on their way to the shards.
+#[derive(Default)]
+struct Wave {
+    open: VecDeque<(Address, Load, Asked)>,
+    open_bytes: u64,
+    /// The first refusal of each partition.
+    stalls: BTreeMap<Address, Option<String>>,
+}
+
+/// Answers calls for as long as the connection lasts.
+pub(crate) async fn receive(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    let mut receiver =
+        Receiver { line: line.clone(), copying, sender: SiteTag::of(&sites.other.id.0), targets: BTreeMap::new() };
+    loop {
+        match line.until(|common| common.exchange.take_call()).await {
+            _ if !receiver.copying.direction.receives() => {
+                return Err(Halt::fault("the other site sends records against the link's direction"));
+            }
+            Call::Prepare(offers) => {
+                let rows = receiver.prepare(offers).await?;
+                line.common.lock().exchange.answer(Response::Prepared(rows));
+            }
+            first => {
+                let later: Vec<Call> = std::iter::from_fn(|| line.common.lock().exchange.take_records()).collect();
+                receiver.copy([first].into_iter().chain(later).collect()).await?;
+            }
+        }
+    }
+}
+
+impl Receiver {
+    async fn prepare(&mut self, offers: Vec<Offer>) -> Result<Vec<Prepared>, Halt> {
+        let partition_count: u64 = offers.iter().map(|offer| u64::from(offer.partition_count.max(1))).sum();
+        if partition_count > OFFERED_MAX || self.targets.len() + offers.len() > SOURCES_MAX {
+            return Err(Halt::Fault(format!("a copy carries at most {SOURCES_MAX} topics; narrow its patterns")));
+        }
+        let mut rows = Vec::new();
+        for offer in offers {
+            rows.push(match self.positions(&offer).await {
+                Ok(positions) => {
+                    self.targets.insert(offer.source, offer.target);
+                    Prepared::Positions(positions)
+                }
+                Err(why) => Prepared::Refused(why),
+            });
+        }
+        Ok(rows)
+    }
+
+    async fn positions(&self, offer: &Offer) -> Result<Vec<Offset>, String> {
+        if offer.target.len() > model::limits::TOPIC_NAME_BYTES_MAX || self.copying.remote_name(&offer.target).is_none()
+        {
+            return Err("the link does not name the target topic, or the target's name is too long".to_owned());
+        }
+        let topic = self.target(offer).await?;
+        let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
+        for (index, placement) in (0..offer.partition_count).zip(topic.partitions.iter()) {
+            by_shard
+                .entry(placement.shard)
+                .or_default()
+                .push((placement.partition, Source { topic: offer.source, index }));
+        }
+        let mut positions = vec![Offset(0); offer.partition_count as usize];
+        for (shard, sources) in by_shard {
+            let reply = self.line.ask(shard, copies::Request::Positions(sources.clone()).command()).await;
+            let copies::Answer::Positions(found) = answer(reply).map_err(|why| why.unwrap_or_else(unavailable))? else {
+                return Err(unavailable());
+            };
+            sources.iter().zip(found).for_each(|((_, source), position)| positions[source.index as usize] = position);
+        }
+        Ok(positions)
+    }
+
+    /// Finds the offer's target, after creating it or adding partitions if need be.
+    async fn target(&self, offer: &Offer) -> Result<Arc<Topic>, String> {
+        let (line, Offer { target: name, partition_count, .. }) = (&self.line, offer);
+        let find = || line.catalog().by_name(&line.ctx(), name).cloned();
+        let is_wide = |topic: &Arc<Topic>| topic.partitions.len() >= *partition_count as usize;
+        let command = match find() {
+            Some(topic) if is_wide(&topic) => return Ok(topic),
+            Some(topic) => Command::AlterTopic(AlterTopic {
+                topic: topic.id,
+                seen: topic.settings.clone(),
+                seen_partition_count: topic.partitions.len() as u32,
+                settings: topic.settings.clone(),
+                partition_count: *partition_count,
+                validate_only: false,
+            }),
+            None => Command::DeclareTopic(DeclareTopic {
+                topic: TopicId::from_random(line.task.random()),
+                name: name.clone(),
+                partition_count: *partition_count,
+                settings: settings(offer),
+                validate_only: false,
+            }),
+        };
+        let refusal = match line.ask(line.cell(), command).await {
+            Reply::Declared(Ok(_) | Err(DeclareError::Exists)) | Reply::Altered(Ok(_) | Err(AlterError::Changed)) => {
+                None
+            }
+            Reply::Declared(Err(DeclareError::Denied)) | Reply::Altered(Err(AlterError::Denied)) => {
+                Some("the link's user may not configure it; do so yourself, or grant that right".to_owned())
+            }
+            Reply::Declared(Err(DeclareError::Name(why) | DeclareError::Setting(why)))
+            | Reply::Altered(Err(AlterError::Setting(why))) => Some(why.to_owned()),
+            Reply::Declared(Err(DeclareError::Full(full))) | Reply::Altered(Err(AlterError::Full(full))) => {
+                Some(full.to_string())
+            }
+            _ => Some(unavailable()),
+        };
+        for _ in 0..if refusal.is_none() { LOOKS_MAX } else { 0 } {
+            match find().filter(is_wide) {
+                Some(topic) => return Ok(topic),
+                None => line.pause(LOOK_PAUSE_MS).await,
+            }
+        }
+        let why = refusal.unwrap_or_else(|| "another topic or a queue has taken the name".to_owned());
+        Err(format!("the target needs the topic {name} with {partition_count} partitions, but {why}"))
+    }
+
+    /// Appends the records of consecutive calls, and answers the calls.
+    async fn copy(&self, calls: Vec<Call>) -> Result<(), Halt> {
+        let (mut wave, call_count) = (Wave::default(), calls.len());
+        for call in calls {
+            let Call::Copy(stretches) = call else { return Err(Halt::unfitting()) };
+            for stretch in stretches {
+                self.append(stretch, &mut wave).await?;
+            }
+        }
+        while wave.settle_oldest(&self.line).await {}
+        // The first answer has all refusals, so that no answer before it confirms a refused record.
+        let mut stalls: Vec<Stall> = wave.stalls.into_iter().map(|(address, why)| Stall { address, why }).collect();
+        let mut common = self.line.common.lock();
+        (0..call_count).for_each(|_| common.exchange.answer(Response::Copied(std::mem::take(&mut stalls))));
+        Ok(())
+    }
+
+    async fn append(
+        &self,
+        Stretch { address, mut from, next, pieces, .. }: Stretch,
+        wave: &mut Wave,
+    ) -> Result<(), Halt> {
+        let name = self.targets.get(&address.topic).ok_or_else(Halt::unfitting)?;
+        let topic = self.line.catalog().by_name(&self.line.ctx(), name).cloned();
+        let Some(&Placement { partition, shard, .. }) =
+            topic.as_ref().and_then(|it| it.partitions.get(address.index as usize))
+        else {
+            // The sender offers the topic again, and learns the reason then.
+            wave.stalls.entry(address).or_default();
+            return Ok(());
+        };
+        let source = Source { topic: address.topic, index: address.index };
+        let mut batches = bundle::batches(&pieces).peekable();
+        while from < next && !wave.stalls.contains_key(&address) {
+            let (batch, to) = match batches.next() {
+                None => (None, next),
+                Some(None) => return Err(Halt::fault("a batch has arrived damaged; use TLS for the link")),
+                Some(Some((header, _))) if header.next_offset() <= from => continue,
+                Some(Some((header, stored))) => match copies::prepare(&stored, from, self.sender) {
+                    Ok(batch) => (batch, if batches.peek().is_none() { next } else { header.next_offset() }),
+                    Err(error) => {
+                        let why = format!(
+                            "the batch at offset {} is malformed ({error}); trim the source behind it",
+                            header.base_offset
+                        );
+                        wave.stalls.insert(address, Some(why));
+                        break;
+                    }
+                },
+            };
+            let load = batch.as_ref().map_or_else(Load::default, |batch| Load {
+                records: batch.header().record_count.unsigned_abs().into(),
+                bytes: batch.bytes().len() as u64,
+            });
+            let append = Append { partition, source, from: std::mem::replace(&mut from, to), to, batch };
+            wave.open.push_back((address, load, self.line.ask(shard, copies::Request::Append(append).command())));
+            wave.open_bytes += load.bytes;
+            while wave.open.len() >= OPEN_APPENDS_MAX || wave.open_bytes >= OPEN_BYTES_MAX {
+                wave.settle_oldest(&self.line).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Wave {
+    /// Waits for the oldest open append. Returns false if none is open.
+    async fn settle_oldest(&mut self, line: &Line) -> bool {
+        let Some((address, load, asked)) = self.open.pop_front() else { return false };
+        self.open_bytes -= load.bytes;
+        match answer(asked.await) {
+            Ok(_) => line.common.lock().exchange.count_in(load),
+            Err(why) => {
+                let known = self.stalls.entry(address).or_default();
+                *known = known.take().or(why);
+            }
+        }
+        true
+    }
+}
+
+/// An error without a text ends by itself in a moment.
+fn answer(reply: Reply) -> Result<copies::Answer, Option<String>> {
+    let Reply::Mirror(reply) = reply else { return Err(Some(unavailable())) };
+    match reply.map(|answer| *answer) {
+        Ok(mirror::Answer::Copy(Ok(answer))) => Ok(answer),
+        Ok(mirror::Answer::Copy(Err(copies::Error::Position { .. })))
+        | Ok(mirror::Answer::Copy(Err(copies::Error::Refused(PublishError::Overloaded { .. }))))
+        | Err(MirrorError::Overloaded { .. }) => Err(None),
+        Ok(mirror::Answer::Copy(Err(error))) => Err(Some(error.to_string())),
+        Ok(_) | Err(MirrorError::NotOwner) => Err(Some(unavailable())),
+        Err(error) => Err(Some(error.to_string())),
+    }
+}
+
+fn unavailable() -> String {
+    "the target takes no records now: its shard is moving or busy, or its vhost is not home".to_owned()
+}
+
+fn settings(offer: &Offer) -> TopicSettings {
+    let &Offer { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, .. } = offer;
+    let carried = offer.stored.iter().filter(|(name, value)| CARRIED_SETTINGS.contains(&&**name) && value.len() <= 64);
+    let stored = carried.cloned().collect::<BTreeMap<_, _>>().into_iter().collect();
+    TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, is_indexed: false, stored }
+}

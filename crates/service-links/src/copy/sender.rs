@@ -1,0 +1,344 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads the chosen topics of a copy, and sends their committed records.
+//!
+//! Owns: the choice of topics, each partition's turn, and the retries of a refused partition.
+//! Must not know: how the target stores a position.
+//!
+//! A caught-up partition has a watch, and costs nothing. A partition that the target refuses stalls alone: it asks for
+//! its position again later, and tries one batch. Bound: one lane for each partition of the chosen topics.
+
+use super::CARRIED_SETTINGS;
+use crate::definitions::Copying;
+use crate::end::bundle::{self, Bundle, READS_MAX};
+use crate::end::harmless;
+use crate::end::line::{Backlog, Halt, Line, Sites};
+use crate::wire::{Address, Call, Offer, Prepared, Response, Stretch};
+use bytes::Bytes;
+use kernel::catalog::{Edition, Topic};
+use kernel::command::{Isolation, Read};
+use kernel::error::ReadError;
+use kernel::provenance::{self, SiteTag};
+use kernel::reply::ReadReply;
+use kernel::{Command, Ctx, Reply};
+use model::batch::Header;
+use model::{Offset, PartitionId, ShardId, TopicId};
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// The time between two looks at the catalog, at the stalled partitions and at the lag.
+const UPKEEP_MS: u64 = 250;
+/// The pause of a partition whose cause needs an operator.
+const RETRY_MS: u64 = 3_000;
+/// One `Prepare` ends with the topic that takes it beyond this many partitions.
+const OFFERED_MAX: usize = 4096;
+
+struct Sender {
+    line: Line,
+    copying: Copying,
+    receiver: SiteTag,
+    /// The catalog and the rights under which the topics were chosen.
+    chosen_under: Option<(Edition, Arc<Ctx>)>,
+    topics: BTreeMap<TopicId, (Arc<Topic>, Arc<str>)>,
+    lanes: BTreeMap<PartitionId, Lane>,
+    /// The lanes in the state `Due`. An entry whose lane has another state is skipped.
+    turns: VecDeque<PartitionId>,
+}
+
+/// One source partition.
+struct Lane {
+    address: Address,
+    shard: ShardId,
+    /// The target's position once every call has arrived.
+    next: Offset,
+    /// The source's first offset, once a read has failed below it.
+    start: Offset,
+    /// The end of the committed records at the last read.
+    end: Offset,
+    /// The offsets below this one are counted as missed, or were gone before the link began.
+    missed_to: Option<Offset>,
+    state: LaneState,
+    /// The monotonic time at which the lane last had nothing to send. `None` before that has happened.
+    level_us: Option<u64>,
+    /// The reason for a stall, with the target's position once known. The reason ends when the position moves.
+    trouble: Option<(String, Option<Offset>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LaneState {
+    Due,
+    /// The lane has sent everything, and has a watch.
+    Level,
+    /// The lane must ask for its position, from this monotonic time on.
+    Stalled(u64),
+}
+
+/// Sends for as long as the connection lasts.
+pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    let (topics, lanes, turns) = Default::default();
+    let receiver = SiteTag::of(&sites.other.id.0);
+    let mut sender = Sender { line: line.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
+    let mut bundle = Bundle::new(Call::Copy);
+    let mut upkeep_us = 0;
+    loop {
+        sender.note_events();
+        if line.now().mono_us >= upkeep_us {
+            bundle.flush(&line).await?;
+            sender.choose_topics();
+            sender.prepare().await?;
+            sender.measure();
+            upkeep_us = line.now().mono_us_after_ms(UPKEEP_MS);
+        }
+        if sender.turns.is_empty() {
+            bundle.flush(&line).await?;
+            line.until_or(upkeep_us, |common| !common.woken.is_empty()).await;
+        } else {
+            sender.send_wave(&mut bundle).await?;
+        }
+    }
+}
+
+impl Sender {
+    /// Takes the wakes of this site's shards, and the refusals of the other site.
+    fn note_events(&mut self) {
+        let now = self.line.now();
+        let mut common = self.line.common.lock();
+        let (woken, stalls) = (std::mem::take(&mut common.woken), std::mem::take(&mut common.exchange.stalls));
+        drop(common);
+        for id in woken.into_iter().map(PartitionId) {
+            if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.state == LaneState::Level) {
+                (lane.state, lane.level_us) = (LaneState::Due, Some(now.mono_us));
+                self.turns.push_back(id);
+            }
+        }
+        let confirmed_us = self.line.common.lock().exchange.level_us;
+        for (Address { topic, index }, why) in stalls {
+            let id = self.topics.get(&topic).and_then(|(topic, _)| topic.partitions.get(index as usize));
+            if let Some(lane) = id.and_then(|placement| self.lanes.get_mut(&placement.partition)) {
+                // The lane has only seemed level: its records have not arrived.
+                lane.level_us = lane.level_us.min(confirmed_us);
+                lane.stall(now.mono_us, why);
+            }
+        }
+    }
+
+    fn choose_topics(&mut self) {
+        let (catalog, ctx) = (self.line.catalog(), self.line.ctx());
+        let is_same =
+            |(edition, before): &(Edition, Arc<Ctx>)| edition == catalog.edition() && Arc::ptr_eq(before, &ctx);
+        if self.chosen_under.as_ref().is_some_and(is_same) {
+            return;
+        }
+        let is_first = self.chosen_under.replace((catalog.edition().clone(), ctx.clone())).is_none();
+        let chosen =
+            |topic: &Arc<Topic>| Some((topic.id, (topic.clone(), self.copying.remote_name(&topic.name)?.into())));
+        self.topics = catalog.topics(&ctx).filter_map(chosen).collect();
+        let (mut before, now_us) = (std::mem::take(&mut self.lanes), self.line.now().mono_us);
+        for (topic, _) in self.topics.values() {
+            for (index, placement) in (0..).zip(topic.partitions.iter()) {
+                let lane = before.remove(&placement.partition).unwrap_or(Lane {
+                    address: Address { topic: topic.id, index },
+                    shard: placement.shard,
+                    next: Offset(0),
+                    start: Offset(0),
+                    end: Offset(0),
+                    missed_to: None,
+                    state: LaneState::Stalled(0),
+                    level_us: (!is_first).then_some(now_us),
+                    trouble: None,
+                });
+                self.lanes.insert(placement.partition, lane);
+            }
+        }
+        // Refusals may still arrive for the lanes that have just gone.
+        let mut common = self.line.common.lock();
+        common.lane_count_max = common.lane_count_max.max(self.lanes.len() + before.len());
+        drop(common);
+        let advice = "no topic here matches the link; check its patterns, and its user's right to read";
+        self.line.warn("no topic", self.topics.is_empty().then(|| advice.to_owned()));
+    }
+
+    /// Asks for the positions of the stalled lanes whose time has come.
+    async fn prepare(&mut self) -> Result<(), Halt> {
+        let now_us = self.line.now().mono_us;
+        let mut due: Vec<TopicId> =
+            self.lanes.values().filter(|lane| lane.may_retry(now_us)).map(|lane| lane.address.topic).collect();
+        due.sort_unstable();
+        due.dedup();
+        while !due.is_empty() {
+            let (mut offers, mut partition_count) = (Vec::new(), 0);
+            while let Some((topic, target)) =
+                due.pop_if(|_| partition_count < OFFERED_MAX).and_then(|id| self.topics.get(&id))
+            {
+                partition_count += topic.partitions.len();
+                offers.push(offer(topic, target));
+            }
+            let ids: Vec<TopicId> = offers.iter().map(|offer| offer.source).collect();
+            let rows = match self.line.call(Call::Prepare(offers)).await? {
+                Response::Prepared(rows) if rows.len() == ids.len() => rows,
+                _ => return Err(Halt::unfitting()),
+            };
+            // Every earlier call has its answer now, so no refusal of the old positions can follow.
+            self.note_events();
+            for (id, row) in ids.into_iter().zip(rows) {
+                self.place(id, row, now_us)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn place(&mut self, id: TopicId, row: Prepared, asked_us: u64) -> Result<(), Halt> {
+        let Some((topic, _)) = self.topics.get(&id) else { return Ok(()) };
+        for (index, placement) in topic.partitions.iter().enumerate() {
+            let Some(lane) = self.lanes.get_mut(&placement.partition).filter(|lane| lane.may_retry(asked_us)) else {
+                continue;
+            };
+            match &row {
+                Prepared::Refused(why) => lane.stall(self.line.now().mono_us, Some(harmless(why.clone()))),
+                Prepared::Positions(positions) => {
+                    (lane.next, lane.state) = (*positions.get(index).ok_or_else(Halt::unfitting)?, LaneState::Due);
+                    lane.note_position();
+                    self.turns.push_back(placement.partition);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the next partitions in turn, each once.
+    async fn send_wave(&mut self, bundle: &mut Bundle) -> Result<(), Halt> {
+        let mut wave: Vec<PartitionId> = self.turns.drain(..READS_MAX.min(self.turns.len())).collect();
+        wave.sort_unstable();
+        wave.dedup();
+        let (began_us, mut reads) = (self.line.now().mono_us, Vec::new());
+        for &partition in &wave {
+            if let Some(lane) = self.lanes.get(&partition).filter(|lane| lane.state == LaneState::Due) {
+                let bytes_max = if lane.trouble.is_some() { 1 } else { bundle::read_bytes_max(wave.len()) };
+                let from = lane.next.max(lane.start);
+                let (isolation, watch) = (Isolation::Committed, Some(partition.0));
+                let read = Read { partition, from, bytes_max, isolation, leader_epoch: None, watch };
+                reads.push((partition, self.line.ask(lane.shard, Command::Read(read))));
+            }
+        }
+        for (id, read) in reads {
+            let Reply::Read(read) = read.await else { return Err(Halt::unfitting()) };
+            if let Some(stretch) = self.take_read(id, read, began_us) {
+                bundle.add(&self.line, stretch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_read(&mut self, id: PartitionId, read: Result<ReadReply, ReadError>, began_us: u64) -> Option<Stretch> {
+        let (lane, now_us) = (self.lanes.get_mut(&id)?, self.line.now().mono_us);
+        let name = &self.topics.get(&lane.address.topic)?.0.name;
+        let ReadReply { pieces, next, start, stable, .. } = match read {
+            Ok(read) => read,
+            Err(ReadError::OutOfRange { start, .. }) if start > lane.next.max(lane.start) => {
+                lane.start = start;
+                self.turns.push_back(id);
+                return None;
+            }
+            Err(error) => {
+                let why = bundle::unreadable(name, lane.address, &error);
+                if let ReadError::OutOfRange { .. } = error {
+                    self.line.warn("a shortened source", Some(why.clone()));
+                }
+                lane.stall(now_us, Some(why));
+                return None;
+            }
+        };
+        let from = std::mem::replace(&mut lane.next, next);
+        // The records that a new source has lost before its first read were never the link's to carry.
+        let counted_to = lane.missed_to.unwrap_or(if from == Offset(0) { lane.start } else { from }).max(from);
+        if counted_to < lane.start {
+            let missed_count =
+                self.line.catalog().offsets_between(self.line.ctx().namespace, id, counted_to, lane.start);
+            self.line.miss(name, lane.address.index, missed_count);
+        }
+        lane.missed_to = Some(lane.start);
+        lane.end = stable;
+        if lane.trouble.is_some() && next > from {
+            // The next position tells whether the target has taken this one batch.
+            lane.state = LaneState::Stalled(0);
+        } else if next >= stable {
+            (lane.state, lane.level_us, lane.trouble) = (LaneState::Level, Some(began_us), None);
+        } else {
+            self.turns.push_back(id);
+        }
+        let pieces = forwarded(pieces, self.receiver, self.copying.hops_max);
+        (next > from).then_some(Stretch { address: lane.address, from, next, start, pieces })
+    }
+
+    /// Publishes the backlog and the troubles, and notes the time for which everything has left.
+    fn measure(&self) {
+        let (catalog, namespace, now_us) = (self.line.catalog(), self.line.ctx().namespace, self.line.now().mono_us);
+        let name = |lane: &Lane| self.topics.get(&lane.address.topic).map_or("", |(topic, _)| &*topic.name);
+        let behind = || self.lanes.iter().filter(|(_, lane)| lane.state != LaneState::Level);
+        let lags = behind().map(|(id, lane)| {
+            (name(lane), catalog.offsets_between(namespace, *id, lane.next.max(lane.start), lane.end))
+        });
+        let backlog = Backlog { part_count: self.topics.len() as u64, ..Backlog::of(lags) };
+        let level_us = behind().map(|(_, lane)| lane.level_us).fold(Some(now_us), Option::min);
+        let mut troubled = behind().filter_map(|(_, lane)| Some((lane, &lane.trouble.as_ref()?.0)));
+        let warning = troubled.next().map(|(lane, why)| match troubled.count() {
+            0 => format!("the copy of {}/{} waits: {why}", name(lane), lane.address.index),
+            more => {
+                format!("the copies of {}/{} and {more} more partitions wait: {why}", name(lane), lane.address.index)
+            }
+        });
+        self.line.warn("stalled partitions", warning);
+        let mut common = self.line.common.lock();
+        common.backlog = Some(backlog);
+        common.exchange.end_round(level_us);
+    }
+}
+
+impl Lane {
+    fn may_retry(&self, now_us: u64) -> bool {
+        matches!(self.state, LaneState::Stalled(due_us) if due_us <= now_us)
+    }
+
+    /// A refusal without a reason never shortens the pause of a refusal with one.
+    fn stall(&mut self, now_us: u64, why: Option<String>) {
+        match why {
+            Some(why) => {
+                self.state = LaneState::Stalled(now_us + RETRY_MS * 1000);
+                self.trouble = Some((why, None));
+            }
+            None if matches!(self.state, LaneState::Stalled(_)) => {}
+            None => self.state = LaneState::Stalled(0),
+        }
+    }
+
+    /// Ends the trouble if the position has moved since the stall.
+    fn note_position(&mut self) {
+        self.trouble = self.trouble.take().and_then(|(why, stuck_at)| {
+            stuck_at.is_none_or(|stuck_at| stuck_at == self.next).then_some((why, Some(self.next)))
+        });
+    }
+}
+
+fn offer(topic: &Topic, target: &Arc<str>) -> Offer {
+    let settings = &topic.settings;
+    Offer {
+        source: topic.id,
+        target: target.clone(),
+        partition_count: topic.partitions.len() as u32,
+        retention_ms: settings.retention_ms,
+        retention_bytes: settings.retention_bytes,
+        batch_bytes_max: settings.batch_bytes_max,
+        compaction: settings.compaction,
+        is_queue: settings.is_queue,
+        stored: settings.stored.iter().filter(|(name, _)| CARRIED_SETTINGS.contains(&&**name)).cloned().collect(),
+    }
+}
+
+/// Leaves out the batches that began at the receiver, or that have crossed enough links.
+fn forwarded(pieces: Vec<Bytes>, receiver: SiteTag, hops_max: u8) -> Vec<Bytes> {
+    let crosses = |header: &Header| provenance::may_forward(header, receiver, hops_max);
+    if bundle::batches(&pieces).flatten().all(|(header, _)| crosses(&header)) {
+        return pieces;
+    }
+    bundle::batches(&pieces).flatten().filter(|(header, _)| crosses(header)).map(|(_, batch)| batch).collect()
+}

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Gathers the records of many partitions into calls of a useful size.
+//!
+//! Owns: the size of such a call, and of the reads that fill it. Must not know: which partition is read next.
+
+use super::exchange::Load;
+use super::line::{Halt, Line};
+use crate::wire::{Address, Call, Stretch};
+use bytes::Bytes;
+use kernel::error::ReadError;
+use kernel::log::read::Walk;
+use model::batch::Header;
+
+/// A sender reads this many partitions at once, which is one wave of [`contract::tasks`].
+pub(crate) const READS_MAX: usize = 16;
+/// A call ends before it exceeds this size. One larger stretch travels alone, and still fits a frame of the log.
+const CALL_BYTES_MAX: usize = 1024 * 1024;
+/// The price of a stretch without records.
+const STRETCH_BYTES: usize = 256;
+/// The reads of one wave together.
+const WAVE_BYTES: usize = 4 * 1024 * 1024;
+
+pub(crate) struct Bundle {
+    make_call: fn(Vec<Stretch>) -> Call,
+    stretches: Vec<Stretch>,
+    load: Load,
+}
+
+impl Bundle {
+    pub fn new(make_call: fn(Vec<Stretch>) -> Call) -> Bundle {
+        Bundle { make_call, stretches: Vec::new(), load: Load::default() }
+    }
+
+    pub async fn add(&mut self, line: &Line, stretch: Stretch) -> Result<(), Halt> {
+        let bytes = stretch.bytes();
+        if self.load.bytes as usize + self.stretches.len() * STRETCH_BYTES + bytes > CALL_BYTES_MAX {
+            self.flush(line).await?;
+        }
+        let headers = batches(&stretch.pieces).flatten().map(|(header, _)| header).filter(|header| !header.control());
+        self.load.records += headers.map(|header| u64::from(header.record_count.unsigned_abs())).sum::<u64>();
+        self.load.bytes += bytes as u64;
+        self.stretches.push(stretch);
+        Ok(())
+    }
+
+    pub async fn flush(&mut self, line: &Line) -> Result<(), Halt> {
+        if self.stretches.is_empty() {
+            return Ok(());
+        }
+        line.post((self.make_call)(std::mem::take(&mut self.stretches)), std::mem::take(&mut self.load)).await
+    }
+}
+
+/// The size of each read in a wave of this many reads.
+pub(crate) fn read_bytes_max(read_count: usize) -> u32 {
+    (WAVE_BYTES / read_count.max(1)).min(CALL_BYTES_MAX) as u32
+}
+
+/// Each batch of these pieces, with its bytes. `None` stands for malformed bytes.
+pub(crate) fn batches(pieces: &[Bytes]) -> impl Iterator<Item = Option<(Header, Bytes)>> {
+    pieces.iter().flat_map(|piece| {
+        Walk::of(piece).map(|walked| walked.ok().map(|(at, header)| (header, piece.slice(at..at + header.bytes))))
+    })
+}
+
+/// The operator's words for a read that has failed.
+pub(crate) fn unreadable(topic: &str, Address { index, .. }: Address, error: &ReadError) -> String {
+    let why = match error {
+        ReadError::Denied => "the link's user may not read the topic; grant that right",
+        ReadError::Corrupt(_) => "the stored records are damaged; run `polylog doctor`",
+        ReadError::NotFound => "the partition does not exist",
+        ReadError::OutOfRange { .. } => {
+            "the source ends before the records that the link has already carried, so the source has lost data; \
+             new records below that offset are left out"
+        }
+        ReadError::Epoch(_) | ReadError::Storage | ReadError::NotOwner => "the shard or its storage is not available",
+    };
+    format!("{topic}/{index} cannot be read: {why}")
+}

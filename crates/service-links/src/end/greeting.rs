@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Opens a link: the versions, the login, and the twin at the accepting site.
+//!
+//! Owns: every reason why two sites do not begin. Must not know: roles, or records.
+//!
+//! The accepting site tells nothing about itself before the login, except its versions of the protocol.
+
+use super::line::{Line, Sites};
+use crate::definitions::{Definition, Kind, Link, Mirroring};
+use crate::requests::{Answer, Request};
+use crate::wire::{Frame, Hello, MAGIC, Open, Purpose, Site, VERSIONS};
+use contract::login::{Proof, Question, Refusal, Secret, Verdict};
+use model::format::Format;
+use std::sync::Arc;
+
+/// The advice for a peer that sends no frames of this protocol.
+pub(super) const STRANGER: &str =
+    "the other side does not speak the protocol of links; check the port, and that both sides agree on TLS";
+
+/// An open link.
+pub(super) struct Opened {
+    pub sites: Sites,
+    /// As seen from this site.
+    pub purpose: Purpose,
+}
+
+pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<String>) -> Result<Opened, String> {
+    let Definition { name, kind, remote, .. } = link.definition;
+    let (purpose, reversed) = match kind {
+        Kind::Mirror(mirroring) => {
+            let direction = mirroring.direction.reversed();
+            (Purpose::Mirror(mirroring), Purpose::Mirror(Mirroring { direction }))
+        }
+        Kind::Copy(copying) => (Purpose::Copy(copying.clone()), Purpose::Copy(copying.reversed())),
+        other => return Err(format!("a link of the kind {} does not lead to a Polylog site", other.name())),
+    };
+    let remote = remote.ok_or("the other site dials this link")?;
+    let own_namespace = line.catalog().access.namespace_name(line.ctx().namespace).cloned();
+    let namespace = remote.namespace.map(Arc::from).or(own_namespace);
+    let namespace = namespace.unwrap_or_else(|| kernel::auth::registry::DEFAULT_NAMESPACE.into());
+    let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
+    let (version_min, version_max) = VERSIONS.into_inner();
+    send(&line, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
+    let other = match next(&line).await {
+        Frame::Welcome { version, site } if VERSIONS.contains(&version) => site,
+        _ => return Err(STRANGER.to_owned()),
+    };
+    let sites = pair(own, other)?;
+    send(&line, &Frame::Open(Open { site: sites.own.clone(), link_id: link.id, name, purpose: reversed }));
+    Ok(Opened { sites, purpose })
+}
+
+pub(super) async fn accept(line: Line, own: Site) -> Result<Opened, String> {
+    let Frame::Hello(hello @ Hello { magic: MAGIC, .. }) = next(&line).await else { return Err(STRANGER.to_owned()) };
+    let version = common_version(&hello)?;
+    log_in(&line, hello).await?;
+    line.catalog().format().require(Format::V4, "a link between sites")?;
+    send(&line, &Frame::Welcome { version, site: own.clone() });
+    let Frame::Open(Open { site, link_id, name, purpose }) = next(&line).await else { return Err(STRANGER.to_owned()) };
+    let sites = pair(own, site)?;
+    let kind = match purpose.clone() {
+        Purpose::Mirror(mirroring) => Kind::Mirror(mirroring),
+        Purpose::Copy(copying) => Kind::Copy(copying),
+    };
+    let definition = Box::new(Definition { name, kind, remote: None, local_user: None });
+    let reply = line.ask(line.cell(), Request::Accept { id: link_id, definition }.command()).await;
+    let link = match Answer::link(reply) {
+        Ok(shown) => shown.link,
+        Err(crate::requests::Refusal::Denied) => {
+            return Err("a mirror changes roles and users; give the link's user the tag administrator".to_owned());
+        }
+        Err(refusal) => return Err(format!("the link cannot be stored here: {refusal}")),
+    };
+    if link.is_paused {
+        return Err(format!("the link is paused here; run `polylog link resume {}` here", link.definition.name));
+    }
+    line.change(|common| common.link = Some(link));
+    Ok(Opened { sites, purpose })
+}
+
+fn common_version(&Hello { version_min, version_max, .. }: &Hello) -> Result<u16, String> {
+    let version = version_max.min(*VERSIONS.end());
+    if version >= version_min.max(*VERSIONS.start()) {
+        return Ok(version);
+    }
+    let older = if version_max < *VERSIONS.start() { "dialling" } else { "accepting" };
+    Err(format!(
+        "the dialling site speaks versions {version_min} to {version_max} of the protocol, \
+         and the accepting site {} to {}; upgrade the {older} site",
+        VERSIONS.start(),
+        VERSIONS.end()
+    ))
+}
+
+async fn log_in(line: &Line, Hello { namespace, login, .. }: Hello) -> Result<(), String> {
+    let proof = login.map_or(Proof::Absent, |(user, password)| Proof::Password { user, password });
+    let mut verdict = line.task.question(Question::Login(proof)).await;
+    // A link has no way to log in again, so a token that expires would outlive its end.
+    if let Verdict::LoggedIn { expires_at_ms: None, .. } = verdict {
+        verdict = line.task.question(Question::Enter { namespace: Some(namespace) }).await;
+    }
+    Err(match verdict {
+        Verdict::Granted(ctx) => {
+            line.change(|common| common.ctx = ctx);
+            return Ok(());
+        }
+        Verdict::Refused(Refusal::NoSuchNamespace | Refusal::NoAccess) => {
+            "the vhost does not exist here, or the link's user has no permission in it"
+        }
+        Verdict::Refused(Refusal::NamespaceFull { .. } | Refusal::UserFull { .. } | Refusal::NodeFull) => {
+            "a limit on connections is reached here"
+        }
+        Verdict::LoggedIn { .. } => "a link logs in with a password, an access key or a certificate, not with a token",
+        _ => "the link's user or password is wrong",
+    }
+    .to_owned())
+}
+
+fn pair(own: Site, mut other: Site) -> Result<Sites, String> {
+    if own.id == other.id {
+        return Err("both ends have the same site id: the link leads back to its own site, or one data directory \
+                    is a copy of the other; begin the second site with an empty directory"
+            .to_owned());
+    }
+    other.version = format!("{:.64}", super::harmless(other.version.to_string())).into();
+    Ok(Sites { own, other })
+}
+
+fn send(line: &Line, frame: &Frame) {
+    line.common.lock().exchange.send(frame);
+}
+
+async fn next(line: &Line) -> Frame {
+    line.until(|common| common.greeting.take()).await
+}

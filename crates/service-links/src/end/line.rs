@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A task's access to its own site and to the other site.
+//!
+//! Owns: the state that an end's tasks share, and the waiting for that state. Must not know: what a task does.
+//!
+//! Every change of the shared state fires one watch. An end has three tasks, so a needless wake costs little.
+
+use super::exchange::{Exchange, Load};
+use crate::definitions::Link;
+use crate::report::Part;
+use crate::requests::{Answer, Change, Refusal, Request};
+use crate::wire::{Call, Frame, Pulse, Response, Site, Stance};
+use contract::tasks::{Asked, OWN_WATCH_MIN, Shared, Task};
+use kernel::mirror::Standing;
+use kernel::{Catalog, Command, Ctx};
+use model::{Now, ShardId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The watch that fires after each change of [`Common`].
+pub(crate) const CHANGED: u64 = OWN_WATCH_MIN;
+
+/// The state that an end shares with its tasks.
+pub(crate) struct Common {
+    /// The local user with its present rights.
+    pub ctx: Arc<Ctx>,
+    pub exchange: Exchange,
+    /// A frame of the greeting that waits for its task.
+    pub greeting: Option<Frame>,
+    /// The link, as its coordinator has shown it last.
+    pub link: Option<Link>,
+    /// The other end's latest pulse.
+    pub theirs: Option<Pulse>,
+    /// For a mirror: this site's stance, once known.
+    pub stance: Option<Stance>,
+    pub phase: Phase,
+    /// While this site leads: the other site's standing. Any other standing halts the sender.
+    pub follower: Option<Standing>,
+    /// Set while this end sends records.
+    pub backlog: Option<Backlog>,
+    /// Faults that stop only a part of the link, by their subject.
+    pub warnings: BTreeMap<&'static str, String>,
+    /// The ids of the watched partitions that have changed.
+    pub woken: BTreeSet<u64>,
+    /// The most partitions that a copy's sender has had at once.
+    pub lane_count_max: usize,
+}
+
+/// The outcome of the sites' latest decision. A copy is always `Working`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    Meeting,
+    Working,
+    Switching,
+    Idle,
+    /// With the advice for the operator.
+    Split(String),
+}
+
+/// The reason why a task gives its present work up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// A standing has changed, so the sites must decide again which site leads.
+    Outdated,
+    /// The connection must end. A sentence for the operator, without its full stop.
+    Fault(String),
+}
+
+/// The records that a sender has yet to read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Backlog {
+    pub records: u64,
+    pub part_count: u64,
+    pub parts: Vec<Part>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Line {
+    pub task: Task,
+    pub common: Shared<Common>,
+}
+
+/// Both sites of an open link.
+#[derive(Clone, Debug)]
+pub(crate) struct Sites {
+    pub own: Site,
+    pub other: Site,
+}
+
+impl Common {
+    pub fn new(ctx: Arc<Ctx>) -> Common {
+        let (exchange, phase, warnings, woken) = Default::default();
+        let (greeting, link, theirs, stance, follower, backlog) = Default::default();
+        let lane_count_max = 0;
+        Common {
+            ctx,
+            exchange,
+            greeting,
+            link,
+            theirs,
+            stance,
+            phase,
+            follower,
+            backlog,
+            warnings,
+            woken,
+            lane_count_max,
+        }
+    }
+
+    pub fn their_stance(&self) -> Option<Stance> {
+        self.theirs.as_ref()?.stance
+    }
+
+    /// The reason why the sender must not go on.
+    pub fn check(&self) -> Result<(), Halt> {
+        let has_moved = self.follower.is_some() && self.follower != self.their_stance().map(|stance| stance.standing);
+        if has_moved || self.exchange.is_outdated { Err(Halt::Outdated) } else { Ok(()) }
+    }
+}
+
+impl Backlog {
+    /// Sums the lag of partitions for each topic, and keeps the most lagging topics.
+    pub fn of<'a>(partitions: impl Iterator<Item = (&'a str, u64)>) -> Backlog {
+        let mut topics = BTreeMap::<&str, u64>::new();
+        partitions.for_each(|(topic, records)| *topics.entry(topic).or_default() += records);
+        let mut lagging: Vec<(&str, u64)> = topics.iter().filter(|it| *it.1 > 0).map(|it| (*it.0, *it.1)).collect();
+        lagging.sort_by_key(|(_, records)| std::cmp::Reverse(*records));
+        let worst = lagging.iter().take(crate::report::PARTS_MAX);
+        let parts = worst.map(|&(name, lag_records)| Part { name: name.to_owned(), lag_records }).collect();
+        Backlog { records: topics.values().sum(), part_count: topics.len() as u64, parts }
+    }
+}
+
+impl Line {
+    pub fn now(&self) -> Now {
+        self.task.now()
+    }
+
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.task.catalog()
+    }
+
+    pub fn ctx(&self) -> Arc<Ctx> {
+        self.common.lock().ctx.clone()
+    }
+
+    pub fn cell(&self) -> ShardId {
+        self.catalog().cell(self.ctx().namespace)
+    }
+
+    /// Submits a command at once, with the user's present rights.
+    pub fn ask(&self, shard: ShardId, command: Command) -> Asked {
+        self.task.acting_as(self.ctx()).ask(shard, command)
+    }
+
+    /// Asks the coordinator about this link.
+    pub async fn run(&self, change: Change) -> Result<Answer, Refusal> {
+        let link = self.common.lock().link.as_ref().map(|link| (link.definition.name.clone(), link.id));
+        let (name, id) = link.ok_or(Refusal::Missing)?;
+        Answer::of(self.ask(self.cell(), Request::Run { name, id, change }.command()).await)
+    }
+
+    pub async fn pause(&self, ms: u64) {
+        self.task.sleep_until(self.now().mono_us_after_ms(ms)).await;
+    }
+
+    /// Changes the shared state, and wakes the other tasks.
+    pub fn change<T>(&self, change: impl FnOnce(&mut Common) -> T) -> T {
+        let outcome = change(&mut self.common.lock());
+        self.task.wake(CHANGED);
+        outcome
+    }
+
+    /// Waits until `look` finds something.
+    pub async fn until<T>(&self, mut look: impl FnMut(&mut Common) -> Option<T>) -> T {
+        loop {
+            let found = look(&mut self.common.lock());
+            if let Some(found) = found {
+                return found;
+            }
+            self.task.watch(CHANGED).await;
+        }
+    }
+
+    /// Waits until `holds` is true, but at most until the monotonic time `due_us`.
+    pub async fn until_or(&self, due_us: u64, mut holds: impl FnMut(&Common) -> bool) {
+        self.task.until(due_us, self.until(|common| holds(common).then_some(()))).await;
+    }
+
+    /// Like [`Line::until`] for the sender, which must not wait behind a refused call.
+    pub async fn wait<T>(&self, mut look: impl FnMut(&mut Exchange) -> Option<T>) -> Result<T, Halt> {
+        self.until(|common| common.check().map(|()| look(&mut common.exchange)).transpose()).await
+    }
+
+    /// Makes a call once there is credit, and does not wait for the answer. A refusal halts a later call.
+    pub async fn post(&self, call: Call, load: Load) -> Result<(), Halt> {
+        self.send(call, load, false).await
+    }
+
+    /// Makes a call, and waits for its answer. Every earlier call has then succeeded.
+    pub async fn call(&self, call: Call) -> Result<Response, Halt> {
+        self.send(call, Load::default(), true).await?;
+        self.wait(|exchange| exchange.response.take()).await
+    }
+
+    async fn send(&self, call: Call, load: Load, is_awaited: bool) -> Result<(), Halt> {
+        let encoded = Frame::Call(call).encode();
+        self.wait(|exchange| exchange.has_credit(encoded.1).then_some(())).await?;
+        self.common.lock().exchange.send_call(encoded, load, is_awaited);
+        Ok(())
+    }
+
+    /// Shows a warning under its subject. `None` ends the warning.
+    pub fn warn(&self, subject: &'static str, warning: Option<String>) {
+        let warnings = &mut self.common.lock().warnings;
+        match warning {
+            Some(warning) => drop(warnings.insert(subject, warning)),
+            None => drop(warnings.remove(subject)),
+        }
+    }
+
+    /// Reports offsets that the source no longer has, and that the other site has not got.
+    pub fn miss(&self, topic: &str, index: u32, count: u64) {
+        if count > 0 {
+            self.common.lock().exchange.counts.missed_records += count;
+            let warning = format!(
+                "the source removed {count} records of {topic}/{index} before the link carried them; \
+                 raise the topic's retention above the longest outage"
+            );
+            self.warn("missed records", Some(warning));
+        }
+    }
+}
+
+impl Halt {
+    pub fn fault(why: impl ToString) -> Halt {
+        Halt::Fault(why.to_string())
+    }
+
+    /// For a reply or a response of the wrong kind.
+    pub fn unfitting() -> Halt {
+        Halt::fault("an answer does not fit its request; compare the versions of both sites")
+    }
+}

@@ -1,0 +1,404 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One end of a connection between two sites.
+//!
+//! Owns: the stages of a connection, its deadlines, and its last words. Must not know: sockets, TLS or backoff.
+//!
+//! ```text
+//! greeting -> reporter   reports to the coordinator, and learns of orders
+//!             sender     makes calls; for a mirror, only at the home site
+//!             receiver   answers the other end's calls
+//! ```
+//! The two ends differ only in the greeting. Any fault ends the connection, and the dialling site's runner dials again.
+//! An end keeps nothing that must survive: each connection begins by asking what the other site has.
+
+pub(crate) mod bundle;
+pub(crate) mod exchange;
+mod greeting;
+pub(crate) mod line;
+mod reporter;
+
+use crate::definitions::Link;
+use crate::report::{PARTS_MAX, Report, TEXT_BYTES_MAX, cut};
+use crate::requests::{Change, Request};
+use crate::wire::{FRAME_BYTES_MAX, Frame, GREETING_BYTES_MAX, Purpose, Site};
+use crate::{copy, mirror};
+use bytes::{Bytes, BytesMut};
+use contract::login::{self, Question, Revocation};
+use contract::memory::ClientMemory;
+use contract::tasks::{Shared, TaskId, Tasks};
+use contract::view::{self, ClientView};
+use contract::{Close, Event, Peer, Served, Session, Stream, Submission, Tickets};
+use greeting::Opened;
+use kernel::{Catalog, Ctx};
+use line::{CHANGED, Common, Halt, Line};
+use model::Now;
+use reporter::Pulses;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// An end closes a connection on which nothing has arrived for this long. A pulse leaves every second.
+const SILENCE_MS_MAX: u64 = 15_000;
+/// The work of one frame, beside its bytes.
+const FRAME_WORK_BYTES: usize = 1024;
+
+/// One site's side of a mirror or of a copy.
+pub struct End {
+    ctx: Arc<Ctx>,
+    tasks: Tasks<Done>,
+    common: Shared<Common>,
+    memory: ClientMemory,
+    stage: Stage,
+    /// The task that waits for the driver's verdict.
+    asking: Option<TaskId>,
+    /// The monotonic time of the last input, or the end of a pause that the driver has caused.
+    heard_us: u64,
+    /// False until the driver has shown a catalog. The greeting needs one, so an end first asks for a timeout.
+    has_catalog: bool,
+    view: ClientView,
+    close: Option<Close>,
+}
+
+enum Stage {
+    Greeting,
+    Open(Pulses),
+}
+
+/// The result of a task.
+enum Done {
+    Opened(Opened),
+    Ended(Ending),
+}
+
+/// The reason for the end of a connection, as a sentence without its full stop.
+enum Ending {
+    /// An operator of this site has asked for the end.
+    Asked(String),
+    Fault(String),
+}
+
+impl End {
+    /// The end of a connection that this site has dialled. `ctx` is the link's local user in the link's namespace.
+    pub fn dial(peer: &Peer, site: Site, ctx: Arc<Ctx>, link: Link, password: Option<String>) -> End {
+        let mut end = End::new(peer, ctx);
+        end.common.lock().link = Some(link.clone());
+        end.spawn(|line| async move { Done::of_greeting(greeting::dial(line, site, link, password).await) });
+        end
+    }
+
+    /// The end of a connection that another site has dialled. The end asks the driver for the login.
+    pub fn accept(peer: &Peer, site: Site) -> End {
+        let mut end = End::new(peer, Arc::new(peer.anonymous()));
+        end.spawn(|line| async move { Done::of_greeting(greeting::accept(line, site).await) });
+        end
+    }
+
+    fn new(peer: &Peer, ctx: Arc<Ctx>) -> End {
+        End {
+            common: Shared::new(Common::new(ctx.clone())),
+            ctx,
+            tasks: Tasks::new(peer.seed, peer.now),
+            memory: peer.memory.clone(),
+            stage: Stage::Greeting,
+            asking: None,
+            heard_us: peer.now.mono_us,
+            has_catalog: false,
+            view: ClientView::default(),
+            close: None,
+        }
+    }
+
+    fn spawn<F: Future<Output = Done> + Send + 'static>(&mut self, start: impl FnOnce(Line) -> F) {
+        let common = self.common.clone();
+        self.tasks.spawn(self.ctx.clone(), |task| start(Line { task, common }));
+    }
+
+    fn open(&mut self, Opened { sites, purpose }: Opened) {
+        self.stage = Stage::Open(Pulses::default());
+        self.view.software = view::software("polylog", &sites.other.version);
+        self.view.name = self.common.lock().link.as_ref().map(|link| link.definition.name.clone()).unwrap_or_default();
+        let (reported_sites, reported) = (sites.clone(), purpose.clone());
+        self.spawn(|line| async move { Done::Ended(reporter::run(line, reported_sites, reported).await) });
+        let senders_sites = sites.clone();
+        match purpose {
+            Purpose::Mirror(mirroring) => {
+                self.spawn(|line| async move { Done::of(mirror::conduct(line, senders_sites, mirroring).await) });
+                self.spawn(|line| async move { Done::of(mirror::receive(line, sites).await) });
+            }
+            Purpose::Copy(copying) => {
+                self.common.lock().phase = line::Phase::Working;
+                if copying.direction.sends() {
+                    let copying = copying.clone();
+                    self.spawn(|line| async move { Done::of(copy::send(line, senders_sites, copying).await) });
+                }
+                self.spawn(|line| async move { Done::of(copy::receive(line, sites, copying).await) });
+            }
+        }
+    }
+
+    fn observe(&mut self, now: Now, catalog: &Catalog) {
+        self.tasks.observe(now, catalog);
+        self.has_catalog = true;
+    }
+
+    /// Runs the tasks until all of them wait.
+    fn run(&mut self) {
+        while self.close.is_none()
+            && let Some((_, done)) = self.tasks.poll_done()
+        {
+            match done {
+                Done::Opened(opened) => self.open(opened),
+                Done::Ended(ending) => self.end(ending),
+            }
+        }
+        let common = &mut *self.common.lock();
+        if !Arc::ptr_eq(&self.ctx, &common.ctx) {
+            self.ctx = common.ctx.clone();
+        }
+        if let (Stage::Open(pulses), None) = (&mut self.stage, &self.close) {
+            pulses.send_if_due(self.tasks.now(), common);
+        }
+    }
+
+    /// Tells the other end the reason, and closes.
+    fn end(&mut self, ending: Ending) {
+        if self.close.is_none() {
+            let (Ending::Asked(why) | Ending::Fault(why)) = &ending;
+            self.common.lock().exchange.send_last(&Frame::Bye(why.clone()));
+            self.close = Some(match ending {
+                Ending::Asked(_) => Close::Done,
+                Ending::Fault(why) => Close::Fault(why),
+            });
+        }
+    }
+
+    fn handle_frame(&mut self, frame: Frame, price: usize) -> Result<(), &'static str> {
+        let common = &mut *self.common.lock();
+        match (frame, &self.stage) {
+            (Frame::Bye(why), _) => self.close = Some(Close::Fault(quoted(why))),
+            (frame @ (Frame::Hello(_) | Frame::Welcome { .. } | Frame::Open(_)), Stage::Greeting)
+                if common.greeting.is_none() =>
+            {
+                common.greeting = Some(frame);
+            }
+            // The dialling end is open before the accepting end has stored its twin.
+            (Frame::Pulse(mut pulse), _) if !login::is_nobody(&common.ctx) => {
+                pulse.warning = pulse.warning.map(harmless);
+                if let Some(sending) = &mut pulse.sending {
+                    sending.parts.truncate(PARTS_MAX);
+                    sending.parts.shrink_to_fit();
+                    sending.parts.iter_mut().for_each(|part| part.name = harmless(std::mem::take(&mut part.name)));
+                }
+                common.theirs = Some(pulse);
+            }
+            (Frame::Call(call), Stage::Open(_)) => common.exchange.handle_call(call, price)?,
+            (Frame::Answer(response), Stage::Open(_)) => {
+                common.exchange.handle_answer(response, common.lane_count_max)?
+            }
+            _ => return Err("a frame out of its turn"),
+        }
+        Ok(())
+    }
+
+    fn silence_end_us(&self) -> u64 {
+        self.heard_us.saturating_add(SILENCE_MS_MAX * 1000)
+    }
+}
+
+impl Done {
+    fn of_greeting(outcome: Result<Opened, String>) -> Done {
+        outcome.map_or_else(|why| Done::Ended(Ending::Fault(why)), Done::Opened)
+    }
+
+    fn of(Err(halt): Result<Infallible, Halt>) -> Done {
+        Done::Ended(Ending::Fault(match halt {
+            Halt::Fault(why) => why,
+            Halt::Outdated => "the vhost has changed its role".to_owned(),
+        }))
+    }
+}
+
+impl Stream for End {
+    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
+        self.observe(now, catalog);
+        self.heard_us = self.heard_us.max(now.mono_us);
+        while self.close.is_none() && !self.memory.is_spent() {
+            let is_greeting = matches!(self.stage, Stage::Greeting);
+            let bytes_max = match self.stage {
+                Stage::Greeting if login::is_nobody(&self.ctx) => GREETING_BYTES_MAX,
+                // The text of a foreign protocol must not pass for a length.
+                Stage::Greeting => 4 * crate::definitions::DEFINITION_BYTES_MAX,
+                Stage::Open(_) => FRAME_BYTES_MAX,
+            };
+            let flaw = match Frame::decode(input, bytes_max) {
+                Ok(None) => break,
+                Ok(Some((frame, price))) => {
+                    self.memory.spend(FRAME_WORK_BYTES + price);
+                    self.handle_frame(frame, price).err().map(|flaw| format!("the other site has sent {flaw}"))
+                }
+                Err(flaw) => Some(flaw.to_string()),
+            };
+            match flaw {
+                Some(_) if is_greeting => self.end(Ending::Fault(greeting::STRANGER.to_owned())),
+                Some(flaw) => self.end(Ending::Fault(format!("{flaw}; look for a proxy that changes bytes"))),
+                None => self.tasks.handle_wake(CHANGED),
+            }
+            // The stage decides about the next frame. Later, the calls of one read share a sync.
+            if is_greeting {
+                self.run();
+            }
+        }
+        self.run();
+    }
+
+    fn poll_output(&mut self, _now: Now) -> Option<Bytes> {
+        let mut common = self.common.lock();
+        let piece = common.exchange.poll_output()?;
+        let has_freed_room = common.exchange.is_between_frames();
+        drop(common);
+        if has_freed_room {
+            self.tasks.handle_wake(CHANGED);
+            self.run();
+        }
+        Some(piece)
+    }
+}
+
+impl Session for End {
+    fn ctx(&self) -> &Arc<Ctx> {
+        &self.ctx
+    }
+
+    fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
+        self.observe(now, catalog);
+        match event {
+            Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
+            Event::Wake(partition) => {
+                self.common.lock().woken.insert(partition);
+                self.tasks.handle_wake(CHANGED);
+            }
+            Event::Verdict(verdict) => {
+                if let Some(task) = self.asking.take() {
+                    self.tasks.handle_verdict(task, verdict);
+                }
+            }
+            Event::Access(Ok(ctx)) => self.common.lock().ctx = ctx,
+            Event::Access(Err(Revocation::UserDeleted)) => {
+                self.end(Ending::Fault("the link's user was deleted".into()))
+            }
+            Event::Access(Err(Revocation::AccessWithdrawn)) => {
+                self.end(Ending::Fault("the link's user has lost its permission in the vhost".into()));
+            }
+            Event::Disconnect(reason) => self.end(Ending::Fault(reason.to_string())),
+            // The shard has forgotten this end's watches and rounds.
+            Event::ShardLost(shard) => self.end(Ending::Fault(format!("shard {} has changed its node", shard.0))),
+            Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
+        }
+        self.run();
+    }
+
+    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
+        self.observe(now, catalog);
+        // The driver may stop reading while this end holds the other end's calls.
+        if self.common.lock().exchange.open_bytes > 0 {
+            self.heard_us = self.heard_us.max(now.mono_us);
+        }
+        if now.mono_us >= self.silence_end_us() {
+            let seconds = SILENCE_MS_MAX / 1000;
+            self.end(Ending::Fault(format!("the other site was silent for {seconds} s; check the network")));
+        }
+        self.run();
+    }
+
+    fn handle_stop(&mut self, _now: Now) -> bool {
+        self.end(Ending::Asked("the node stops".to_owned()));
+        true
+    }
+
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.heard_us = self.heard_us.max(until_us);
+    }
+
+    fn handle_end(&mut self) -> Vec<Submission> {
+        let common = self.common.lock();
+        let Some(link) = &common.link else { return Vec::new() };
+        let report = match &self.close {
+            Some(Close::Done) => Report::default(),
+            Some(Close::Fault(why)) => Report::broken(why),
+            None if matches!(self.stage, Stage::Greeting) => Report::broken(greeting::STRANGER),
+            None => Report::broken("the connection to the other site broke"),
+        };
+        let change = Change::Report(Box::new(Report { counts: reporter::counts(&common), ..report }));
+        let command = Request::Run { name: link.definition.name.clone(), id: link.id, change }.command();
+        let shard = self.tasks.catalog().cell(self.ctx.namespace);
+        vec![Submission { shard, ctx: self.ctx.clone(), ticket: Tickets::<()>::NONE, command }]
+    }
+
+    fn poll_question(&mut self) -> Option<Question> {
+        let (task, question) = self.tasks.poll_question()?;
+        self.asking = Some(task);
+        Some(question)
+    }
+
+    fn poll_command(&mut self) -> Option<Submission> {
+        self.tasks.poll_command().filter(|_| self.close.is_none())
+    }
+
+    fn poll_served(&mut self) -> Option<Served> {
+        None
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        let pulse_us = match &self.stage {
+            _ if self.close.is_some() => return None,
+            _ if !self.has_catalog => return Some(self.tasks.now().mono_us),
+            Stage::Greeting => u64::MAX,
+            Stage::Open(pulses) => pulses.due_us,
+        };
+        Some(self.tasks.poll_timeout().unwrap_or(u64::MAX).min(pulse_us).min(self.silence_end_us()))
+    }
+
+    fn poll_close(&self) -> Option<Close> {
+        self.close.clone()
+    }
+
+    /// The credit bounds the input, so an end always reads. Answers and pulses therefore never wait behind calls.
+    fn wants_input(&self) -> bool {
+        self.close.is_none()
+    }
+
+    fn is_established(&self) -> bool {
+        !login::is_nobody(&self.ctx)
+    }
+
+    fn view(&self) -> ClientView {
+        self.view.clone()
+    }
+
+    fn client_id(&self) -> &str {
+        &self.view.name
+    }
+
+    /// Reports are no messages.
+    fn message_bytes(&self, _input: &[u8]) -> usize {
+        0
+    }
+
+    fn arriving_bytes(&self) -> usize {
+        self.common.lock().exchange.open_bytes
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.common.lock().exchange.unsent_bytes()
+    }
+}
+
+/// Makes a text of the other site fit for this site's log and status.
+pub(crate) fn harmless(mut text: String) -> String {
+    cut(&mut text, TEXT_BYTES_MAX);
+    text.replace(char::is_control, " ")
+}
+
+/// The other site's words, in which "here" means that site.
+fn quoted(text: String) -> String {
+    format!("the other site says: {}", harmless(text))
+}

@@ -1,0 +1,305 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The mirror's end: carries out the home site's calls.
+//!
+//! Owns: the way from a call to this site's shards. Must not know: the order of a round, which the home site keeps.
+//!
+//! Invariants:
+//! 1. A call begins only when every earlier call is durable. Only the records of consecutive calls share a sync.
+//! 2. After a refused call, no later call of the same lead takes effect.
+
+use super::asking::{self, Patience, Pending, ask_logs, ask_state, by_shard, halt_of, placement};
+use crate::end::exchange::Load;
+use crate::end::line::{Halt, Line, Sites};
+use crate::wire::{Address, Call, Response, Stretch};
+use bytes::Bytes;
+use kernel::auth::{ACCESS, mirrored, registry};
+use kernel::catalog::Placement;
+use kernel::error::CoordinatorError;
+use kernel::mirror::SiteRole;
+use kernel::mirror::logs::{self, Aligned, Append, Batches, Divergence, Lineage};
+use kernel::mirror::state::{self, PAGE_BYTES, Piece};
+use kernel::{Command, Reply};
+use model::{Offset, PartitionId, ShardId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// The attempts to store one piece of users. An attempt fails while the catalog is behind the registry.
+const USER_ATTEMPTS_MAX: usize = 100;
+const USER_PAUSE_MS: u64 = 50;
+/// A warning names this many local users.
+const KEPT_NAMES_MAX: usize = 5;
+
+/// The state of one lead.
+struct Follower<'a> {
+    line: &'a Line,
+    sites: &'a Sites,
+    term: u64,
+    /// The shards whose inventory has begun. Such a shard takes pieces from no other connection.
+    fenced: BTreeSet<ShardId>,
+    listed: BTreeSet<ShardId>,
+    kept_names: BTreeSet<Arc<str>>,
+}
+
+/// Answers calls for as long as the connection lasts.
+pub(crate) async fn receive(line: Line, sites: Sites) -> Result<Infallible, Halt> {
+    let mut follower = None;
+    loop {
+        let mut calls = vec![line.until(|common| common.exchange.take_call()).await];
+        match calls[0] {
+            Call::Lead { term } => {
+                let (fenced, listed, kept_names) = Default::default();
+                follower = Some(Follower { line: &line, sites: &sites, term, fenced, listed, kept_names });
+            }
+            Call::Append(_) => calls.extend(std::iter::from_fn(|| line.common.lock().exchange.take_records())),
+            _ => {}
+        }
+        let call_count = calls.len();
+        let response = match &mut follower {
+            Some(follower) => follower.answer(calls).await?,
+            None => Response::Outdated,
+        };
+        if response == Response::Outdated {
+            follower = None;
+        }
+        let mut common = line.common.lock();
+        std::iter::repeat_n(response, call_count).for_each(|response| common.exchange.answer(response));
+    }
+}
+
+impl Follower<'_> {
+    async fn answer(&mut self, calls: Vec<Call>) -> Result<Response, Halt> {
+        match self.carry_out(calls).await {
+            // A request fails in many ways while an operator promotes this site.
+            Err(_) if !self.is_mirror().await? => Ok(Response::Outdated),
+            Err(Halt::Outdated) => Ok(Response::Outdated),
+            outcome => outcome,
+        }
+    }
+
+    async fn is_mirror(&self) -> Result<bool, Halt> {
+        let (standing, _) = asking::standing(self.line).await?;
+        Ok((standing.role, standing.term) == (SiteRole::Mirror, self.term))
+    }
+
+    async fn carry_out(&mut self, mut calls: Vec<Call>) -> Result<Response, Halt> {
+        if matches!(calls[0], Call::Append(_)) {
+            return self.append(calls).await.map(|()| Response::Done);
+        }
+        let call = calls.remove(0);
+        // Only records name their term to the kernel. The other calls must not reach a site that has moved on.
+        if !self.is_mirror().await? {
+            return Err(Halt::Outdated);
+        }
+        match call {
+            Call::Lead { .. } => {}
+            Call::Align(partitions) => return self.align(partitions).await.map(Response::Aligned),
+            Call::Inventory => return self.inventory().await,
+            Call::Apply { pieces, record_count } => self.apply(pieces, record_count).await?,
+            Call::Users(piece) => self.import_users(&piece).await,
+            Call::Append(_) | Call::Prepare(_) | Call::Copy(_) => return Err(Halt::unfitting()),
+        }
+        Ok(Response::Done)
+    }
+
+    fn placement(&self, address: Address) -> Option<Placement> {
+        placement(&self.line.catalog(), &self.line.ctx(), address)
+    }
+
+    async fn align(&self, partitions: Vec<(Address, Bytes)>) -> Result<Vec<Option<Offset>>, Halt> {
+        let mut by_shard = BTreeMap::<ShardId, (Vec<usize>, Vec<(PartitionId, Lineage)>)>::new();
+        for (at, (address, lineage)) in partitions.iter().enumerate() {
+            if let Some(Placement { partition, shard, .. }) = self.placement(*address) {
+                let (places, asked) = by_shard.entry(shard).or_default();
+                places.push(at);
+                asked.push((partition, Lineage::decode(lineage).ok_or_else(Halt::unfitting)?));
+            }
+        }
+        let ask = |(shard, (places, partitions)): (ShardId, (Vec<usize>, Vec<_>))| {
+            let request = logs::Request::Align { term: self.term, partitions: partitions.clone() };
+            (places, partitions, Pending::logs(self.line, shard, request))
+        };
+        let mut offsets = vec![None; partitions.len()];
+        for (places, asked, pending) in by_shard.into_iter().map(ask).collect::<Vec<_>>() {
+            let logs::Answer::Aligned(results) = pending.logs_answer(self.line).await? else {
+                return Err(Halt::unfitting());
+            };
+            for ((at, (partition, lineage)), result) in places.into_iter().zip(asked).zip(results) {
+                offsets[at] = match result {
+                    Ok(Aligned::From { next, .. }) => Some(next),
+                    Ok(Aligned::Recopy { why, has_orphans }) => {
+                        self.warn_of_recopy(partitions[at].0, why);
+                        Some(self.recopy(partitions[at].0, partition, lineage, has_orphans).await?)
+                    }
+                    Err(logs::Error::NotFound) => None,
+                    Err(error) => return Err(halt_of(error)),
+                };
+            }
+        }
+        Ok(offsets)
+    }
+
+    fn warn_of_recopy(&self, Address { topic, index }: Address, why: Divergence) {
+        if let Some(topic) = self.line.catalog().by_id(&self.line.ctx(), topic) {
+            let warning = format!(
+                "the mirror has set {}/{index} aside and copies it afresh, because {why}; see `polylog link orphans`",
+                topic.name
+            );
+            self.line.warn("a fresh copy", Some(warning));
+        }
+    }
+
+    /// Replaces a partition that cannot follow its source. Returns the first offset that the new partition needs.
+    async fn recopy(
+        &self,
+        address: Address,
+        old: PartitionId,
+        lineage: Lineage,
+        has_orphans: bool,
+    ) -> Result<Offset, Halt> {
+        let (line, patience, start) = (self.line, Patience::new(self.line), lineage.start);
+        ask_logs(line, line.cell(), logs::Request::Recopy { topic: address.topic, partition: old, has_orphans })
+            .await?;
+        let Placement { partition, shard, .. } = loop {
+            match self.placement(address).filter(|new| new.partition != old) {
+                Some(new) => break new,
+                None => patience.pause(line, "a new partition is still unknown").await?,
+            }
+        };
+        let request = logs::Request::Align { term: self.term, partitions: vec![(partition, lineage)] };
+        let logs::Answer::Aligned(mut results) = ask_logs(line, shard, request).await? else {
+            return Err(Halt::unfitting());
+        };
+        match results.pop().transpose().map_err(halt_of)? {
+            Some(Aligned::From { next, .. }) => Ok(next.max(start)),
+            _ => Err(Halt::unfitting()),
+        }
+    }
+
+    /// Lists shard after shard, until a page is full.
+    async fn inventory(&mut self) -> Result<Response, Halt> {
+        let mut pieces = Vec::<Piece>::new();
+        let shards: Vec<ShardId> = self.line.catalog().shards_of(self.line.ctx().namespace).collect();
+        for shard in shards {
+            while !self.listed.contains(&shard) {
+                if pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>() >= PAGE_BYTES / 4 {
+                    return Ok(Response::Inventory { pieces, is_last: false });
+                }
+                pieces.append(&mut self.list(shard).await?);
+            }
+        }
+        Ok(Response::Inventory { pieces, is_last: true })
+    }
+
+    async fn list(&mut self, shard: ShardId) -> Result<Vec<Piece>, Halt> {
+        let request = state::Request::Inventory { is_first: self.fenced.insert(shard) };
+        let state::Answer::Inventory { pieces, is_last } = ask_state(self.line, shard, request).await? else {
+            return Err(Halt::unfitting());
+        };
+        if is_last {
+            self.listed.insert(shard);
+        }
+        Ok(pieces)
+    }
+
+    async fn apply(&mut self, pieces: Vec<Piece>, records: u64) -> Result<(), Halt> {
+        let (line, bytes) = (self.line, pieces.iter().map(|piece| piece.bytes.len() as u64).sum());
+        let mut pending = Vec::new();
+        for (shard, pieces) in by_shard(line, pieces) {
+            // A shard that has got its first partition since the comparison has nothing to compare.
+            while !self.listed.contains(&shard) {
+                self.list(shard).await?;
+            }
+            if shard == line.cell() {
+                ask_state(line, shard, state::Request::Apply(pieces)).await?;
+            } else {
+                pending.push(Pending::state(line, shard, state::Request::Apply(pieces)));
+            }
+        }
+        for pending in pending {
+            pending.state_answer(line).await?;
+        }
+        line.common.lock().exchange.count_in(Load { records, bytes });
+        Ok(())
+    }
+
+    /// Stores the records of several calls at once.
+    async fn append(&self, calls: Vec<Call>) -> Result<(), Halt> {
+        let (line, mut requests, mut load) = (self.line, Vec::new(), Load::default());
+        for call in calls {
+            let Call::Append(stretches) = call else { return Err(Halt::unfitting()) };
+            let mut by_shard = BTreeMap::<ShardId, Vec<Append>>::new();
+            for Stretch { address, from, next, start, pieces } in stretches {
+                let Placement { partition, shard, .. } =
+                    self.placement(address).ok_or(halt_of(logs::Error::NotFound))?;
+                let damaged =
+                    |error| Halt::Fault(format!("a batch has arrived damaged ({error}); use TLS for the link"));
+                let batches = Batches::check(pieces).map_err(damaged)?;
+                load.records += batches.record_count();
+                load.bytes += batches.bytes() as u64;
+                by_shard.entry(shard).or_default().push(Append {
+                    partition,
+                    from,
+                    next,
+                    start,
+                    batches,
+                    foreign: None,
+                });
+            }
+            let request = |(shard, appends)| (shard, logs::Request::Append { term: self.term, appends });
+            requests.extend(by_shard.into_iter().map(request));
+        }
+        let ask = |(shard, request): &(ShardId, logs::Request)| Pending::logs(line, *shard, request.clone());
+        for (request, pending) in requests.iter().zip(requests.iter().map(ask).collect::<Vec<_>>()) {
+            let mut failure = first_failure(pending.logs_answer(line).await?);
+            // A busy shard has put an earlier request off, and that request has succeeded since.
+            if let Some(logs::Error::Behind { .. }) = failure {
+                failure = first_failure(ask(request).logs_answer(line).await?);
+            }
+            failure.map_or(Ok(()), |error| Err(halt_of(error)))?;
+        }
+        line.common.lock().exchange.count_in(load);
+        Ok(())
+    }
+
+    /// Records must flow even if the users cannot, so a failure is only a warning.
+    async fn import_users(&mut self, piece: &[u8]) {
+        if let Err(why) = self.store_users(piece).await {
+            let warning = format!("the mirror lacks some users or rules: {why}. Then pause and resume the link");
+            self.line.warn("imported users", Some(warning));
+        }
+        if !self.kept_names.is_empty() {
+            let names = self.kept_names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
+            let warning = format!("the mirror keeps its own users of the same name, such as {names}");
+            self.line.warn("local users", Some(warning));
+        }
+    }
+
+    /// Ends only when the catalog shows the piece, because the next piece is compared with the catalog.
+    async fn store_users(&mut self, piece: &[u8]) -> Result<(), String> {
+        let (line, mut refusal) = (self.line, "the users' shard is not available".to_owned());
+        for _ in 0..USER_ATTEMPTS_MAX {
+            let imported = mirrored::import(&line.ctx(), &line.catalog().access, &self.sites.own.id.0, piece);
+            let mirrored::Imported { input, kept } = imported.map_err(|error| error.to_string())?;
+            self.kept_names.extend(kept.into_iter().take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
+            let Some(input) = input else { return Ok(()) };
+            match line.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
+                Reply::Coordinated(Ok(answer)) => match registry::read_answer(&answer) {
+                    Ok(_) => continue,
+                    Err(why) => refusal = why,
+                },
+                Reply::Coordinated(Err(CoordinatorError::Full(full))) => return Err(full.to_string()),
+                _ => {}
+            }
+            line.pause(USER_PAUSE_MS).await;
+        }
+        Err(refusal)
+    }
+}
+
+fn first_failure(answer: logs::Answer) -> Option<logs::Error> {
+    match answer {
+        logs::Answer::Appended(results) => results.into_iter().find_map(Result::err),
+        _ => Some(logs::Error::Malformed),
+    }
+}

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Decides a site's next step from the standings of both sites.
+//!
+//! Owns: the first contact, the second half of a switch, the failback, and the verdict on two home sites.
+//! Must not know: records, or how a standing changes.
+//!
+//! Each site changes only its own standing. The other site's standing may be old: terms never fall, so an old standing
+//! delays a step or causes one that the next pulse overrules. `specs/src/sites.rs` explores these rules.
+//!
+//! ```text
+//! first contact   mirror: Mirror 0      home: Home 1       mirror: Mirror 1
+//! switch          home: Stopped, drain, Mirror T+1 with the other site as home       mirror: Home T+1
+//! failback        any site that sees a higher term: Mirror in that term
+//! ```
+
+use crate::definitions::Direction;
+use kernel::mirror::SiteRole::{Home, Mirror};
+use kernel::mirror::{SiteId, Standing};
+
+const NO_HOME: &str = "the link's source is an empty mirror; promote that site, or reverse the link";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Meeting {
+    pub own_id: SiteId,
+    pub other_id: SiteId,
+    pub own: Standing,
+    pub other: Standing,
+    /// The link's direction as defined, seen from this site.
+    pub direction: Direction,
+    /// The link has joined these two sites before, so both hold the same namespace.
+    pub has_met: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The namespace has never been linked, and must be empty to become a mirror.
+    Join(Standing),
+    Become(Standing),
+    /// The other site must change first.
+    Wait,
+    Lead,
+    Follow,
+    /// Both sites are mirrors of a third site.
+    Idle,
+    /// Two sites have begun the same term.
+    Split,
+    Refuse(String),
+}
+
+impl Meeting {
+    pub fn step(&self) -> Step {
+        let Meeting { own_id, other_id, own, other, direction, has_met } = *self;
+        let is_made_mirror = direction == Direction::In;
+        let mirror = Standing { role: Mirror, ..other };
+        if own.term == 0 && own.role != Mirror {
+            return match other {
+                _ if is_made_mirror && other.term > 0 && other.home != own_id => Step::Join(mirror),
+                Standing { term: 0, role: Home, .. } if is_made_mirror => {
+                    Step::Join(Standing { home: other_id, ..mirror })
+                }
+                Standing { term: 0, role: Mirror, home } if home == own_id && !is_made_mirror => {
+                    Step::Become(Standing { role: Home, term: 1, home })
+                }
+                Standing { term: 0, .. } if is_made_mirror => Step::Refuse(NO_HOME.to_owned()),
+                Standing { term: 0, .. } => Step::Wait,
+                _ => Step::Refuse(self.lost()),
+            };
+        }
+        // A mirror in term 0 is still empty, and may wait for another home site.
+        if own.term == 0 && other.term == 0 {
+            return match other.role {
+                Mirror => Step::Refuse(NO_HOME.to_owned()),
+                _ if own.home != other_id => Step::Become(Standing { home: other_id, ..own }),
+                _ => Step::Wait,
+            };
+        }
+        if other.term < own.term {
+            return Step::Wait;
+        }
+        if other.term == own.term {
+            return match (own.role, other.role) {
+                _ if own.home != other.home => Step::Split,
+                (Mirror, Mirror) => Step::Idle,
+                (Mirror, _) => Step::Follow,
+                (_, Mirror) => Step::Lead,
+                _ => Step::Split,
+            };
+        }
+        if other.home == own_id {
+            // Only a home site that has drained into this mirror gives the next term away.
+            let is_handed_over = own.role == Mirror && own.term + 1 == other.term;
+            return if is_handed_over {
+                Step::Become(Standing { role: Home, ..other })
+            } else {
+                Step::Refuse(self.lost())
+            };
+        }
+        if own.role != Mirror && !has_met && !is_made_mirror {
+            return Step::Refuse(format!(
+                "the vhost is in term {} here, and in the newer term {} at the other site, which this link has never \
+                 met; if that site is the home site, create the link in the other direction",
+                own.term, other.term
+            ));
+        }
+        Step::Become(mirror)
+    }
+
+    fn lost(&self) -> String {
+        format!(
+            "the vhost is in term {} here, but the other site is in term {}: this site has lost data, or was restored \
+             from a backup; promote the site with the newer data, and create the link with that site as the source",
+            self.own.term, self.other.term
+        )
+    }
+
+    /// The advice for [`Step::Split`].
+    pub fn split(&self) -> String {
+        format!(
+            "two sites believe that they are home in term {}, and both accept writes; run `polylog link promote \
+             --force` at the site that shall stay home, and the other site keeps its new records as orphans",
+            self.own.term
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kernel::mirror::SiteRole::{self, Stopped};
+
+    const A: SiteId = SiteId([1; 16]);
+    const B: SiteId = SiteId([2; 16]);
+    const C: SiteId = SiteId([3; 16]);
+
+    fn at(role: SiteRole, term: u64, home: SiteId) -> Standing {
+        Standing { role, term, home }
+    }
+
+    /// Lets A, the defined source, and B take their steps until neither site changes.
+    fn settle(mut a: Standing, mut b: Standing, has_met: bool) -> ([Standing; 2], [Step; 2]) {
+        for _ in 0..10 {
+            let steps = [
+                Meeting { own_id: A, other_id: B, own: a, other: b, direction: Direction::Out, has_met }.step(),
+                Meeting { own_id: B, other_id: A, own: b, other: a, direction: Direction::In, has_met }.step(),
+            ];
+            let before = [a, b];
+            for (standing, step) in [&mut a, &mut b].into_iter().zip(&steps) {
+                if let Step::Join(next) | Step::Become(next) = step {
+                    assert!(standing.may_become(*next), "{standing:?} {next:?}");
+                    *standing = *next;
+                }
+            }
+            if before == [a, b] {
+                return (before, steps);
+            }
+        }
+        panic!("the sites never settle: {a:?} {b:?}");
+    }
+
+    #[test]
+    fn the_first_contact_follows_the_definition() {
+        let linked = ([at(Home, 1, A), at(Mirror, 1, A)], [Step::Lead, Step::Follow]);
+        assert_eq!(settle(Standing::default(), Standing::default(), false), linked);
+        assert_eq!(settle(at(Home, 1, A), Standing::default(), false), linked);
+        assert_eq!(settle(Standing::default(), at(Mirror, 0, C), false), linked);
+    }
+
+    #[test]
+    fn a_handed_over_term_and_a_forced_promotion_both_move_the_home() {
+        let moved = ([at(Mirror, 2, B), at(Home, 2, B)], [Step::Follow, Step::Lead]);
+        assert_eq!(settle(at(Mirror, 2, B), at(Mirror, 1, A), true), moved);
+        assert_eq!(settle(at(Home, 1, A), at(Home, 2, B), true), moved);
+        assert_eq!(settle(at(Stopped, 1, A), at(Home, 2, B), true), moved);
+    }
+
+    #[test]
+    fn two_promotions_to_one_term_wait_for_an_operator() {
+        assert_eq!(settle(at(Home, 2, A), at(Home, 2, B), true).1, [Step::Split, Step::Split]);
+        assert_eq!(settle(at(Home, 3, A), at(Home, 2, B), true).1, [Step::Lead, Step::Follow]);
+    }
+
+    #[test]
+    fn a_site_that_has_lost_its_data_never_leads_and_a_stranger_never_displaces_a_home() {
+        for (a, b) in [
+            (Standing::default(), at(Mirror, 1, A)),
+            (Standing::default(), at(Mirror, 1, C)),
+            (at(Home, 1, A), at(Mirror, 3, A)),
+            (at(Home, 1, A), at(Home, 5, B)),
+        ] {
+            let (standings, steps) = settle(a, b, false);
+            assert!(standings == [a, b] && matches!(steps, [Step::Refuse(_), Step::Wait]), "{a:?} {b:?} {steps:?}");
+        }
+    }
+
+    #[test]
+    fn two_mirrors_of_a_third_site_share_its_term_and_rest() {
+        assert_eq!(settle(at(Mirror, 2, C), at(Mirror, 1, A), true), ([at(Mirror, 2, C); 2], [Step::Idle, Step::Idle]));
+    }
+}

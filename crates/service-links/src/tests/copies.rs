@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Copies between two writable sites.
+
+use super::world::{A, B, World};
+use crate::definitions::{Copying, Direction, Kind, NamePair};
+use crate::report::State;
+use crate::requests::Verb;
+use kernel::Command;
+use kernel::command::{AlterTopic, TopicSettings};
+use model::ShardId;
+
+fn copy(direction: Direction, local: &str, remote: &str) -> Kind {
+    Kind::Copy(Copying {
+        direction,
+        topics: vec![NamePair { local: local.into(), remote: remote.into() }],
+        hops_max: 1,
+    })
+}
+
+#[test]
+fn two_writable_sites_each_hold_every_record_once_through_crashes() {
+    let mut world = World::new();
+    world.declare(A, "orders", 3, TopicSettings::default());
+    world.link(copy(Direction::Both, "*", "*"));
+    world.pass(2_000);
+    for number in 0..60 {
+        world.publish(number % 2, "orders", 2, &format!("{}{number:02}", ["a", "b"][number % 2])).unwrap();
+        world.pass(number as u64 * 7);
+        if number % 9 == 8 {
+            world.crash(number / 9 % 2);
+            world.pass(1);
+        }
+    }
+    world.pass(5_000);
+    for site in [A, B] {
+        let bodies = world.bodies(site, "orders", 2);
+        for (first, letter) in ["a", "b"].into_iter().enumerate() {
+            let expected: Vec<String> = (first..60).step_by(2).map(|number| format!("{letter}{number:02}")).collect();
+            assert_eq!(bodies.iter().filter(|body| body.starts_with(letter)).cloned().collect::<Vec<_>>(), expected);
+        }
+        let report = world.report(site);
+        assert_eq!((report.state, report.lag_records, report.warning), (State::Running, Some(0), None));
+    }
+    let frame_counts = world.sites.each_ref().map(|site| site.frame_count());
+    world.pass(5_000);
+    assert_eq!(world.sites.each_ref().map(|site| site.frame_count()), frame_counts, "an idle copy writes nothing");
+}
+
+#[test]
+fn the_accepting_site_can_be_the_source_and_sends_only_the_named_topics() {
+    let mut world = World::new();
+    world.link(copy(Direction::In, "cloud.*", "plans.*"));
+    world.pass(2_000);
+    for topic in ["plans.today", "secrets"] {
+        world.declare(B, topic, 1, TopicSettings::default());
+        world.publish(B, topic, 0, "one").unwrap();
+    }
+    world.pass(2_000);
+    assert_eq!(world.bodies(A, "cloud.today", 0), ["one"]);
+    assert_eq!((world.sites[A].catalog.topic_count(), world.report(A).counts.records_in), (1, 1));
+}
+
+#[test]
+fn a_refused_record_holds_back_only_its_partition_and_says_why() {
+    let mut world = World::new();
+    let narrow = TopicSettings { batch_bytes_max: 200, ..TopicSettings::default() };
+    world.declare(A, "orders", 2, TopicSettings::default());
+    world.declare(B, "orders", 1, narrow.clone());
+    world.link(copy(Direction::Out, "orders", "orders"));
+    let large = "x".repeat(300);
+    for (index, body) in [(0, "first"), (0, &large), (0, "last"), (1, "other")] {
+        world.publish(A, "orders", index, body).unwrap();
+    }
+    world.pass(10_000);
+    assert_eq!([0, 1].map(|index| world.bodies(B, "orders", index)), [["first"], ["other"]]);
+    for site in [A, B] {
+        let warning = world.report(site).warning.unwrap();
+        assert!(warning.contains("orders/0") && warning.contains("max.message.bytes"), "{warning}");
+    }
+    let topic = world.sites[B].catalog.by_name(&super::world::client(), "orders").unwrap().id;
+    let settings = TopicSettings::default();
+    let alter =
+        AlterTopic { topic, seen: narrow, seen_partition_count: 2, settings, partition_count: 2, validate_only: false };
+    world.ask(B, ShardId::META, Command::AlterTopic(alter));
+    world.pass(6_000);
+    assert_eq!(world.bodies(B, "orders", 0), ["first", &large, "last"]);
+    assert_eq!((world.report(A).state, world.report(A).warning), (State::Running, None));
+}
+
+#[test]
+fn retention_that_overtakes_a_broken_link_is_reported_at_both_sites() {
+    let mut world = World::new();
+    world.declare(A, "orders", 1, TopicSettings::default());
+    world.publish(A, "orders", 0, "0").unwrap();
+    world.link(copy(Direction::Out, "orders", "orders"));
+    world.pass(2_000);
+    world.is_cut = true;
+    world.pass(20_000);
+    let report = world.report(A);
+    assert!(report.state == State::Broken && report.lag_ms >= Some(15_000), "{report:?}");
+    (1..5).for_each(|number| assert!(world.publish(A, "orders", 0, &number.to_string()).is_some()));
+    world.trim(A, "orders", 4);
+    world.is_cut = false;
+    world.pass(4_000);
+    assert_eq!(world.bodies(B, "orders", 0), ["0", "4"]);
+    assert_eq!([A, B].map(|site| world.report(site).counts.missed_records), [3, 3]);
+}
+
+#[test]
+fn the_accepting_site_can_pause_a_link_and_the_dialling_site_learns_why() {
+    let mut world = World::new();
+    world.link(copy(Direction::Out, "*", "*"));
+    world.pass(2_000);
+    world.steer(B, Verb::Pause);
+    world.pass(3_000);
+    assert!(world.report(A).error.unwrap().contains("the other site says: the link is paused here"));
+    world.steer(B, Verb::Resume);
+    world.pass(3_000);
+    assert_eq!(world.report(A).state, State::Running);
+}
+
+#[test]
+fn a_link_to_its_own_site_is_refused() {
+    let mut world = World::new();
+    world.sites[B].id = world.sites[A].id;
+    world.link(copy(Direction::Out, "*", "*"));
+    world.pass(2_000);
+    assert!(world.report(A).error.unwrap().contains("same site id"));
+}

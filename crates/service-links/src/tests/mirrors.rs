@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Mirrors, switches and promotions.
+
+use super::world::{A, B, World};
+use crate::definitions::{Direction, Kind, Mirroring, Order};
+use crate::report::State;
+use crate::requests::Verb;
+use kernel::Reply;
+use kernel::command::TopicSettings;
+use kernel::mirror::SiteRole::{Home, Mirror};
+use kernel::mirror::{self, SiteRole, Standing, logs};
+use model::{NamespaceId, ShardId};
+
+/// A running mirror of one topic with three partitions, each with one record.
+fn mirrored(home: usize) -> World {
+    let mut world = World::new();
+    world.declare(home, "orders", 3, TopicSettings::default());
+    (0..3).for_each(|index| assert_eq!(world.publish(home, "orders", index, "old"), Some(0)));
+    world.link(Kind::Mirror(Mirroring { direction: if home == A { Direction::Out } else { Direction::In } }));
+    world.pass(3_000);
+    assert_level(&mut world);
+    world
+}
+
+fn standing(world: &World, site: usize) -> Standing {
+    world.sites[site].catalog.standing(NamespaceId::DEFAULT)
+}
+
+fn roles(world: &World) -> [(SiteRole, u64); 2] {
+    [A, B].map(|site| (standing(world, site).role, standing(world, site).term))
+}
+
+fn assert_level(world: &mut World) {
+    for site in [A, B] {
+        let report = world.report(site);
+        assert_eq!((report.state, report.lag_records), (State::Running, Some(0)), "{report:?}");
+    }
+}
+
+fn order_switch(world: &mut World, site: usize) {
+    let order = Order::Switch { term: standing(world, site).term, until_ms: world.now.wall_ms + 60_000 };
+    world.steer(site, Verb::Order(Some(order)));
+}
+
+fn promote(world: &mut World, site: usize) {
+    let seen = standing(world, site);
+    let to = Standing { role: Home, term: seen.term + 1, home: world.sites[site].id };
+    let reply =
+        world.ask(site, ShardId::META, logs::Request::SetStanding { seen, to, gap_offsets: Some(1024) }.command());
+    assert!(
+        matches!(&reply, Reply::Mirror(Ok(answer)) if matches!(**answer, mirror::Answer::Logs(Ok(_)))),
+        "{reply:?}"
+    );
+}
+
+fn orphan_count(world: &mut World, site: usize) -> usize {
+    let shards: Vec<ShardId> = world.sites[site].catalog.shards_of(NamespaceId::DEFAULT).collect();
+    let count = |shard| match world.ask(site, shard, logs::Request::Orphans { after: None }.command()) {
+        Reply::Mirror(Ok(answer)) => match *answer {
+            mirror::Answer::Logs(Ok(logs::Answer::Orphans(rows))) => rows.len(),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    };
+    shards.into_iter().map(count).sum()
+}
+
+#[test]
+fn a_mirror_holds_new_topics_at_the_same_offsets_whichever_site_dials() {
+    for (home, mirror) in [(A, B), (B, A)] {
+        let mut world = mirrored(home);
+        world.declare(home, "later", 2, TopicSettings::default());
+        let (body, before_bytes) = ("x".repeat(20_000), world.crossed_bytes);
+        (0..50).for_each(|_| assert!(world.publish(home, "later", 1, &body).is_some()));
+        world.pass(2_000);
+        assert_eq!(world.records(mirror, "later", 1, 0), world.records(home, "later", 1, 0));
+        assert!(world.crossed_bytes - before_bytes < 1_050_000);
+        assert_eq!(world.publish(mirror, "orders", 0, "refused"), None);
+        assert_level(&mut world);
+        let (frame_count, before_bytes) = (world.sites[mirror].frame_count(), world.crossed_bytes);
+        world.crash(home);
+        world.pass(5_000);
+        assert_level(&mut world);
+        assert!(world.crossed_bytes - before_bytes < 5_000, "a new connection sends nothing that the mirror has");
+        assert!(world.sites[mirror].frame_count() < frame_count + 5);
+    }
+}
+
+#[test]
+fn a_switch_at_either_site_moves_the_home_and_leaves_no_gap() {
+    let mut world = mirrored(A);
+    for (term, ordering, from, to) in [(2, A, A, B), (3, A, B, A), (4, B, A, B)] {
+        order_switch(&mut world, ordering);
+        let (began_us, mut last) = (world.now.mono_us, 0);
+        while let Some(offset) = world.publish(from, "orders", 1, "busy") {
+            last = offset;
+            world.pass(30);
+            assert!(world.now.mono_us < began_us + 5_000_000, "the home site never stops");
+        }
+        world.pass(2_000);
+        assert_eq!((roles(&world)[from], roles(&world)[to]), ((Mirror, term), (Home, term)));
+        assert_eq!(world.shown(ordering).link.order, None);
+        assert_eq!(world.publish(to, "orders", 1, "new"), Some(last + 1));
+        world.pass(2_000);
+        assert_eq!(world.records(A, "orders", 1, 0), world.records(B, "orders", 1, 0));
+        assert_level(&mut world);
+    }
+}
+
+#[test]
+fn a_switch_ends_by_itself_after_a_crash_at_any_step() {
+    for victim in [A, B] {
+        for step_count in (0..).step_by(3) {
+            let mut world = mirrored(A);
+            order_switch(&mut world, B);
+            while standing(&world, A).role == Home {
+                world.publish(A, "orders", 1, "busy");
+                world.pass(25);
+            }
+            let acknowledged = world.records(A, "orders", 1, 0);
+            (0..step_count).for_each(|_| world.step(u64::MAX));
+            if standing(&world, B).role == Home {
+                break;
+            }
+            world.crash(victim);
+            world.pass(4_000);
+            assert_eq!(roles(&world), [(Mirror, 2), (Home, 2)], "site {victim} after {step_count} steps");
+            assert_eq!(world.records(B, "orders", 1, 0), acknowledged);
+            assert_eq!(orphan_count(&mut world, A), 0);
+        }
+    }
+}
+
+#[test]
+fn an_order_that_cannot_begin_in_time_lapses() {
+    let mut world = mirrored(A);
+    world.is_cut = true;
+    world.pass(3_000);
+    world.crash(A);
+    world.pass(1);
+    order_switch(&mut world, A);
+    world.pass(70_000);
+    world.is_cut = false;
+    world.pass(4_000);
+    assert_eq!((roles(&world), world.shown(A).link.order), ([(Home, 1), (Mirror, 1)], None));
+}
+
+#[test]
+fn a_returning_home_keeps_its_orphans_and_follows() {
+    let mut world = mirrored(A);
+    world.is_cut = true;
+    assert_eq!(world.publish(A, "orders", 0, "orphan"), Some(1));
+    promote(&mut world, B);
+    let offset = world.publish(B, "orders", 0, "new").unwrap();
+    world.pass(20_000);
+    world.is_cut = false;
+    world.pass(4_000);
+    assert_eq!(roles(&world), [(Mirror, 2), (Home, 2)]);
+    assert_eq!(world.records(A, "orders", 0, offset), [(offset, "new".to_owned())]);
+    assert_eq!(orphan_count(&mut world, A), 1);
+    assert_level(&mut world);
+}
+
+#[test]
+fn a_promotion_beside_a_working_link_demotes_the_home_at_once() {
+    let mut world = mirrored(A);
+    world.publish(A, "orders", 0, "under way").unwrap();
+    promote(&mut world, B);
+    world.pass(3_000);
+    assert_eq!((roles(&world), world.shown(A).status.last_error), ([(Mirror, 2), (Home, 2)], None));
+    assert_level(&mut world);
+}
+
+#[test]
+fn two_home_sites_say_so_until_an_operator_chooses() {
+    let mut world = mirrored(A);
+    world.is_cut = true;
+    for (site, body) in [(A, "at a"), (B, "at b")] {
+        promote(&mut world, site);
+        world.publish(site, "orders", 0, body).unwrap();
+    }
+    world.pass(20_000);
+    world.is_cut = false;
+    world.pass(3_000);
+    for site in [A, B] {
+        let report = world.report(site);
+        assert!(report.state == State::Split && report.error.unwrap().contains("promote --force"));
+    }
+    promote(&mut world, B);
+    world.pass(4_000);
+    assert_eq!(roles(&world), [(Mirror, 3), (Home, 3)]);
+    assert_eq!(world.bodies(A, "orders", 0), ["old", "at b"]);
+    assert_eq!(orphan_count(&mut world, A), 1);
+}
+
+#[test]
+fn a_namespace_with_its_own_topics_never_becomes_a_mirror() {
+    let mut world = World::new();
+    world.declare(B, "precious", 1, TopicSettings::default());
+    world.link(Kind::Mirror(Mirroring { direction: Direction::Out }));
+    world.pass(3_000);
+    assert!(world.report(A).error.unwrap().contains("only an empty vhost"));
+    assert_eq!(roles(&world), [(Home, 0); 2]);
+}
+
+#[test]
+fn retention_that_overtakes_a_paused_mirror_is_reported() {
+    let mut world = mirrored(A);
+    world.steer(A, Verb::Pause);
+    world.pass(1_000);
+    (1..5).for_each(|number| assert_eq!(world.publish(A, "orders", 0, "new"), Some(number)));
+    world.trim(A, "orders", 4);
+    world.steer(A, Verb::Resume);
+    world.pass(4_000);
+    assert_eq!(world.records(B, "orders", 0, 4), [(4, "new".to_owned())]);
+    let report = world.report(B);
+    assert!(report.counts.missed_records == 3 && report.warning.unwrap().contains("3 records of orders/0"));
+}

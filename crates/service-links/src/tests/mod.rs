@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Both ends on real shards. The simulator adds faulty disks, more sites and clients of every protocol.
+
+mod copies;
+mod mirrors;
+mod strangers;
+mod world;

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One end against a peer of another version, of another protocol, or of bad intent.
+
+use super::world::client;
+use crate::definitions::{Copying, Definition, Direction, Kind, Link, NamePair, Remote};
+use crate::wire::{Call, Frame, Hello, MAGIC, Offer, Prepared, Response};
+use crate::{End, Site};
+use bytes::{Bytes, BytesMut};
+use contract::login::{Refusal, Verdict};
+use contract::{Close, Event, Peer, Session, Stream};
+use kernel::mirror::SiteId;
+use kernel::{Catalog, Command};
+use model::{HolderId, Now, TopicId};
+use std::sync::Arc;
+
+fn peer() -> Peer {
+    Peer::local(HolderId(1), 1, Now::default())
+}
+
+fn hello(version: u16) -> Frame {
+    Frame::Hello(Hello { magic: MAGIC, version_min: version, version_max: version, namespace: "/".into(), login: None })
+}
+
+fn feed(end: &mut End, frames: &[Frame]) {
+    let bytes: Vec<u8> = frames.iter().flat_map(|frame| frame.encode().0.concat()).collect();
+    end.handle_input(Now::default(), &Catalog::default(), &mut bytes[..].into());
+}
+
+fn output(end: &mut End) -> Vec<Frame> {
+    let pieces: Vec<Bytes> = std::iter::from_fn(|| end.poll_output(Now::default())).collect();
+    let mut bytes = BytesMut::from(&pieces.concat()[..]);
+    std::iter::from_fn(|| Frame::decode(&mut bytes, usize::MAX).unwrap()).map(|(frame, _)| frame).collect()
+}
+
+/// The reason for the end's fault, which must also be its last frame.
+fn fault(end: &mut End) -> String {
+    let Some(Close::Fault(why)) = end.poll_close() else { panic!("the end is open") };
+    assert_eq!(output(end).pop(), Some(Frame::Bye(why.clone())));
+    why
+}
+
+/// The open dialling end of a copy of the topics `shared.*`, whose local user has every right.
+fn dialled(direction: Direction) -> End {
+    let topics = vec![NamePair { local: "shared.*".into(), remote: "*".into() }];
+    let kind = Kind::Copy(Copying { direction, topics, hops_max: 1 });
+    let definition = Definition { name: "dr".into(), kind, remote: Some(Remote::default()), local_user: None };
+    let link =
+        Link { id: 1, revision: 0, created_ms: 0, definition, is_paused: false, is_finished: false, order: None };
+    let mut end = End::dial(&peer(), Site::default(), Arc::new(client()), link, None);
+    feed(&mut end, &[Frame::Welcome { version: 1, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
+    end
+}
+
+fn offer(target: &str) -> Frame {
+    Frame::Call(Call::Prepare(vec![Offer {
+        source: TopicId([3; 16]),
+        target: target.into(),
+        partition_count: 1,
+        retention_ms: None,
+        retention_bytes: None,
+        batch_bytes_max: 1000,
+        compaction: None,
+        is_queue: false,
+        stored: Vec::new(),
+    }]))
+}
+
+#[test]
+fn another_version_learns_which_site_to_upgrade() {
+    for (version, advice) in [(0, "upgrade the dialling site"), (9, "upgrade the accepting site")] {
+        let mut end = End::accept(&peer(), Site::default());
+        feed(&mut end, &[hello(version)]);
+        assert!(fault(&mut end).ends_with(advice) && end.poll_question().is_none());
+    }
+}
+
+#[test]
+fn another_protocol_a_silent_peer_and_an_early_call_are_turned_away() {
+    let mut ends = [(); 3].map(|()| End::accept(&peer(), Site::default()));
+    ends[0].handle_input(Now::default(), &Catalog::default(), &mut b"\x16\x03\x01\x02\x00"[..].into());
+    feed(&mut ends[1], &[hello(1), offer("orders")]);
+    ends[2].handle_timeout(Now { mono_us: 15_000_000, wall_ms: 0 }, &Catalog::default());
+    for (end, words) in ends.iter_mut().zip(["TLS", "TLS", "silent"]) {
+        assert!(fault(end).contains(words) && !end.is_established() && end.poll_command().is_none());
+    }
+}
+
+#[test]
+fn a_wrong_password_learns_nothing_about_the_site() {
+    let mut end = End::accept(&peer(), Site::default());
+    feed(&mut end, &[hello(1)]);
+    end.poll_question().unwrap();
+    end.handle_event(Now::default(), &Catalog::default(), Event::Verdict(Verdict::Refused(Refusal::Credentials)));
+    assert_eq!(output(&mut end), [Frame::Bye("the link's user or password is wrong".into())]);
+}
+
+#[test]
+fn the_other_site_reaches_only_what_this_sites_definition_names() {
+    let mut end = dialled(Direction::In);
+    feed(&mut end, &[offer("payroll")]);
+    let is_refusal = |frame: &Frame| matches!(frame, Frame::Answer(Response::Prepared(rows)) if matches!(rows[..], [Prepared::Refused(_)]));
+    assert!(output(&mut end).iter().any(is_refusal) && end.poll_command().is_none());
+    feed(&mut end, &[offer("shared.news")]);
+    assert!(matches!(end.poll_command().unwrap().command, Command::DeclareTopic(_)));
+    for (direction, call) in
+        [(Direction::Out, offer("shared.news")), (Direction::In, Frame::Call(Call::Users(Bytes::new())))]
+    {
+        let mut end = dialled(direction);
+        feed(&mut end, &[call]);
+        fault(&mut end);
+    }
+}
+
+#[test]
+fn calls_beyond_the_credit_end_the_connection() {
+    let mut end = dialled(Direction::In);
+    // The first call waits for a shard that never answers.
+    feed(&mut end, &[offer("shared.news")]);
+    let large = Frame::Call(Call::Users(vec![0; 6 << 20].into()));
+    feed(&mut end, &[large.clone(), large.clone()]);
+    assert!(end.poll_close().is_none() && end.arriving_bytes() > 12 << 20);
+    feed(&mut end, &[large]);
+    assert!(fault(&mut end).contains("credit"));
+}

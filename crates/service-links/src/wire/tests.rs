@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The layout of frames, which sites of different versions rely on.
+
+use super::*;
+use proptest::prelude::*;
+
+fn samples() -> Vec<Frame> {
+    let (id, text) = ([7; 16], || "t".to_owned());
+    let site = Site { id: SiteId(id), key_fingerprint: [8; 16], version: "1.2".into() };
+    let address = Address { topic: TopicId(id), index: 300 };
+    let piece = |place| Piece { place, bytes: Bytes::from_static(b"piece") };
+    let pieces = vec![piece(Place::Cell), piece(Place::Partition(TopicId(id), 2))];
+    let (from, next, start) = (Offset(5), Offset(9), Offset(1));
+    let stretch = Stretch { address, from, next, start, pieces: vec![vec![1; 3].into(), vec![2; 3000].into()] };
+    let topics = vec![NamePair { local: "a*".into(), remote: "b*".into() }];
+    let open = |purpose| Frame::Open(Open { site: site.clone(), link_id: 4, name: text(), purpose });
+    let standing = Standing { role: SiteRole::Stopped, term: 3, home: SiteId(id) };
+    let parts = vec![Part { name: text(), lag_records: 6 }];
+    let offer = Offer {
+        source: TopicId(id),
+        target: "t".into(),
+        partition_count: 2,
+        retention_ms: Some(3),
+        retention_bytes: None,
+        batch_bytes_max: 4,
+        compaction: Some(Compaction {
+            lag_ms_min: 1,
+            lag_ms_max: 2,
+            tail_ms_max: 3,
+            tombstone_ms: 4,
+            dirty_permille_min: 5,
+        }),
+        is_queue: true,
+        stored: vec![("k".into(), "v".into())],
+    };
+    let login = Some(("ann".into(), Secret("hush".into())));
+    let greetings = [
+        Frame::Hello(Hello { magic: MAGIC, version_min: 1, version_max: 2, namespace: "/".into(), login }),
+        Frame::Bye(text()),
+        Frame::Welcome { version: 1, site: site.clone() },
+        open(Purpose::Mirror(Mirroring { direction: Direction::In })),
+        open(Purpose::Copy(Copying { direction: Direction::Both, topics, hops_max: 1 })),
+        Frame::Pulse(Pulse {
+            stance: Some(Stance { standing, producer_prefix: 999, has_met: true, switch_term: Some(3) }),
+            sending: Some(Sending { lag_ms: Some(80), lag_records: 6, part_count: 1, parts }),
+            warning: Some(text()),
+            missed_records: 2,
+        }),
+    ];
+    let calls = [
+        Call::Lead { term: 3 },
+        Call::Align(vec![(address, Bytes::from_static(b"lineage"))]),
+        Call::Inventory,
+        Call::Apply { pieces: pieces.clone(), record_count: 2 },
+        Call::Append(vec![stretch.clone()]),
+        Call::Users(Bytes::from_static(b"users")),
+        Call::Prepare(vec![offer]),
+        Call::Copy(vec![stretch]),
+    ];
+    let responses = [
+        Response::Done,
+        Response::Outdated,
+        Response::Aligned(vec![None, Some(next)]),
+        Response::Inventory { pieces, is_last: true },
+        Response::Prepared(vec![Prepared::Positions(vec![from]), Prepared::Refused(text())]),
+        Response::Copied(vec![Stall { address, why: Some(text()) }]),
+    ];
+    greetings.into_iter().chain(calls.map(Frame::Call)).chain(responses.map(Frame::Answer)).collect()
+}
+
+fn stream() -> Vec<u8> {
+    samples().iter().flat_map(|frame| frame.encode().0.concat()).collect()
+}
+
+#[test]
+fn every_frame_arrives_whole_at_the_price_that_its_sender_counted() {
+    let (mut input, mut arrived) = (BytesMut::new(), Vec::new());
+    for byte in stream() {
+        input.extend_from_slice(&[byte]);
+        arrived.extend(Frame::decode(&mut input, FRAME_BYTES_MAX).unwrap());
+    }
+    assert_eq!(arrived, samples().into_iter().map(|frame| (frame.clone(), frame.encode().1)).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_layout_changes_only_with_the_version() {
+    let hello = b"\0\0\0\x1f\0polylog sitelink\x01\x02\x01/\x01\x03ann\x04hush";
+    assert!(stream().starts_with(&[&hello[..], b"\0\0\0\x03\x01\x01t"].concat()), "these two layouts never change");
+    assert_eq!((VERSIONS, model::crc::crc32c(&stream())), (1..=1, 0), "a new layout needs a new version");
+}
+
+#[test]
+fn neither_a_length_nor_a_count_buys_memory() {
+    let decode = |bytes: &[u8]| Frame::decode(&mut bytes.into(), GREETING_BYTES_MAX);
+    assert_eq!(decode(b"GET / HTTP/1.1"), Err(Flaw::TooLarge { bytes: 0x4745_5420 }));
+    let many = Frame::Answer(Response::Aligned(vec![None; 2000])).encode().0.concat();
+    assert!(matches!(decode(&many), Err(Flaw::Malformed { .. })));
+    assert!(!format!("{:?}", samples()[0]).contains("hush"));
+}
+
+proptest! {
+    #[test]
+    fn a_changed_byte_yields_a_frame_or_a_flaw(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        let mut bytes = stream();
+        *at.get_mut(&mut bytes) = byte;
+        check_frames(&bytes);
+    }
+}
