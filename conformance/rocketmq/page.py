@@ -57,7 +57,7 @@ def read(path):
 
 def section_of(result):
     client = result["case"].split("/")[1]
-    return "gRPC" if "grpc" in client else "Administration" if client == "mqadmin" else "Remoting"
+    return {"mqadmin": "Administration", "import": "Import"}.get(client, "gRPC" if "grpc" in client else "Remoting")
 
 
 def print_table(results, peer):

@@ -7,6 +7,7 @@ import shutil
 import threading
 
 import grpc_clients
+import imported
 import in_cluster
 import mqadmin
 import remoting_clients
@@ -15,7 +16,7 @@ from brokers import ADMIN, Apache, Polylog
 from case import Skip, run_all, selected
 
 # Each module lists its cases with `cases(shared)`. A case's name is `rocketmq/CLIENT/FEATURE`.
-MODULES = [remoting_clients, mqadmin, grpc_clients, in_cluster]
+MODULES = [remoting_clients, mqadmin, grpc_clients, in_cluster, imported]
 # The cases mostly wait for timers.
 LANES_MAX = 3
 
@@ -82,9 +83,9 @@ def main():
     if given.list:
         print("\n".join(case.name for case in cases))
         return
-    if given.peer:
+    if given.peer or "apache" in shared.programs:
         Apache.jars = os.path.join(shared.program("apache"), "jars")
-    else:
+    if not given.peer:
         Broker.program = os.path.abspath(given.polylog)
     Served.scratch = os.path.abspath(given.scratch)
     shutil.rmtree(Served.scratch, ignore_errors=True)

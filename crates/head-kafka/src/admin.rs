@@ -10,6 +10,7 @@ use crate::verbs::topic_defaults;
 use bytes::Bytes;
 use kernel::command::TopicSettings;
 use kernel::{Catalog, Command, Ctx};
+use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 
 pub use crate::share_session::ledger_name;
@@ -51,4 +52,32 @@ pub fn topic_settings(
     let given = change::apply(&given, &changes.collect::<Vec<_>>(), false, &topic::RULES).map_err(|(_, text)| text)?;
     let config = TopicConfig::of(&given)?.under(&defaults);
     Ok(map::topic_settings(&config, current))
+}
+
+/// The settings of a topic that follows a topic of another cluster. `effective` has all of that topic's configs.
+///
+/// Leaves out the configs that this broker lacks, and those that only make sense within one cluster.
+///
+/// # Errors
+/// A sentence that names two values which contradict each other.
+pub fn imported_settings(
+    current: Option<&TopicSettings>,
+    effective: &BTreeMap<String, String>,
+) -> Result<TopicSettings, String> {
+    const LOCAL: [&str; 7] = ["confluent.", "follower.", "leader.", "local.", "placement.", "remote.", "schema."];
+    let mut given: Overrides = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
+    for definition in topic::TABLE.iter().filter(|one| !LOCAL.iter().any(|prefix| one.name.starts_with(prefix))) {
+        let Some(mut value) = effective.get(definition.name).cloned() else { continue };
+        if definition.name == "max.message.bytes" && value.parse().is_ok_and(|bytes: usize| bytes > BATCH_BYTES_MAX) {
+            value = BATCH_BYTES_MAX.to_string();
+        }
+        // This broker's own default must not shorten a retention, so an inherited config always stands in the topic.
+        let differs = definition.default != Some(value.as_str()) || topic::INHERITED.contains(&definition.name);
+        if differs && definition.check(&value).is_ok() {
+            given.insert(definition.name.into(), value.into());
+        } else {
+            given.remove(definition.name);
+        }
+    }
+    Ok(map::topic_settings(&TopicConfig::of(&given)?, current))
 }

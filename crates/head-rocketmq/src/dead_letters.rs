@@ -187,6 +187,6 @@ impl Broker {
 }
 
 /// No group's name contains `+`, so the result cannot be another group's retry topic.
-pub(crate) fn resent_topic(group: &str, topic: &str) -> String {
+pub fn resent_topic(group: &str, topic: &str) -> String {
     format!("{RETRY_PREFIX}{group}+{topic}")
 }

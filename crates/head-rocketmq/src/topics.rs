@@ -148,7 +148,8 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     Err(Error::IllegalTopic(format!("a topic name has 1 to {bytes_max} characters of ^[%|a-zA-Z0-9_-]+$")))
 }
 
-fn is_reserved(name: &str) -> bool {
+/// True for the names under which Apache's brokers keep their own state.
+pub fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name) || name.starts_with("rmq_sys_")
 }
 
@@ -287,6 +288,19 @@ impl Broker {
             _ => Err(Error::unexpected()),
         }
     }
+}
+
+/// The settings of a topic that follows a topic of Apache RocketMQ. Attributes that this head lacks are left out.
+pub fn imported_settings<'a>(
+    broker: &Settings,
+    current: Option<&TopicSettings>,
+    is_ordered: bool,
+    attributes: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<TopicSettings, Error> {
+    let known = attributes.filter(|(name, value)| check_attribute(name, value).is_ok());
+    let changes: Vec<String> = known.map(|(name, value)| format!("+{name}={value}")).collect();
+    let settings = current.cloned().unwrap_or_else(|| initial_settings(broker));
+    changed(broker, settings, Shape { is_ordered, ..Shape::of_queues(1) }, 1, &changes.join(","))
 }
 
 /// Kafka's head derives a topic's limits from the stored names, so each limit also stands there under Kafka's name.

@@ -2,3 +2,7 @@
 //! Links to other brokers: Apache Kafka, Apache RocketMQ, RabbitMQ, and any MQTT broker.
 //!
 //! Must not know: how a node stores, starts or shows a link.
+
+pub mod kafka;
+mod logs;
+pub mod rocketmq;

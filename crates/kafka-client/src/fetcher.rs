@@ -9,22 +9,19 @@
 //! The fetcher verifies each batch's checksum, and decompresses within the model's limits. It reads only committed
 //! records: no open transaction, no aborted batch and no marker.
 
+use crate::batches::{self, ANSWER_BYTES, CheckedBatch, PARTITION_BYTES};
 use crate::client::{Client, Retries};
 use crate::connection::Wait;
 use crate::error::{ClientError, is_ok};
-use crate::topics::{EARLIEST, LATEST, READ_COMMITTED, Topic, millis};
+use crate::topics::{EARLIEST, LATEST, Topic};
 use bytes::Bytes;
+use kafka_wire::ErrorCode;
 use kafka_wire::error_names::is_retriable;
 use kafka_wire::messages::fetch::{AbortedTransaction, FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use kafka_wire::{ErrorCode, Text};
-use model::batch::{self, CRC_START, HEADER_BYTES, Header, Record, inflate};
-use model::crc::crc32c;
+use model::batch::{self, Record, inflate};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
-
-const ANSWER_BYTES: i32 = 16 * 1024 * 1024;
-const PARTITION_BYTES: i32 = 4 * 1024 * 1024;
 
 /// A visitor's decision about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,14 +189,7 @@ impl Fetcher {
     fn ask(&mut self, client: &mut Client, wait: Duration) -> Result<Vec<PartitionData>, ClientError> {
         let mut by_leader: BTreeMap<i32, Vec<FetchPartition>> = BTreeMap::new();
         for (partition, fetch_offset) in self.positions.iter().filter(|(index, _)| !self.paused.contains(index)) {
-            let asked = FetchPartition {
-                partition: *partition,
-                current_leader_epoch: -1,
-                fetch_offset: *fetch_offset,
-                last_fetched_epoch: -1,
-                log_start_offset: -1,
-                partition_max_bytes: self.partition_bytes,
-            };
+            let asked = batches::asked(*partition, *fetch_offset, self.partition_bytes);
             by_leader.entry(self.topic.leader(*partition)).or_default().push(asked);
         }
         // The responses are read in turn, so an idle leader's long poll delays the records of every other leader.
@@ -214,22 +204,8 @@ impl Fetcher {
                 data.extend(partitions.iter().map(none));
                 continue;
             }
-            let request = FetchRequest {
-                replica_id: -1,
-                max_wait_ms: millis(wait),
-                min_bytes: 1,
-                max_bytes: ANSWER_BYTES,
-                isolation_level: READ_COMMITTED,
-                session_id: 0,
-                session_epoch: -1,
-                topics: vec![FetchTopic {
-                    topic: self.topic.name.as_str().into(),
-                    topic_id: self.topic.id,
-                    partitions,
-                }],
-                forgotten_topics_data: Vec::new(),
-                rack_id: Text::EMPTY,
-            };
+            let topic = FetchTopic { topic: self.topic.name.as_str().into(), topic_id: self.topic.id, partitions };
+            let request = batches::request(vec![topic], wait, ANSWER_BYTES);
             let broker = client.broker(leader)?;
             sent.push((leader, broker.send(&request)?));
         }
@@ -295,58 +271,29 @@ impl Fetcher {
         fetched: &Fetched,
         visit: &mut impl FnMut(i64, &Record<'_>) -> Result<Visit, E>,
     ) -> Result<(), E> {
-        // A listed transaction covers its producer's batches from its first offset to the producer's next marker.
-        let mut listed: Vec<_> = fetched.aborted.iter().map(|one| (one.first_offset, one.producer_id)).collect();
-        listed.sort_unstable_by(|a, b| b.cmp(a));
-        let mut aborting = BTreeSet::new();
-        for piece in &fetched.records {
-            let mut rest = piece.clone();
-            while let Some(header) = Header::read(&rest) {
-                // Brokers may truncate the last batch of a response.
-                if header.bytes < HEADER_BYTES || header.bytes > rest.len() {
-                    break;
-                }
-                let bytes = rest.split_to(header.bytes);
-                let damaged = |why: &str| ClientError::Damaged {
-                    topic: self.topic.name.clone(),
-                    partition: fetched.partition,
-                    offset: header.base_offset.0 as i64,
-                    why: why.to_owned(),
-                };
-                if header.magic != 2 {
-                    return Err(damaged(&format!("unsupported message format {}", header.magic)).into());
-                }
-                if crc32c(&bytes[CRC_START..]) != header.crc {
-                    return Err(damaged("checksum mismatch").into());
-                }
-                let next = header.next_offset().0 as i64;
-                while let Some((_, producer)) = listed.pop_if(|(first, _)| *first < next) {
-                    aborting.insert(producer);
-                }
-                if header.control() {
-                    aborting.remove(&header.producer_id.0);
-                }
-                let is_aborted = header.transactional() && aborting.contains(&header.producer_id.0);
-                if !header.control() && !is_aborted && next > *position {
-                    let inflated = inflate(&bytes, &header).map_err(|_| damaged("decompression failed"))?;
-                    for record in batch::Records::of(&inflated, &header) {
-                        let record = record.map_err(|why| damaged(&why.to_string()))?;
-                        let offset = header.base_offset.0 as i64 + i64::from(record.offset_delta);
-                        if offset < *position {
-                            continue;
-                        }
-                        let seen = visit(offset, &record)?;
-                        if seen == Visit::NotTaken {
-                            return Ok(());
-                        }
-                        *position = offset + 1;
-                        if seen == Visit::TakenLast {
-                            return Ok(());
-                        }
+        for checked in batches::check(&self.topic.name, fetched.partition, &fetched.records, &fetched.aborted) {
+            let CheckedBatch { header, bytes, is_committed } = checked?;
+            let damaged = |why: &str| batches::damaged(&self.topic.name, fetched.partition, &header, why);
+            let next = header.next_offset().0 as i64;
+            if is_committed && next > *position {
+                let inflated = inflate(&bytes, &header).map_err(|_| damaged("decompression failed"))?;
+                for record in batch::Records::of(&inflated, &header) {
+                    let record = record.map_err(|why| damaged(&why.to_string()))?;
+                    let offset = header.base_offset.0 as i64 + i64::from(record.offset_delta);
+                    if offset < *position {
+                        continue;
+                    }
+                    let seen = visit(offset, &record)?;
+                    if seen == Visit::NotTaken {
+                        return Ok(());
+                    }
+                    *position = offset + 1;
+                    if seen == Visit::TakenLast {
+                        return Ok(());
                     }
                 }
-                *position = next.max(*position);
             }
+            *position = next.max(*position);
         }
         Ok(())
     }

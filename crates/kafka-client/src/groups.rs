@@ -9,6 +9,7 @@ use crate::error::{ClientError, is_ok};
 use crate::request::Request;
 use kafka_wire::error_names::is_retriable;
 use kafka_wire::messages::find_coordinator::FindCoordinatorRequest;
+use kafka_wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use kafka_wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -34,6 +35,23 @@ impl Default for Committer {
 }
 
 impl Client {
+    /// Lists the groups of all brokers that the user may describe.
+    ///
+    /// # Errors
+    /// One broker fails, because a partial list would pass for the whole list.
+    pub fn groups(&mut self) -> Result<Vec<ListedGroup>, ClientError> {
+        let request = ListGroupsRequest { states_filter: Vec::new(), types_filter: Vec::new() };
+        let mut groups = BTreeMap::new();
+        for broker in self.brokers_known()? {
+            let answer = self.broker(broker)?.call(&request)?;
+            if !is_ok(answer.error_code) {
+                return Err(ClientError::refused(format!("the groups of broker {broker}"), answer.error_code));
+            }
+            groups.extend(answer.groups.into_iter().map(|group| (group.group_id.to_string(), group)));
+        }
+        Ok(groups.into_values().collect())
+    }
+
     /// The broker that coordinates a group.
     pub fn coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
         self.coordinator_of(0, group)

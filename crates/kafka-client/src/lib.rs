@@ -10,7 +10,8 @@
 //! | write records | [`producer::Producer`] |
 //! | write records and offsets exactly once | [`transactions::TransactionalProducer`] |
 //! | read committed records | [`fetcher::Fetcher`] |
-//! | read or commit a group's offsets | [`Client::committed`], [`Client::commit`] |
+//! | read whole batches of many topics | [`Client::fetch`] |
+//! | list groups, and read or commit their offsets | [`Client::groups`], [`Client::committed`], [`Client::commit`] |
 //! | share partitions with other consumers | [`member::Member`] |
 //! | send any other request | [`Client::call`], after a row in `request.rs` |
 //!
@@ -23,6 +24,7 @@
 //! Missing: the consumer protocol of KIP-848.
 
 mod assignor;
+pub mod batches;
 mod client;
 mod connection;
 pub mod error;

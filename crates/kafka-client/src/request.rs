@@ -3,8 +3,8 @@
 
 use kafka_wire::messages::{
     api_versions, create_topics, delete_topics, describe_configs, fetch, find_coordinator, heartbeat, init_producer_id,
-    join_group, leave_group, list_offsets, metadata, offset_commit, offset_fetch, produce, sasl_authenticate,
-    sasl_handshake, sync_group, transactions,
+    join_group, leave_group, list_groups, list_offsets, metadata, offset_commit, offset_fetch, produce,
+    sasl_authenticate, sasl_handshake, sync_group, transactions,
 };
 use kafka_wire::{ApiKey, Field};
 
@@ -38,6 +38,7 @@ requests! {
     InitProducerId: init_producer_id::InitProducerIdRequest => InitProducerIdResponse,
     JoinGroup: join_group::JoinGroupRequest => JoinGroupResponse,
     LeaveGroup: leave_group::LeaveGroupRequest => LeaveGroupResponse,
+    ListGroups: list_groups::ListGroupsRequest => ListGroupsResponse,
     ListOffsets: list_offsets::ListOffsetsRequest => ListOffsetsResponse,
     Metadata: metadata::MetadataRequest => MetadataResponse,
     // Version 9 still names topics. A group may have offsets for deleted topics, whose ids cannot be resolved.

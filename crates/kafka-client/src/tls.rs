@@ -51,6 +51,12 @@ impl Tls {
     }
 }
 
+impl From<Arc<ClientConfig>> for Tls {
+    fn from(config: Arc<ClientConfig>) -> Tls {
+        Tls(config)
+    }
+}
+
 impl Identity {
     /// Reads two PEM files, which may be the same file.
     ///

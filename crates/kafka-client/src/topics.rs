@@ -21,6 +21,9 @@ pub(crate) const READ_COMMITTED: i8 = 1;
 /// ListOffsets timestamp for the start offset.
 pub const EARLIEST: i64 = -2;
 
+/// A topic's settings by name.
+pub type Configs = BTreeMap<String, String>;
+
 /// A topic as the cluster describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
@@ -52,7 +55,8 @@ impl From<&MetadataTopic> for Topic {
 impl Topic {
     /// Returns the leader's id, or -1 for a leaderless or unknown partition.
     pub fn leader(&self, index: i32) -> i32 {
-        self.partitions.iter().find(|partition| partition.index == index).map_or(-1, |partition| partition.leader)
+        let found = self.partitions.binary_search_by_key(&index, |partition| partition.index);
+        found.map_or(-1, |at| self.partitions[at].leader)
     }
 
     /// The partitions' indexes in ascending order.
@@ -152,21 +156,33 @@ impl Client {
     }
 
     /// Returns all settings of a topic that have a value.
-    pub fn topic_configs(&mut self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
-        let resource =
-            DescribeConfigsResource { resource_type: 2, resource_name: name.into(), configuration_keys: None };
-        let request =
-            DescribeConfigsRequest { resources: vec![resource], include_synonyms: false, include_documentation: false };
-        let mut configs = BTreeMap::new();
-        for result in self.look_up(&request)?.results {
-            if !is_ok(result.error_code) {
-                return Err(ClientError::refused(format!("the settings of topic {name:?}"), result.error_code));
-            }
-            configs.extend(
-                result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))),
-            );
-        }
-        Ok(configs)
+    pub fn topic_configs(&mut self, name: &str) -> Result<Configs, ClientError> {
+        self.configs_of_topics(&[name])?.remove(name).unwrap_or_else(|| Err(ClientError::NoTopic { name: name.into() }))
+    }
+
+    /// Like [`Client::topic_configs`], in one request. Each topic has its own outcome, under its name.
+    pub fn configs_of_topics(
+        &mut self,
+        names: &[&str],
+    ) -> Result<BTreeMap<String, Result<Configs, ClientError>>, ClientError> {
+        let resource = |name: &&str| DescribeConfigsResource {
+            resource_type: 2,
+            resource_name: (*name).into(),
+            configuration_keys: None,
+        };
+        let resources = names.iter().map(resource).collect();
+        let request = DescribeConfigsRequest { resources, include_synonyms: false, include_documentation: false };
+        let outcomes = self.look_up(&request)?.results.into_iter().map(|result| {
+            let name = result.resource_name.to_string();
+            let configs =
+                result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+            let outcome = match is_ok(result.error_code) {
+                true => Ok(configs.collect()),
+                false => Err(ClientError::refused(format!("the settings of topic {name:?}"), result.error_code)),
+            };
+            (name, outcome)
+        });
+        Ok(outcomes.collect())
     }
 
     /// Finds each partition's first offset at or after a time (milliseconds, [`EARLIEST`] or [`LATEST`]). -1 means no

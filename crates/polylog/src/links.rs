@@ -8,8 +8,8 @@ use service_links::definitions::Kind;
 pub fn import(kind: &Kind) -> Option<Start> {
     match kind {
         Kind::Mirror(_) | Kind::Copy(_) => None,
-        Kind::Kafka(_) => None,
-        Kind::RocketMq(_) => None,
+        Kind::Kafka(_) => Some(imports::kafka::start),
+        Kind::RocketMq(_) => Some(imports::rocketmq::start),
 
         Kind::RabbitMq(_) => None,
         Kind::Mqtt(_) => None,

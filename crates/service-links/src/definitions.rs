@@ -30,7 +30,7 @@ pub struct Link {
     pub created_ms: u64,
     pub definition: Definition,
     pub is_paused: bool,
-    /// The import has been cut over, and never runs again.
+    /// The import has been cut over, and now only copies the records that still arrive at its source.
     pub is_finished: bool,
     /// The order that the link has yet to carry out.
     pub order: Option<Order>,
@@ -95,7 +95,7 @@ pub struct NamePair {
 /// Mirrors topics of Apache Kafka or Apache RocketMQ until a cut-over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
-    /// Patterns for [`matches`].
+    /// Patterns for [`matches`]. A pattern that begins with `!` leaves names out.
     pub topics: Vec<String>,
     /// Patterns for the groups whose positions follow. Empty means no group.
     pub groups: Vec<String>,
@@ -203,7 +203,7 @@ impl Link {
 
     /// True if this site must keep a runner for the link. A forced promotion overrides a pause.
     pub fn needs_runner(&self) -> bool {
-        !self.is_accepted() && !self.is_finished && (!self.is_paused || self.order == Some(Order::Promote))
+        !self.is_accepted() && (!self.is_paused || self.order == Some(Order::Promote))
     }
 }
 

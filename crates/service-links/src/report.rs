@@ -30,7 +30,7 @@ pub enum State {
     Broken,
     /// Both sites believe that they are home. An operator must choose.
     Split,
-    /// The import has been cut over.
+    /// The import has been cut over, and copies late records until its deletion.
     Finished,
 }
 
@@ -124,7 +124,7 @@ impl State {
 
     /// True while the link has a connection that does its job.
     pub fn is_working(self) -> bool {
-        matches!(self, State::CatchingUp | State::Running | State::Switching | State::Idle)
+        matches!(self, State::CatchingUp | State::Running | State::Switching | State::Idle | State::Finished)
     }
 }
 

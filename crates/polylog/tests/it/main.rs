@@ -14,6 +14,7 @@ mod head_kafka;
 mod head_line;
 mod head_mqtt;
 mod head_rocketmq;
+mod imports;
 mod kafka_client;
 mod node;
 mod ops;

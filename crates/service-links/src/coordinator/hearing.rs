@@ -72,8 +72,8 @@ impl Hearing {
         let (mut report, mut state_us) = (self.report.clone(), age_us(self.since_us));
         let silent_us = age_us(self.heard_us.max(self.since_us));
         let awaits_report = report.state.is_working() || (report.state == State::Connecting && link.is_accepted());
-        if link.is_finished || link.is_paused {
-            (report.state, report.error) = (if link.is_finished { State::Finished } else { State::Paused }, None);
+        if link.is_paused {
+            (report.state, report.error) = (State::Paused, None);
         } else if awaits_report && silent_us > SILENCE_US_MAX {
             let error = match link.is_accepted() {
                 true => "the other site does not dial; look at the link there, or delete this link",
@@ -81,9 +81,7 @@ impl Hearing {
             };
             (report.state, report.error, state_us) = (State::Broken, Some(error.into()), silent_us - SILENCE_US_MAX);
         }
-        if link.is_finished {
-            (report.lag_ms, report.lag_records) = (None, None);
-        } else if !report.state.is_working() || report.lag_ms.is_none() {
+        if !report.state.is_working() || report.lag_ms.is_none() {
             report.lag_ms = self.lag.map(|(lag_ms, at_us)| lag_ms.saturating_add(age_us(Some(at_us)) / 1000));
         }
         Status { report, state_ms: state_us / 1000, last_error: self.last_error.clone() }

@@ -146,7 +146,7 @@ impl Links {
                 turn.notes.extend(key.remove(entry));
                 return Ok(Answer::Done);
             }
-            _ if link.is_finished => return conflict("the import is finished; delete the link"),
+            Verb::Order(Some(_)) if link.is_finished => {}
             Verb::Pause => link.is_paused = true,
             Verb::Resume => link.is_paused = false,
             Verb::Redefine(_) if link.is_accepted() => return conflict("change the link at the site that dials"),

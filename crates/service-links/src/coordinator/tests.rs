@@ -119,6 +119,7 @@ fn a_cut_over_finishes_an_import() {
     assert!(matches!(cell.ask(None, 1, switch), Err(Refusal::Conflict(_))));
     cell.shown(None, 1, steer(Verb::Order(Some(Order::CutOver))));
     assert!(!cell.shown(Some("ann"), 1, run(Change::EndOrder(Order::Promote))).link.is_finished);
-    assert_eq!(cell.shown(Some("ann"), 1, run(Change::EndOrder(Order::CutOver))).status.report.state, State::Finished);
-    assert_eq!(cell.ask(None, 1, Request::Runners), Ok(Answer::Runners(Vec::new())));
+    assert!(cell.shown(Some("ann"), 1, run(Change::EndOrder(Order::CutOver))).link.is_finished);
+    let again = cell.shown(None, 1, steer(Verb::Order(Some(Order::CutOver)))).link;
+    assert!(again.order.is_none() && again.needs_runner(), "late records still need a runner");
 }

@@ -183,6 +183,8 @@ fn show_route(brokers: &[(Value, u32)], shape: Shape) -> Frame {
 fn show(topic: &Topic) -> Value {
     json!({
         "topicName": topic.name(),
+        // Apache has no such field. An import recognizes its own topics by the id.
+        "topicId": topic.stored.id.0,
         "readQueueNums": topic.shape.read_queues,
         "writeQueueNums": topic.shape.write_queues,
         "perm": topic.shape.perm,

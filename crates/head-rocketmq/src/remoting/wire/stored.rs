@@ -41,6 +41,7 @@ pub struct Place<'a> {
 pub struct Decoded<'a> {
     pub place: Place<'a>,
     pub store_ms: i64,
+    pub store_host: SocketAddr,
     pub message: Message,
 }
 
@@ -86,7 +87,7 @@ pub fn write_message(
     write(out, by, place, &message.view(store_ms), &[]);
 }
 
-/// Decodes the stored messages of a response. The broker itself never reads this layout.
+/// Decodes the stored messages of a response, for an import or a test.
 pub fn read(body: &Bytes) -> Result<Vec<Decoded<'_>>, Malformed> {
     let (mut reader, mut messages) = (Reader::new(body), Vec::new());
     while !reader.is_empty() {
@@ -137,7 +138,7 @@ fn read_one<'a>(reader: &mut Reader<'a>, whole: &Bytes) -> Result<Decoded<'a>, M
     let (crc, queue, flag) = (reader.number(4)? as u32, reader.number(4)? as u32, reader.i32()?);
     let (offset, physical_offset, sys_flag) = (reader.number(8)?, reader.number(8)?, reader.i32()?);
     let (born_ms, born_host) = read_time_and_host(reader, sys_flag & BORN_HOST_V6 != 0)?;
-    let (store_ms, _) = read_time_and_host(reader, sys_flag & STORE_HOST_V6 != 0)?;
+    let (store_ms, store_host) = read_time_and_host(reader, sys_flag & STORE_HOST_V6 != 0)?;
     let (reconsume_times, _) = (reader.number(4)? as u32, reader.take(8)?);
     let (body, topic) = (whole.slice_ref(reader.bytes(4)?), reader.text(topic_width)?);
     let properties = Properties::from_text(reader.text(2)?.to_owned());
@@ -146,7 +147,7 @@ fn read_one<'a>(reader: &mut Reader<'a>, whole: &Bytes) -> Result<Decoded<'a>, M
     }
     let codec = codec_of(sys_flag).map_err(|_| reader.malformed("the compression type is unknown"))?;
     let message = Message { flag, born_ms, born_host, reconsume_times, properties, body, codec };
-    Ok(Decoded { place: Place { topic, queue, offset, physical_offset }, store_ms, message })
+    Ok(Decoded { place: Place { topic, queue, offset, physical_offset }, store_ms, store_host, message })
 }
 
 fn write_properties(out: &mut Vec<u8>, settings: &Settings, view: &View<'_>, extra: &[(&str, &str)]) {

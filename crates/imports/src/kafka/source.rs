@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads topics, batches and group offsets from a Kafka cluster.
+//!
+//! Markers and aborted batches become holes, so consumers need no knowledge of the source's transactions.
+//! Must not know: the local kernel.
+
+use crate::logs::batches::{repacked, without_producer};
+use crate::logs::source::{Lane, Page, Position, Source, SourceGroup, SourceTopic, Survey, Wanted, shrunk};
+use crate::logs::{Access, Choice};
+use kafka_client::batches::{self, CheckedBatch};
+use kafka_client::topics::Topic;
+use kafka_client::{Client, ClientError, Config, Sasl};
+use kafka_wire::ErrorCode;
+use kafka_wire::error_names::name_of;
+use kafka_wire::messages::fetch::PartitionData;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// One request describes this many topics, at about 2 KiB each.
+const DESCRIBED_MAX: usize = 500;
+
+pub struct KafkaSource {
+    addresses: Vec<String>,
+    config: Config,
+    choice: Choice,
+    client: Option<Client>,
+    /// The leaders of the topics that are being read. A failed read removes its topic.
+    leaders: BTreeMap<String, Topic>,
+}
+
+impl KafkaSource {
+    pub fn new(access: Access, sasl: Option<Sasl>, choice: Choice) -> KafkaSource {
+        let config = Config { timeout: access.timeout, tls: access.tls, sasl, ..Config::new("polylog-import") };
+        KafkaSource { addresses: access.addresses, config, choice, client: None, leaders: BTreeMap::new() }
+    }
+
+    /// Runs `work` with a client. After an error the next call connects anew, and tries every address.
+    fn with_client<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self, &mut Client) -> Result<T, ClientError>,
+    ) -> Result<T, String> {
+        let mut client = self.client.take().map_or_else(|| self.connect(), Ok)?;
+        let outcome = work(self, &mut client).map_err(|error| error.to_string())?;
+        self.client = Some(client);
+        Ok(outcome)
+    }
+
+    fn connect(&mut self) -> Result<Client, String> {
+        // A new client knows no broker.
+        self.leaders.clear();
+        let mut failures = Vec::new();
+        for address in &self.addresses {
+            match Client::connect(address, self.config.clone()) {
+                Ok(client) => return Ok(client),
+                Err(error) => failures.push(error.to_string()),
+            }
+        }
+        Err(failures.join("; "))
+    }
+
+    fn topics(&self, client: &mut Client) -> Result<Vec<Arc<SourceTopic>>, ClientError> {
+        let metadata = client.metadata(None)?;
+        let open = metadata.topics.iter().filter(|topic| !topic.is_internal);
+        let mut chosen: Vec<_> = open.map(|topic| (Topic::from(topic), topic.error_code)).collect();
+        chosen.retain(|(topic, _)| self.choice.has_topic(&topic.name));
+        let mut topics = Vec::with_capacity(chosen.len());
+        for chunk in chosen.chunks(DESCRIBED_MAX) {
+            let mut configs = client.configs_of_topics(&Vec::from_iter(chunk.iter().map(|(topic, _)| &*topic.name)))?;
+            for (topic, error_code) in chunk {
+                let settings = match configs.remove(&topic.name) {
+                    Some(settings) if !topic.partitions.is_empty() => settings.map_err(|error| error.to_string()),
+                    _ => Err(format!("the source does not describe the topic: {}", name_of(*error_code))),
+                };
+                topics.push(Arc::new(SourceTopic {
+                    name: topic.name.clone(),
+                    id: topic.id,
+                    lanes: (0..topic.partitions.len() as u32).map(lane).collect(),
+                    problem: settings.as_ref().err().cloned(),
+                    settings: settings.unwrap_or_default(),
+                    ..SourceTopic::default()
+                }));
+            }
+        }
+        Ok(topics)
+    }
+
+    fn groups(&self, client: &mut Client) -> Vec<Result<SourceGroup, String>> {
+        let listed = match client.groups() {
+            Ok(listed) => listed,
+            Err(error) => return vec![Err(format!("cannot list the groups: {error}"))],
+        };
+        let mut groups = Vec::new();
+        // Connect's workers and share groups have no committed offsets.
+        for group in listed.iter().filter(|group| !matches!(group.protocol_type.as_str(), "connect" | "share")) {
+            let name = group.group_id.to_string();
+            if !self.choice.has_group(&name) {
+                continue;
+            }
+            let committed = match client.committed(&name) {
+                Ok(committed) => committed,
+                Err(error) => {
+                    groups.push(Err(format!("group {name}: {error}")));
+                    // Each further group would wait for its own timeout.
+                    if error.is_lost_connection() { break } else { continue }
+                }
+            };
+            let positions = committed.into_iter().map(|((topic, partition), commit)| {
+                let metadata = commit.metadata.map(|text| text.to_string()).unwrap_or_default();
+                ((topic, lane(partition as u32)), Position { offset: commit.committed_offset as u64, metadata })
+            });
+            groups.push(Ok(SourceGroup { name, settings: None, positions: positions.collect() }));
+        }
+        groups
+    }
+
+    fn fetch(
+        &mut self,
+        client: &mut Client,
+        wanted: &[Wanted],
+        wait: Duration,
+    ) -> Result<Vec<Result<Page, String>>, ClientError> {
+        let names = wanted.iter().map(|one| &*one.topic.name);
+        let unknown: BTreeSet<&str> = names.filter(|name| !self.leaders.contains_key(*name)).collect();
+        if !unknown.is_empty() {
+            let found = client.metadata(Some(&Vec::from_iter(unknown)))?;
+            self.leaders.extend(found.topics.iter().map(Topic::from).map(|topic| (topic.name.clone(), topic)));
+        }
+        // A topic with another id has other records at the same offsets, so the import must find no leader for it.
+        let missing = Topic { name: "a deleted topic".to_owned(), id: [0; 16], partitions: Vec::new() };
+        let asked = Vec::from_iter(wanted.iter().map(|one| batches::Wanted {
+            topic: self.leaders.get(&one.topic.name).filter(|topic| topic.id == one.topic.id).unwrap_or(&missing),
+            partition: one.lane.index as i32,
+            offset: one.offset as i64,
+        }));
+        let (mut pages, mut bounds) = (Vec::with_capacity(wanted.len()), BTreeMap::new());
+        for (one, outcome) in asked.iter().zip(client.fetch(&asked, wait)) {
+            pages.push(match outcome {
+                Ok(data) if data.error_code == ErrorCode::None.number() => page(one, &data),
+                Ok(data) if data.error_code == ErrorCode::OffsetOutOfRange.number() => {
+                    out_of_range(one, bounds.entry(&one.topic.name).or_insert_with(|| client.bounds(one.topic)))
+                }
+                Ok(data) => Err(format!("the source refuses the read: {}", name_of(data.error_code))),
+                Err(error) => Err(error.to_string()),
+            });
+        }
+        for (one, _) in wanted.iter().zip(&pages).filter(|(_, page)| page.is_err()) {
+            self.leaders.remove(&one.topic.name);
+        }
+        Ok(pages)
+    }
+}
+
+impl Source for KafkaSource {
+    const REST: Duration = Duration::ZERO;
+
+    fn survey(&mut self) -> Result<Survey, String> {
+        self.with_client(|source, client| Ok(Survey { topics: source.topics(client)?, groups: source.groups(client) }))
+    }
+
+    fn read(&mut self, wanted: &[Wanted], wait: Duration) -> Vec<Result<Page, String>> {
+        let pages = self.with_client(|source, client| source.fetch(client, wanted, wait));
+        pages.unwrap_or_else(|why| vec![Err(why); wanted.len()])
+    }
+}
+
+fn lane(index: u32) -> Lane {
+    Lane { broker: String::new(), index }
+}
+
+fn page(wanted: &batches::Wanted<'_>, data: &PartitionData) -> Result<Page, String> {
+    let (start, end) = (data.log_start_offset.max(0) as u64, data.high_watermark.max(0) as u64);
+    let mut page = Page { start, batches: Vec::new(), next: wanted.offset as u64, end };
+    let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
+    for checked in batches::check(&wanted.topic.name, wanted.partition, &data.records.0, aborted) {
+        let CheckedBatch { header, bytes, is_committed } = match checked {
+            Ok(checked) => checked,
+            // The next read begins at the bad batch, and reports it.
+            Err(_) if page.next > wanted.offset as u64 => break,
+            Err(error) => return Err(error.to_string()),
+        };
+        if is_committed && header.record_count > 0 && header.next_offset().0 > page.next {
+            if header.base_offset.0 < page.next {
+                // A trim has cut through this batch. The batch's producer epoch must not pass for an origin.
+                let header = model::batch::Header { producer_epoch: model::ProducerEpoch(-1), ..header };
+                page.batches.extend(repacked(&bytes, &header, page.next)?);
+            } else {
+                page.batches.push(without_producer(bytes, &header));
+            }
+        }
+        page.next = page.next.max(header.next_offset().0);
+    }
+    Ok(page)
+}
+
+/// Skips the records that the source has deleted. `bounds` has the start and the end of each partition.
+fn out_of_range(
+    wanted: &batches::Wanted<'_>,
+    bounds: &Result<BTreeMap<i32, (i64, i64)>, ClientError>,
+) -> Result<Page, String> {
+    match bounds.as_ref().map_err(ToString::to_string)?.get(&wanted.partition) {
+        Some(&(start, end)) if wanted.offset < start => {
+            Ok(Page { start: start as u64, batches: Vec::new(), next: start as u64, end: end.max(start) as u64 })
+        }
+        Some(&(_, end)) if wanted.offset > end => Err(shrunk(wanted.offset as u64, end.max(0) as u64)),
+        _ => Err(format!("the source refuses the read at offset {}", wanted.offset)),
+    }
+}

@@ -1,0 +1,349 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Reads one page of each lane, and stores the pages: at their own offsets before the cut-over, as copies afterwards.
+//!
+//! Owns: the cursor of each lane. Must not know: the source's protocol.
+//! Bounds: one read is in memory, with [`WAVE_COMMANDS_MAX`] of its lanes in flight. The next read waits for both.
+
+use super::batches::dense;
+use super::source::{Backlog, Page, Remote, Source, SourceTopic, Wanted};
+use super::topics::{Note, answer, new_id};
+use super::{Dialect, Import, ROUND_WAIT, THREAD_FAILED, unexpected};
+use bytes::Bytes;
+use kernel::catalog::Placement;
+use kernel::command::{DeclareTopic, Describe};
+use kernel::error::DeclareError;
+use kernel::lease::{LedgerAction, Manage, Start};
+use kernel::mirror::{self, copies, logs};
+use kernel::{Command, Reply};
+use model::batch::Header;
+use model::{Offset, Ticket, TopicId};
+use service_links::definitions::Order;
+use std::time::{Duration, Instant};
+
+pub const WAVE_COMMANDS_MAX: usize = 256;
+/// The pause of a lane after an error.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause of a round without a due lane, after which orders and surveys get another look.
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
+const GONE: &str = "the local topic is gone";
+
+/// The progress of one lane.
+pub struct Cursor {
+    /// The next offset to read. Every earlier record is durable here.
+    pub next: u64,
+    /// The source's start, as far as the local partition has followed it.
+    start: u64,
+    /// The source's end at the last read.
+    pub end: Option<u64>,
+    /// The source's end at the first read after the order of a cut-over.
+    pub goal: Option<u64>,
+    /// The position that the kernel holds for this lane's copies. The position is 0 until the first copy.
+    copied: u64,
+    /// The local partition has everything that the lane had at this wall-clock time.
+    pub level_ms: Option<u64>,
+    pub error: Option<String>,
+    /// The source no longer offers this lane.
+    pub is_retired: bool,
+    due: Instant,
+}
+
+/// A page on its way into the kernel.
+struct Sent {
+    page: Page,
+    /// Each command, with the offset that follows its records, and their count and size.
+    steps: Vec<Step>,
+}
+
+struct Step {
+    ticket: Ticket,
+    next: u64,
+    record_count: u64,
+    bytes: u64,
+}
+
+impl Cursor {
+    fn at(next: u64, copied: u64) -> Cursor {
+        let due = Instant::now();
+        Cursor { next, start: 0, end: None, goal: None, copied, level_ms: None, error: None, is_retired: false, due }
+    }
+
+    pub fn lag_records(&self) -> u64 {
+        self.end.unwrap_or(0).saturating_sub(self.next)
+    }
+
+    fn fail(&mut self, why: String) {
+        (self.error, self.due) = (Some(why), Instant::now() + RETRY_PAUSE);
+    }
+}
+
+impl<D: Dialect> Import<D> {
+    /// Reads and stores the due lanes, or waits a moment.
+    pub(super) async fn read_round(&mut self, reader: &Remote<D::Source>) -> Result<(), String> {
+        let (places, wanted) = self.due_lanes();
+        if wanted.is_empty() {
+            tokio::time::sleep(IDLE_PAUSE).await;
+            return Ok(());
+        }
+        // The leaders' answers are read in turn, so an idle leader's wait would slow a busy leader down.
+        let wait = if self.served_last.is_some() { Duration::ZERO } else { ROUND_WAIT };
+        let (is_draining, began_ms) = (self.is_draining(), self.local.now().wall_ms);
+        let read = reader.ask(move |source| (source.read(&wanted, wait), wanted));
+        let (pages, wanted) = tokio::select! {
+            read = read => read.map_err(|_| THREAD_FAILED)?,
+            // A dead source must not delay a forced promotion.
+            () = self.runner.ordered(|order| order == Order::Promote) => return Ok(()),
+        };
+        self.local.hold(pages.iter().flatten().flat_map(|page| &page.batches).map(Bytes::len).sum());
+        self.served_last = None;
+        let mut lanes = wanted.iter().zip(places).zip(pages).peekable();
+        while lanes.peek().is_some() {
+            let mut wave = Vec::new();
+            for ((wanted, index), page) in lanes.by_ref().take(WAVE_COMMANDS_MAX) {
+                let sent = match page {
+                    Ok(page) => self.send(&wanted.topic, index, page).await,
+                    Err(why) => Err(why),
+                };
+                wave.push((wanted, index, sent));
+            }
+            for (wanted, index, sent) in wave {
+                let stored = match sent {
+                    Ok(sent) => self.settle(wanted, index, sent, (is_draining, began_ms)).await,
+                    Err(why) => Err(why),
+                };
+                if let Err(why) = stored {
+                    self.cursor(&wanted.topic.name, index).fail(why);
+                }
+            }
+        }
+        self.local.hold(0);
+        Ok(())
+    }
+
+    /// The cursors of the lanes that have none yet.
+    pub(super) async fn new_cursors(&mut self, source: &SourceTopic, note: &Note) -> Result<Vec<Cursor>, String> {
+        let indexes = self.topics[&source.name].cursors.len()..note.lanes.len();
+        let Some(cuts) = &note.cuts else {
+            let topic = self.local_topic(note).ok_or(GONE)?;
+            let ends = self.ends(topic.partitions.get(indexes).ok_or_else(unexpected)?).await?;
+            return Ok(ends.into_iter().map(|end| Cursor::at(end, 0)).collect());
+        };
+        let mut cursors = Vec::new();
+        for index in indexes {
+            let mut copied = 0;
+            if let Some(at) = self.target(source, note, index) {
+                let ask = copies::Request::Positions(vec![(at.partition, copy_source(note, index))]);
+                copied = match copy_answer(self.local.ask(at.shard, copy_command(ask)).await?)? {
+                    Ok(copies::Answer::Positions(positions)) => positions.first().ok_or_else(unexpected)?.0,
+                    Ok(copies::Answer::Appended) => return Err(unexpected()),
+                    Err(error) => return Err(error.to_string()),
+                };
+            }
+            cursors.push(Cursor::at(copied.max(cuts[index]), copied));
+        }
+        Ok(cursors)
+    }
+
+    /// The durable end of each partition.
+    pub(super) async fn ends(&mut self, partitions: &[Placement]) -> Result<Vec<u64>, String> {
+        let mut replies = Vec::with_capacity(partitions.len());
+        for wave in partitions.chunks(WAVE_COMMANDS_MAX) {
+            let describe = |at: &Placement| Command::Describe(Describe { partition: at.partition, producers_max: 0 });
+            for ticket in Vec::from_iter(wave.iter().map(|at| self.local.submit(at.shard, describe(at)))) {
+                replies.push(self.local.reply(ticket).await?);
+            }
+        }
+        let end = |reply| match reply {
+            Reply::Described(Ok(described)) => Ok(described.high.0),
+            Reply::Described(Err(error)) => Err(format!("a local partition does not tell its end: {error:?}")),
+            _ => Err(unexpected()),
+        };
+        replies.into_iter().map(end).collect()
+    }
+
+    /// The lanes to read, each with its place in its topic's note.
+    fn due_lanes(&self) -> (Vec<usize>, Vec<Wanted>) {
+        let (now, mut lanes) = (Instant::now(), Vec::new());
+        for followed in self.topics.values() {
+            let Some(topic) = &followed.source else { continue };
+            for (index, (cursor, lane)) in followed.cursors.iter().zip(&followed.note.lanes).enumerate() {
+                if cursor.due <= now && !cursor.is_retired {
+                    lanes.push((index, Wanted { topic: topic.clone(), lane: lane.clone(), offset: cursor.next }));
+                }
+            }
+        }
+        if let Some((name, last)) = &self.served_last {
+            let served_count = lanes.partition_point(|(index, wanted)| (&wanted.topic.name, index) <= (name, last));
+            lanes.rotate_left(served_count);
+        }
+        lanes.into_iter().unzip()
+    }
+
+    /// Submits the commands that store a page.
+    async fn send(&mut self, source: &SourceTopic, index: usize, page: Page) -> Result<Sent, String> {
+        let followed = &self.topics[&source.name];
+        let (cursor, mut steps) = (&followed.cursors[index], Vec::new());
+        if followed.note.cuts.is_some() {
+            if let Some(backlog) = source.backlog.as_ref().filter(|_| !page.batches.is_empty()) {
+                self.open_backlog(source, backlog).await?;
+            }
+            steps = self.send_copies(source, index, &page)?;
+        } else if page.next > cursor.next || page.start > cursor.start {
+            let at = self.target(source, &followed.note, index).ok_or(GONE)?;
+            let batches = logs::Batches::check(page.batches.iter().cloned())
+                .map_err(|error| format!("a batch from offset {} on cannot be stored: {error}", cursor.next))?;
+            let (record_count, bytes) = (batches.record_count(), batches.bytes() as u64);
+            let [from, next, start] = [cursor.next, page.next, page.start.min(page.next)].map(Offset);
+            let append = logs::Append { partition: at.partition, from, next, start, batches, foreign: Some(D::ORIGIN) };
+            let ticket =
+                self.local.submit(at.shard, logs::Request::Append { term: 0, appends: vec![append] }.command());
+            steps.push(Step { ticket, next: page.next, record_count, bytes });
+        }
+        Ok(Sent { page, steps })
+    }
+
+    fn send_copies(&mut self, source: &SourceTopic, index: usize, page: &Page) -> Result<Vec<Step>, String> {
+        let (note, cursor) = (&self.topics[&source.name].note, &self.topics[&source.name].cursors[index]);
+        let batches = dense(page.batches.clone())?;
+        let Some(at) = self.target(source, note, index) else {
+            // A backlog gets its topic with its first message.
+            return if batches.is_empty() { Ok(Vec::new()) } else { Err(GONE.to_owned()) };
+        };
+        let mut moves = Vec::from_iter(batches.into_iter().map(|batch| (batch.header().next_offset().0, Some(batch))));
+        if page.next > moves.last().map_or(cursor.next, |(to, _)| *to) {
+            moves.push((page.next, None));
+        }
+        let (mut from, mut steps) = (cursor.copied, Vec::new());
+        for (next, batch) in moves {
+            let record_count = batch.as_ref().map_or(0, |batch| batch.header().record_count.unsigned_abs().into());
+            let bytes = batch.as_ref().map_or(0, |batch| batch.bytes().len() as u64);
+            let (partition, source) = (at.partition, copy_source(note, index));
+            let append = copies::Append { partition, source, from: Offset(from), to: Offset(next), batch };
+            let ticket = self.local.submit(at.shard, copy_command(copies::Request::Append(append)));
+            steps.push(Step { ticket, next, record_count, bytes });
+            from = next;
+        }
+        Ok(steps)
+    }
+
+    /// Takes every reply of a page, and moves the lane's cursor. `read` tells when the read of the page began.
+    async fn settle(&mut self, wanted: &Wanted, index: usize, sent: Sent, read: (bool, u64)) -> Result<(), String> {
+        let (name, Sent { page, steps }, (was_draining, began_ms)) = (&wanted.topic.name, sent, read);
+        let mut outcome = Ok(true);
+        for step in steps {
+            let reply = self.local.reply(step.ticket).await?;
+            if outcome == Ok(true) {
+                let is_copy = self.is_cut_over;
+                outcome = advance(self.cursor(name, index), reply, step.next, is_copy);
+            }
+            if outcome == Ok(true) {
+                self.counts.records_in += step.record_count;
+                self.counts.bytes_in += step.bytes;
+            }
+        }
+        let is_stored = outcome?;
+        if !is_stored {
+            return Ok(());
+        }
+        if page.next > wanted.offset {
+            self.served_last = Some((name.clone(), index));
+        }
+        // A first read finds the start of a lane, which is no loss.
+        let is_first = wanted.offset == 0 && self.cursor(name, index).end.is_none();
+        if page.start > wanted.offset && !is_first {
+            let (from, to) = (wanted.offset, page.start);
+            self.counts.missed_records += to - from;
+            let link = &self.runner.definition().name;
+            tracing::warn!(link, topic = name, partition = index, from, to, "the source has deleted unread records");
+        }
+        let cursor = self.cursor(name, index);
+        (cursor.next, cursor.start, cursor.end, cursor.error) = (page.next, page.start, Some(page.end), None);
+        cursor.goal = cursor.goal.or(Some(page.end)).filter(|_| was_draining);
+        let newest_ms = page.batches.last().and_then(|batch| u64::try_from(Header::read(batch)?.max_timestamp_ms).ok());
+        let level_ms = if page.next >= page.end { Some(began_ms) } else { newest_ms.map(|ms| ms.min(began_ms)) };
+        cursor.level_ms = cursor.level_ms.max(level_ms);
+        if page.next >= page.end {
+            cursor.due = Instant::now() + <D::Source as Source>::REST;
+        }
+        Ok(())
+    }
+
+    /// Creates the local topic of a group's retries or dead letters, as the group's own consumers would.
+    async fn open_backlog(&mut self, source: &SourceTopic, backlog: &Backlog) -> Result<(), String> {
+        let (name, cell) = (backlog.target.as_str(), self.local.cell());
+        if self.local.catalog().by_name(self.local.ctx(), name).is_none() {
+            let (topic, settings) = (TopicId(new_id()?), self.dialect.settings(None, source)?);
+            let declare = DeclareTopic { topic, name: name.into(), partition_count: 1, settings, validate_only: false };
+            match self.local.ask(cell, Command::DeclareTopic(declare)).await? {
+                Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => {}
+                Reply::Declared(Err(error)) => return Err(logs::Error::Declare(error).to_string()),
+                _ => return Err(unexpected()),
+            }
+        }
+        let at = self.target(source, &self.topics[&source.name].note, 0);
+        let Some(at) = at.filter(|_| backlog.is_leased) else { return Ok(()) };
+        let (group, action) = (Some(backlog.group.as_str().into()), LedgerAction::Open(Start::First));
+        let open = Command::Ledgers(Box::new(Manage { group, partitions: vec![at.partition], action }));
+        match self.local.ask(at.shard, open).await? {
+            Reply::Ledgers(opened) => {
+                opened.map(drop).map_err(|error| format!("cannot open the group's ledger: {error:?}"))
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// The partition that takes a lane. A lane that has appeared after the cut-over may share its partition.
+    fn target(&self, source: &SourceTopic, note: &Note, index: usize) -> Option<Placement> {
+        match &source.backlog {
+            Some(backlog) => {
+                self.local.catalog().by_name(self.local.ctx(), &backlog.target)?.partitions.first().copied()
+            }
+            None => self.local_topic(note).map(|topic| topic.partitions[index % topic.partitions.len()]),
+        }
+    }
+
+    /// # Panics
+    /// If the lane is not from [`Import::due_lanes`] of this round.
+    fn cursor(&mut self, topic: &str, index: usize) -> &mut Cursor {
+        &mut self.topics.get_mut(topic).expect("a round keeps its topics").cursors[index]
+    }
+}
+
+/// Applies one reply to its cursor. `Ok(false)` means that the kernel stands elsewhere, and the cursor has followed.
+fn advance(cursor: &mut Cursor, reply: Reply, next: u64, is_copy: bool) -> Result<bool, String> {
+    if is_copy {
+        let (copied, is_stored) = match copy_answer(reply)? {
+            Ok(_) => (next, true),
+            Err(copies::Error::Position { stored }) => (stored.0, false),
+            Err(error) => return Err(error.to_string()),
+        };
+        (cursor.copied, cursor.next) = (copied, cursor.next.max(copied));
+        return Ok(is_stored);
+    }
+    let logs::Answer::Appended(mut results) = answer(reply)?.map_err(|error| error.to_string())? else {
+        return Err(unexpected());
+    };
+    match results.pop().ok_or_else(unexpected)? {
+        Ok(_) => Ok(true),
+        Err(logs::Error::Behind { next } | logs::Error::Overlap { next }) if next.0 != cursor.next => {
+            cursor.next = next.0;
+            Ok(false)
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn copy_source(note: &Note, index: usize) -> copies::Source {
+    copies::Source { topic: TopicId(note.id), index: index as u32 }
+}
+
+fn copy_command(request: copies::Request) -> Command {
+    Command::Mirror(Box::new(mirror::Request::Copy(request)))
+}
+
+fn copy_answer(reply: Reply) -> Result<Result<copies::Answer, copies::Error>, String> {
+    let Reply::Mirror(reply) = reply else { return Err(unexpected()) };
+    match *reply.map_err(|error| error.to_string())? {
+        mirror::Answer::Copy(answer) => Ok(answer),
+        _ => Err(unexpected()),
+    }
+}

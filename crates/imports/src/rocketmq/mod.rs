@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The import from Apache RocketMQ: its topics' attributes, its groups and their offsets in this broker's terms.
+//!
+//! Must not know: the order of an import's steps (`logs/`).
+
+mod connection;
+mod source;
+mod survey;
+
+use crate::logs::source::{SourceGroup, SourceTopic};
+use crate::logs::{self, Access, Choice, Commit, Dialect, Stored, unexpected};
+use head_rocketmq::coordinator::{NUMBER, Verb, read_answer};
+use head_rocketmq::groups::{Committed, GroupSettings};
+use head_rocketmq::{Declared, Error, Settings, topics};
+use kernel::command::TopicSettings;
+use kernel::origin::Origin;
+use kernel::{Command, Reply};
+use model::{Ticket, TopicId};
+use node::links::{Local, Runner, Running};
+use serde::de::DeserializeOwned;
+use source::RocketMqSource;
+use std::sync::Arc;
+
+/// Every broker has this group for tools that only look at messages. The import commits nothing there.
+const READER_GROUP: &str = "TOOLS_CONSUMER";
+
+struct RocketMq {
+    access: Access,
+    choice: Choice,
+    settings: Arc<Settings>,
+}
+
+/// Starts one attempt of a link of the kind `rocketmq`.
+pub fn start(runner: Runner) -> Running {
+    Box::pin(async move {
+        let settings = Arc::new(Settings::new(Declared::from_values(&runner.values()), runner.info().clone()));
+        let dialect = RocketMq { access: Access::of(&runner), choice: Choice::of(&runner)?, settings };
+        logs::run(runner, dialect).await
+    })
+}
+
+impl Dialect for RocketMq {
+    type Source = RocketMqSource;
+    const ORIGIN: Origin = head_rocketmq::ORIGIN;
+
+    fn source(&self) -> RocketMqSource {
+        RocketMqSource::new(self.access.clone(), self.choice.clone(), self.settings.clone())
+    }
+
+    fn settings(&self, current: Option<&TopicSettings>, topic: &SourceTopic) -> Result<TopicSettings, String> {
+        let attributes = topic.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let is_ordered = topic.settings.contains_key(survey::ORDER);
+        topics::imported_settings(&self.settings, current, is_ordered, attributes).map_err(|error| error.to_string())
+    }
+
+    async fn positions(&self, local: &mut Local, group: &str) -> Result<Stored, String> {
+        let ticket = submit(local, &Verb::Offsets { group: Some(group.to_owned()), topic_id: None });
+        let offsets: Vec<Committed> = answer(local.reply(ticket).await?).map_err(|error| error.to_string())?;
+        Ok(offsets.into_iter().map(|one| ((TopicId(one.topic_id), one.queue), one.offset)).collect())
+    }
+
+    async fn commit(&self, local: &mut Local, group: &SourceGroup, commits: &[Commit<'_>]) -> Result<(), String> {
+        let ticket = submit(local, &Verb::Group { group: group.name.clone() });
+        if let Err(Error::NoGroup(_)) = answer::<GroupSettings>(local.reply(ticket).await?) {
+            let settings = group.settings.clone().map(serde_json::from_value).transpose();
+            let settings = settings.map_err(|error| format!("its settings are unreadable; create it here: {error}"))?;
+            let put = Verb::PutGroup { group: group.name.clone(), settings: settings.unwrap_or_default() };
+            let ticket = submit(local, &put);
+            answer::<()>(local.reply(ticket).await?).map_err(|error| error.to_string())?;
+        }
+        let mut outcome = Ok(());
+        for wave in commits.chunks(logs::WAVE_COMMANDS_MAX) {
+            let verb = |&Commit { ref topic, partition: queue, offset, .. }: &Commit<'_>| {
+                Verb::Commit(Committed { group: group.name.clone(), topic_id: topic.id.0, queue, offset })
+            };
+            for ticket in Vec::from_iter(wave.iter().map(|commit| submit(local, &verb(commit)))) {
+                outcome = outcome.and(answer(local.reply(ticket).await?));
+            }
+        }
+        outcome.map_err(|error| error.to_string())
+    }
+}
+
+fn submit(local: &mut Local, verb: &Verb) -> Ticket {
+    local.submit(local.cell(), Command::Coordinator { which: NUMBER, input: verb.encode(&[]) })
+}
+
+fn answer<A: DeserializeOwned>(reply: Reply) -> Result<A, Error> {
+    let Reply::Coordinated(bytes) = reply else { return Err(Error::Invalid(unexpected())) };
+    Ok(read_answer(&bytes?)?.0)
+}

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Pulls messages from RocketMQ's masters, and turns them into the records that this broker's head would have written.
+//!
+//! Must not know: the local kernel.
+//! Bounds: a read stops at [`READ_BYTES_MAX`] of records or after [`READ_TIME_MAX`], whichever comes first.
+
+use super::READER_GROUP;
+use super::connection::{Connections, refusal};
+use crate::logs::batches::Packer;
+use crate::logs::source::{Page, Source, Survey, Wanted, shrunk};
+use crate::logs::{Access, Choice};
+use contract::memory::ClientMemory;
+use head_rocketmq::message::{self, Message, Writer};
+use head_rocketmq::properties::{CLUSTER, RETRY_TOPIC, UNIQUE_KEY};
+use head_rocketmq::remoting::wire::stored::{self, Decoded};
+use head_rocketmq::remoting::wire::{Frame, code};
+use head_rocketmq::{ORIGIN, Settings, ids};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const PULL_MESSAGE: i32 = 11;
+/// The bit of `sysFlag` for a pull that brings its own subscription.
+const HAS_SUBSCRIPTION: u32 = 4;
+/// Apache answers a pull with 32 messages at most by default, so a read pulls each queue many times.
+const PULL_COUNT_MAX: u32 = 256;
+/// This many pulls are open at one broker. Apache answers each with about 256 KiB, or with one larger message.
+const WAVE_PULLS_MAX: usize = 16;
+const READ_BYTES_MAX: usize = 8 * 1024 * 1024;
+const READ_TIME_MAX: Duration = Duration::from_millis(250);
+/// A broker adds these properties to each message, and this broker adds its own.
+const OF_BROKER: [&str; 3] = [CLUSTER, "MSG_REGION", "TRACE_ON"];
+
+pub struct RocketMqSource {
+    connections: Connections,
+    choice: Choice,
+    settings: Arc<Settings>,
+    writer: Writer,
+}
+
+/// One lane during one read.
+struct Reading {
+    packer: Packer,
+    /// `None` before the first answer.
+    page: Option<Page>,
+    error: Option<String>,
+}
+
+impl RocketMqSource {
+    pub fn new(access: Access, choice: Choice, settings: Arc<Settings>) -> RocketMqSource {
+        RocketMqSource { connections: Connections::new(access), choice, settings, writer: Writer::default() }
+    }
+
+    /// Adds a response to `reading`, and its records' size to `bytes`. Returns true if the lane has more.
+    fn take(
+        &mut self,
+        wanted: &Wanted,
+        response: &Frame,
+        reading: &mut Reading,
+        bytes: &mut usize,
+    ) -> Result<bool, String> {
+        use code::{PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUCCESS};
+        if !matches!(response.code, SUCCESS | PULL_NOT_FOUND | PULL_RETRY_IMMEDIATELY | PULL_OFFSET_MOVED) {
+            return Err(format!("the source refuses the pull: {}", refusal(response)));
+        }
+        let number = |name| response.fields.number::<u64>(name).map_err(|error| format!("a pull's response: {error}"));
+        let (start, end, offered) = (number("minOffset")?, number("maxOffset")?, number("nextBeginOffset")?);
+        let from = reading.page.as_ref().map_or(wanted.offset, |page| page.next);
+        if from > end {
+            return Err(shrunk(from, end));
+        }
+        let messages = stored::read(&response.body)
+            .map_err(|bad| format!("a message from offset {from} on cannot be read: {}", bad.why))?;
+        let page = reading.page.insert(Page { start, batches: Vec::new(), next: from.max(start), end });
+        for decoded in messages {
+            if *bytes >= READ_BYTES_MAX {
+                return Ok(true);
+            }
+            let (offset, store_ms) = (decoded.place.offset, decoded.store_ms.max(0) as u64);
+            if offset < page.next {
+                continue;
+            }
+            page.next = offset.saturating_add(1);
+            // A group's own topics also hold messages of topics that stay behind.
+            let label = decoded.message.properties.get(RETRY_TOPIC).filter(|_| wanted.topic.backlog.is_some());
+            if label.is_none_or(|topic| self.choice.has_topic(topic)) {
+                let message = self.adapted(decoded);
+                let size = message.body.len() + message.properties.text().len();
+                self.writer.push(reading.packer.at(offset, size), &message, store_ms);
+                *bytes += size;
+            }
+        }
+        if matches!(response.code, SUCCESS | PULL_RETRY_IMMEDIATELY) {
+            page.next = page.next.max(offered.min(end));
+        }
+        Ok(from < page.next && page.next < end)
+    }
+
+    fn adapted(&self, Decoded { place, store_host, mut message, .. }: Decoded<'_>) -> Message {
+        message.properties = message.properties.iter().filter(|(name, _)| !OF_BROKER.contains(name)).collect();
+        // Consumers know such a message by its place at the source.
+        if message.properties.get(UNIQUE_KEY).is_none() {
+            message.properties.push(UNIQUE_KEY, &ids::offset_message_id(store_host, place.physical_offset));
+        }
+        // As after a send, a body that is too large or malformed stays compressed, and consumers inflate it.
+        let bytes_max = self.settings.inflated_bytes_max();
+        match message.codec.map(|codec| message::inflate(codec, &message.body, bytes_max, &ClientMemory::default())) {
+            Some(Ok(body)) => Message { body, codec: None, ..message },
+            _ => message,
+        }
+    }
+}
+
+impl Source for RocketMqSource {
+    const REST: Duration = Duration::from_millis(250);
+
+    fn survey(&mut self) -> Result<Survey, String> {
+        super::survey::survey(&mut self.connections, &self.choice)
+    }
+
+    fn read(&mut self, wanted: &[Wanted], _wait: Duration) -> Vec<Result<Page, String>> {
+        let fresh = |_| Reading { packer: Packer::new(ORIGIN), page: None, error: None };
+        let mut readings: Vec<Reading> = wanted.iter().map(fresh).collect();
+        let mut lines = BTreeMap::<&String, VecDeque<usize>>::new();
+        for (at, Wanted { topic, lane, .. }) in wanted.iter().enumerate() {
+            match topic.addresses.get(&lane.broker) {
+                Some(address) => lines.entry(address).or_default().push_back(at),
+                None => readings[at].error = Some(format!("the name server does not know the broker {}", lane.broker)),
+            }
+        }
+        let (began, mut bytes) = (Instant::now(), 0);
+        // Every lane gets one pull, so that every page has the lane's end.
+        while !lines.is_empty() {
+            for (address, line) in &mut lines {
+                let wave: Vec<usize> = line.drain(..line.len().min(WAVE_PULLS_MAX)).collect();
+                let is_full = bytes >= READ_BYTES_MAX;
+                let pulls =
+                    wave.iter().map(|at| pull(&wanted[*at], &readings[*at], if is_full { 1 } else { PULL_COUNT_MAX }));
+                let responses = match self.connections.call(address, pulls.collect()) {
+                    Ok(responses) => responses,
+                    Err(why) => {
+                        wave.into_iter().chain(line.drain(..)).for_each(|at| readings[at].error = Some(why.clone()));
+                        continue;
+                    }
+                };
+                for (at, response) in wave.into_iter().zip(responses) {
+                    match self.take(&wanted[at], &response, &mut readings[at], &mut bytes) {
+                        Ok(true) if bytes < READ_BYTES_MAX && began.elapsed() < READ_TIME_MAX => line.push_back(at),
+                        Ok(_) => {}
+                        Err(why) => readings[at].error = Some(why),
+                    }
+                }
+            }
+            lines.retain(|_, line| !line.is_empty());
+        }
+        // An error after some records comes again in the next read.
+        let outcome = |Reading { packer, page, error }| match page {
+            Some(page) => Ok(Page { batches: Packer::finish(packer), ..page }),
+            None => Err(Option::unwrap_or_default(error)),
+        };
+        readings.into_iter().map(outcome).collect()
+    }
+}
+
+fn pull(wanted: &Wanted, reading: &Reading, count_max: u32) -> Frame {
+    Frame::new(PULL_MESSAGE)
+        .with("consumerGroup", READER_GROUP)
+        .with("topic", &wanted.topic.name)
+        .with("queueId", wanted.lane.index)
+        .with("queueOffset", reading.page.as_ref().map_or(wanted.offset, |page| page.next))
+        .with("maxMsgNums", count_max)
+        .with("sysFlag", HAS_SUBSCRIPTION)
+        .with("commitOffset", 0)
+        .with("suspendTimeoutMillis", 0)
+        .with("subscription", "*")
+        .with("subVersion", 0)
+        .with("expressionType", "TAG")
+}

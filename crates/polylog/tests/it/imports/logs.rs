@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Imports from Kafka and RocketMQ: offsets, positions, kills, faults of single topics, and both cut-overs.
+
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir, polylog, until};
+use crate::support::rocketmq_client::{RocketMqClient, request};
+use head_rocketmq::remoting::wire::stored;
+use kafka_client::Config;
+use kafka_client::groups::Committer;
+use serde_json::Value;
+use std::net::SocketAddr;
+
+const QUERY_BY_KEY: i32 = 12;
+const COMMITTED: i32 = 14;
+const COMMIT: i32 = 15;
+const PUT_TOPIC: i32 = 17;
+const SEND_BACK: i32 = 36;
+const PUT_GROUP: i32 = 200;
+
+/// A broker that imports, on three shards.
+struct Target {
+    node: Node,
+    dir: TestDir,
+}
+
+impl Target {
+    fn start() -> Target {
+        let dir = TestDir::new();
+        Target { node: Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "3")]), dir }
+    }
+
+    fn kill_and_start(&mut self, meanwhile: impl FnOnce()) {
+        self.node.kill();
+        meanwhile();
+        self.node = Node::start_with(&self.dir.data(), &[("POLYLOG_SHARDS", "3")]);
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        run(&self.node, line)
+    }
+
+    fn status(&self) -> Value {
+        serde_json::from_str(&self.run("link status old --json")).unwrap()
+    }
+}
+
+#[track_caller]
+fn run(node: &Node, line: &str) -> String {
+    let mut command = polylog();
+    command.env("POLYLOG_API", node.http.to_string()).env("POLYLOG_SERVER", node.kafka.to_string());
+    let output = command.args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Each committed record as `offset=value`.
+fn records(node: &Node, topic: &str) -> String {
+    run(node, &format!("consume {topic} --format %o=%v,"))
+}
+
+fn admin(address: SocketAddr) -> kafka_client::Client {
+    kafka_client::Client::connect(&address.to_string(), Config::new("test")).unwrap()
+}
+
+fn position(node: &Node) -> Option<i64> {
+    admin(node.kafka).committed("g").unwrap().into_values().next().map(|commit| commit.committed_offset)
+}
+
+#[test]
+fn kafkas_records_keep_their_offsets_through_a_kill_and_late_records_arrive_once() {
+    let (dir, mut target) = (TestDir::new(), Target::start());
+    let source = Node::start(&dir.data());
+    let (mut old, mut old_admin) = (Client::connect(source.kafka), admin(source.kafka));
+    let mut commit = |offset| {
+        let offsets = [(("t".to_owned(), 0), offset)].into();
+        assert_eq!(old_admin.commit("g", &Committer::default(), &offsets), Ok(0));
+    };
+    admin(source.kafka).create_topic_with("t", Some(1), &[("retention.ms", "-1")]).unwrap();
+    old.produce("t", &[b"gone", b"a"]);
+    run(&source, "topic trim t --partition 0 --before 1 --yes");
+    for (value, is_committed) in [(b"x", false), (b"b", true)] {
+        let end = old.open_transaction("shop", "t", &[value]).with_committed(is_committed);
+        assert_eq!(old.call(5, &end).error_code, 0);
+    }
+    commit(2);
+    old.make_topic("taken");
+    Client::connect(target.node.kafka).make_topic("taken");
+
+    target.run(&format!("link create old --kind kafka --from {} --topic t*", source.kafka));
+    until(|| position(&target.node) == Some(2));
+    until(|| records(&target.node, "t") == "1=a,4=b,");
+    assert_eq!(admin(target.node.kafka).topic_configs("t").unwrap()["retention.ms"], "-1");
+    assert!(Client::connect(target.node.kafka).try_produce("t", &[b"early"]).is_err());
+    until(|| target.status()["warning"].as_str().is_some_and(|why| why.contains("a local topic has this name")));
+
+    target.kill_and_start(|| {
+        old.produce("t", &[b"c"]);
+        old.produce("taken", &[b"other"]);
+        commit(1);
+    });
+    target.run("topic delete taken --yes");
+    target.run("link switch old --yes");
+    assert_eq!(records(&target.node, "t"), "1=a,4=b,6=c,");
+    assert_eq!((records(&target.node, "taken"), position(&target.node)), ("0=other,".to_owned(), Some(1)));
+
+    assert_eq!(Client::connect(target.node.kafka).produce("t", &[b"new"]), 7);
+    old.produce("t", &[b"late"]);
+    until(|| records(&target.node, "t").contains("late"));
+    target.kill_and_start(|| {
+        old.produce("t", &[b"later"]);
+        commit(9);
+    });
+    until(|| records(&target.node, "t").contains("later"));
+    assert_eq!(records(&target.node, "t"), "1=a,4=b,6=c,7=new,8=late,9=later,");
+    // The source's offset 9 names another record here, so the group stops at the cut.
+    until(|| position(&target.node) == Some(7));
+}
+
+#[test]
+fn rocketmqs_messages_keep_their_ids_and_a_groups_dead_letters_follow_the_switch() {
+    let (dir, target) = (TestDir::new(), Target::start());
+    let source = Node::start(&dir.data());
+    let (mut old, mut new) = (RocketMqClient::connect(&source), RocketMqClient::connect(&target.node));
+    old.ok(&request(PUT_TOPIC, "topic=t readQueueNums=3 writeQueueNums=3 perm=6"));
+    old.ok(&request(PUT_GROUP, "").with_body(r#"{"groupName":"g"}"#));
+    for (id, body) in [("A1", "a"), ("B2", "b")] {
+        old.send("topic=t", &format!("UNIQ_KEY={id},TAGS=paid,KEYS=key-{body},own=1"), body);
+    }
+    let place = stored::read(&old.pull("topic=t").body).unwrap()[0].place.physical_offset;
+    old.ok(&request(SEND_BACK, "group=g delayLevel=-1").with("offset", place));
+    old.ok(&request(COMMIT, "consumerGroup=g topic=t queueId=0 commitOffset=1"));
+
+    let address = source.ready["rocketmq"][0]["address"].as_str().unwrap();
+    target.run(&format!("link create old --kind rocketmq --from {address} --topic *"));
+    target.run("link switch old --yes");
+    let messages = |client: &mut RocketMqClient, topic: &str| {
+        let pulled = client.pull(&format!("topic={topic} sysFlag=4"));
+        Vec::from_iter(stored::read(&pulled.body).unwrap().into_iter().map(|one| (one.store_ms, one.message)))
+    };
+    assert_eq!(messages(&mut new, "t"), messages(&mut old, "t"));
+    assert_eq!(new.ok(&request(COMMITTED, "consumerGroup=g topic=t queueId=0")).fields.get("offset"), Some("1"));
+    let found =
+        new.ok(&request(QUERY_BY_KEY, "topic=t key=key-b maxNum=9 beginTimestamp=0").with("endTimestamp", i64::MAX));
+    assert_eq!(stored::read(&found.body).unwrap()[0].message.body, "b");
+    until(|| target.status()["records_in"] == 3);
+    assert_eq!(messages(&mut new, "%DLQ%g"), messages(&mut old, "%DLQ%g"));
+}
+
+#[test]
+fn a_forced_promotion_leaves_a_gap_and_a_deleted_link_frees_its_topics() {
+    let (dir, target) = (TestDir::new(), Target::start());
+    let mut source = Node::start(&dir.data());
+    let mut old = Client::connect(source.kafka);
+    for (link, topic) in [("old", "t"), ("other", "u")] {
+        old.make_topic(topic);
+        old.produce(topic, &[b"a"]);
+        target.run(&format!("link create {link} --kind kafka --from {} --topic {topic}", source.kafka));
+    }
+    target.run("link wait old");
+    target.run("link wait other");
+    source.kill();
+    target.run("link promote old --force");
+    let mut new = Client::connect(target.node.kafka);
+    assert!(new.produce("t", &[b"new"]) > 1_000);
+    assert!(new.try_produce("u", &[b"early"]).is_err());
+    target.run("link delete other --yes");
+    assert_eq!(new.produce("u", &[b"new"]), 1);
+}
