@@ -222,7 +222,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "cluster" => [300, 40],
         "overload" | "cut" => [30, 30],
         "meta" | "moves" => [6, 6],
-        "balance" => [1, 1],
+        "balance" => [6, 1],
         _ => [80, 80],
     }
 }

@@ -66,6 +66,16 @@ fn zipfs_law_is_announced_then_balanced_and_then_rests() {
     assert_eq!(world.claim_count(), claim_count);
 }
 
+/// With the exponent 1, the largest shard outweighs a node's share, so no placement is even.
+#[test]
+fn a_shard_above_the_mean_load_gets_a_node_nearly_to_itself() {
+    let mut world = started(6, 48);
+    let rates: Vec<u64> = (1..=48).map(|rank| 20_000 / rank).collect();
+    send(&mut world, 5 * WINDOW_S / 2, &rates);
+    let ((least, most), others) = (extremes(&world, &rates), rates[1..].iter().sum::<u64>() / 5);
+    assert!(most * 10 <= rates[0] * 11 && least * 10 >= others * 9, "{least}..{most}");
+}
+
 #[test]
 fn oscillating_traffic_moves_no_shard_back_and_forth() {
     let mut world = started(2, 3);
