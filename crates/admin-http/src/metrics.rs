@@ -41,11 +41,15 @@ fn owns_default_namespace(node: &Node) -> bool {
 async fn levels(pages: &Pages) -> Levels {
     let disk = pages.disk.current().await;
     let node = pages.node.get();
+    let ring = node.and_then(|node| Some((node.encryption.cipher.ring()?.head, node.clock.now().wall_ms)));
     Levels {
         version: crate::VERSION,
         cluster_id: pages.about.cluster_id.clone(),
         cluster: pages.host.get().map(|host| host.cluster()).unwrap_or_default(),
         formats: node.map_or([0; 2], |node| [node.format.get().0, node.upgrade.own.format.0]),
+        key_version: ring.map_or(0, |(head, _)| head.version),
+        key_age_s: ring.map_or(0, |(head, now_ms)| now_ms.saturating_sub(head.made_ms) / 1000),
+        decryption_failures: node.map_or(0, |node| node.encryption.cipher.failure_count()),
         alerts: pages.host.get().map(|host| host.outlet().board().lock().levels()).unwrap_or_default(),
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),

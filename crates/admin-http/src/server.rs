@@ -121,7 +121,7 @@ impl Server {
         let host = Arc::new(NodeHost::new(node.clone(), dialects, history_bytes_max, &self.pages));
         node.runtime.spawn(crate::host::jobs::keep_running(node.clone(), host.clone(), host.jobs_are_due.clone()));
         let host: Arc<dyn ops::admin::host::Host> = host;
-        let keeper = Keeper::start(&node.runtime, host.clone(), node.metrics.clone(), cluster_id, data_dir.as_deref());
+        let keeper = Keeper::start(host.clone(), node, cluster_id, data_dir.as_deref());
         self.history.get_or_init(|| keeper);
         self.pages.host.get_or_init(|| host.clone());
         node.administration.get_or_init(|| host.clone());

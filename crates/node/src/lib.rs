@@ -11,6 +11,7 @@ pub mod access;
 pub mod bucket;
 pub mod budget;
 pub mod egress;
+pub mod encryption;
 pub mod heads;
 pub mod links;
 pub mod net;

@@ -7,6 +7,7 @@ use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
 use crate::bucket::tiering::Tiering;
 use crate::egress::{Client, Guard};
+use crate::encryption::Encryption;
 use crate::heads::Heads;
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::holders::Holders;
@@ -44,6 +45,7 @@ pub struct Node {
     /// The newest stored format that the operator has allowed.
     pub format: FormatGate,
     pub upgrade: Upgrade,
+    pub encryption: Arc<Encryption>,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
@@ -98,6 +100,8 @@ pub struct Parts {
     pub loops: Loops,
     pub fetch_bytes_max: u64,
     pub schemas: Arc<SchemaCache>,
+    /// The default, until the storage is open.
+    pub encryption: Arc<Encryption>,
 }
 
 impl Node {
@@ -125,6 +129,7 @@ impl Node {
             catalog: ArcSwap::from_pointee(Catalog::default().with_format(upgrade.format.clone())),
             format: upgrade.format.clone(),
             upgrade,
+            encryption: parts.encryption,
             shards: ShardTable::new(shards),
             wal: WalQueue::default(),
             background: Jobs::default(),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Shows the segments and checkpoints of a bucket as a read-only disk, so that the checks of files apply to objects.
 //!
+//! Encrypted objects appear as clear text.
 //! Invariant: a failed request never passes for damage. The disk remembers the failure, and the caller gives up.
 
 use super::CannotRun;
@@ -10,6 +11,7 @@ use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, Stora
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use storage::bucket::store::Span;
 use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
+use storage::encrypted::Cipher;
 
 /// A check reads block after block, and one request serves many blocks.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -19,6 +21,8 @@ type Listing = Vec<(FileName, u64)>;
 /// Reads only the blobs that a listing has shown.
 pub struct BucketDisk {
     blobs: Box<dyn Blobs>,
+    cipher: Cipher,
+    /// The stored lengths.
     lengths: BTreeMap<BlobName, u64>,
     /// The blob, the position and the bytes of the last request.
     window: Option<(BlobName, u64, Bytes)>,
@@ -35,10 +39,10 @@ pub struct BucketDisk {
 }
 
 impl BucketDisk {
-    pub fn new(blobs: impl Blobs + 'static) -> BucketDisk {
-        let blobs = Box::new(blobs);
+    pub fn new(blobs: impl Blobs + 'static, cipher: &Cipher) -> BucketDisk {
+        let (blobs, cipher) = (Box::new(blobs), cipher.clone());
         let (lengths, window, last_read, pinned, previewed, vanished, failure, done) = Default::default();
-        BucketDisk { blobs, lengths, window, last_read, pinned, previewed, vanished, failure, done }
+        BucketDisk { blobs, cipher, lengths, window, last_read, pinned, previewed, vanished, failure, done }
     }
 
     /// Lists a shard's blobs now, and shows only those that `keep` accepts from then on.
@@ -95,6 +99,25 @@ impl BucketDisk {
         if self.last_read.replace((name, at)) == Some((name, at)) {
             self.window = None;
         }
+        let (stored_at, stored_len) = self.cipher.stored_range(at, len);
+        let open = |disk: &mut BucketDisk| {
+            let stored = disk.read_stored(name, stored_at, stored_len)?;
+            Ok(disk.cipher.open_range(FileName::Blob(name), at, len, stored)?)
+        };
+        let mut opened: Result<Bytes, DiskError> = open(self);
+        // A download may damage bytes, so only a second download proves the damage.
+        if matches!(opened, Err(DiskError::Corrupt { .. })) {
+            self.window = None;
+            opened = open(self);
+        }
+        // A data key that the ring lacks must not pass for damage either.
+        if let Err(DiskError::Io(why)) = &opened {
+            self.failure.get_or_insert_with(|| format!("{name}: {why}"));
+        }
+        opened.map(DiskDone::Read)
+    }
+
+    fn read_stored(&mut self, name: BlobName, at: u64, len: u32) -> Result<Bytes, DiskError> {
         let length = *self.lengths.get(&name).ok_or(DiskError::Missing)?;
         let (at, end) = (at.min(length), at.saturating_add(len.into()).min(length));
         if let Some((cached, from, bytes)) = &self.window
@@ -102,11 +125,11 @@ impl BucketDisk {
             && *from <= at
             && end <= from + bytes.len() as u64
         {
-            return Ok(DiskDone::Read(bytes.slice((at - from) as usize..(end - from) as usize)));
+            return Ok(bytes.slice((at - from) as usize..(end - from) as usize));
         }
         let wanted = WINDOW_BYTES.clamp(end - at, length - at) as u32;
         if wanted == 0 {
-            return Ok(DiskDone::Read(Bytes::new()));
+            return Ok(Bytes::new());
         }
         let got = self.request(BlobOp::Get { name, at, len: wanted });
         if got == Err(DiskError::Missing) {
@@ -114,7 +137,7 @@ impl BucketDisk {
         }
         let DiskDone::Read(bytes) = got? else { unreachable!("a get yields bytes") };
         self.window = Some((name, at, bytes.clone()));
-        Ok(DiskDone::Read(bytes.slice(..(end - at) as usize)))
+        Ok(bytes.slice(..(end - at) as usize))
     }
 
     fn request(&mut self, op: BlobOp) -> Result<DiskDone, DiskError> {
@@ -124,7 +147,8 @@ impl BucketDisk {
             BlobDone::Got(Ok(bytes)) => Ok(DiskDone::Read(bytes)),
             BlobDone::Listed(Ok(blobs)) => {
                 self.lengths.extend(blobs.iter().copied());
-                Ok(DiskDone::Listed(blobs.into_iter().map(|(name, length)| (FileName::Blob(name), length)).collect()))
+                let file = |(name, length)| (FileName::Blob(name), self.cipher.plain_bytes(length));
+                Ok(DiskDone::Listed(blobs.into_iter().map(file).collect()))
             }
             BlobDone::Got(Err(StorageError::Missing { .. })) => Err(DiskError::Missing),
             BlobDone::Got(Err(error)) | BlobDone::Listed(Err(error)) => {

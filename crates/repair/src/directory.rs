@@ -10,15 +10,19 @@ use kernel::segments::checkpoint::LoadedCheckpoints;
 use kernel::segments::segment_index;
 use kernel::shard::{OpenError, check_known};
 use model::limits::PAGE_BYTES;
-use model::storage::{BlobKind, BlobName, Blobs};
+use model::storage::{BlobKind, BlobName, Blobs, StorageError};
 use model::{Lsn, ShardId};
+use secrets::key_ring;
 use secrets::keys::{self, MASTER_KEY_FILE};
+use secrets::outer_keys::OuterKeys;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage::disk::real::{DirLock, DirLockError, RealDisk};
 use storage::disk::{DirName, Disk, DiskError, FileName, list, read_all};
+use storage::encrypted::{Cipher, Decrypted, PIECE_BYTES};
 use storage::identity::{self, Identity, IdentityError};
 use storage::local::blobs::file_of;
+use storage::local::wal::offline::{Lost, Salvaged};
 use storage::local::wal::slot::{self, SlotPage};
 
 /// Number of shards to probe if the identity is unreadable.
@@ -30,14 +34,15 @@ pub struct Directory {
     pub shard_count: u32,
     /// Whether the first start finished creating the WALs.
     pub made: bool,
-    /// Problems with the identity file and the master key.
+    pub cipher: Cipher,
+    /// Problems with the identity file, the master key and the key ring.
     pub findings: Vec<Finding>,
     _lock: DirLock,
 }
 
 impl Directory {
-    /// Locks and opens the directory.
-    pub fn open(path: &Path) -> Result<Directory, CannotRun> {
+    /// Checks the keys, and then locks and opens the directory.
+    pub fn open(path: &Path, outer_keys: &OuterKeys) -> Result<Directory, CannotRun> {
         if !path.is_dir() {
             return Err(CannotRun(format!("{} is not a directory", path.display())));
         }
@@ -47,6 +52,8 @@ impl Directory {
                 path.display()
             )));
         }
+        // The lock would create a file, and a refused key must change nothing.
+        key_ring::unlock(path, outer_keys).map_err(CannotRun)?;
         let lock = DirLock::take(path).map_err(|error| match error {
             DirLockError::Held { .. } => CannotRun(format!("{error}: stop the broker first")),
             DirLockError::Storage(_) => CannotRun(error.to_string()),
@@ -57,12 +64,17 @@ impl Directory {
             cluster_id: [0; 16],
             shard_count: 0,
             made: true,
+            cipher: key_ring::unlock(path, outer_keys).map_err(CannotRun)?.unwrap_or_default(),
             findings: Vec::new(),
             _lock: lock,
         };
         if let Err(why) = keys::read_master_key(&path.join(MASTER_KEY_FILE)) {
             let consequence = "the broker will not start; without the key, no access key or token can be verified";
             directory.findings.push(Finding::damage(MASTER_KEY_FILE, None, why, consequence));
+        }
+        for file in directory.cipher.ring().iter().flat_map(|ring| key_ring::differing(path, &ring.wrapped)) {
+            let consequence = "nothing is lost: the other file of the key ring is intact, and the next start copies it";
+            directory.findings.push(Finding::note(file, None, "the file is missing, damaged or older", consequence));
         }
         let why = match identity::read(&mut disk) {
             Ok(Some(Identity { cluster_id, shard_count, made, .. })) => {
@@ -107,9 +119,10 @@ impl Directory {
         (0..self.shard_count).map(ShardId)
     }
 
-    /// Opens a read-only disk handle.
-    pub fn disk(&self) -> Result<RealDisk, CannotRun> {
-        RealDisk::open_read_only(&self.path).map_err(|error| CannotRun(error.to_string()))
+    /// Opens a read-only disk handle, which shows blobs as clear text.
+    pub fn disk(&self) -> Result<Decrypted<RealDisk>, CannotRun> {
+        let disk = RealDisk::open_read_only(&self.path).map_err(|error| CannotRun(error.to_string()))?;
+        Ok(Decrypted::new(disk, &self.cipher))
     }
 }
 
@@ -142,6 +155,52 @@ pub fn evicted_of(disk: &mut dyn Disk, shard: ShardId) -> Result<BTreeSet<BlobNa
 pub fn read_block(disk: &mut dyn Disk, file: BlobName, at: u64, bytes: u64) -> Result<Bytes, DiskError> {
     let file = file_of(file).ok_or(DiskError::Missing)?;
     read_all(disk, file, at, bytes).map(Bytes::from)
+}
+
+/// Like [`read_all`], but zeros replace each encrypted piece that does not open. The checksums inside then tell which
+/// batches and objects are intact.
+pub fn read_remains(disk: &mut dyn Disk, file: FileName, at: u64, bytes: u64) -> Result<Vec<u8>, DiskError> {
+    match read_all(disk, file, at, bytes) {
+        Err(DiskError::Corrupt { .. }) => {}
+        whole => return whole,
+    }
+    let mut remains = Vec::new();
+    while (remains.len() as u64) < bytes {
+        let from = at + remains.len() as u64;
+        let step = (PIECE_BYTES - from % PIECE_BYTES).min(bytes - remains.len() as u64);
+        match read_all(disk, file, from, step) {
+            Ok(piece) if piece.is_empty() => break,
+            Ok(piece) => remains.extend(piece),
+            Err(DiskError::Corrupt { .. }) => remains.resize(remains.len() + step as usize, 0),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(remains)
+}
+
+/// Like [`read_block`], by way of [`read_remains`].
+pub fn salvage_block(disk: &mut dyn Disk, file: BlobName, at: u64, bytes: u64) -> Result<Bytes, DiskError> {
+    read_remains(disk, file_of(file).ok_or(DiskError::Missing)?, at, bytes).map(Bytes::from)
+}
+
+/// Decrypts the frames of a log. Returns the intact frames, and each frame that does not open as a loss.
+///
+/// # Errors
+/// A frame needs a data key that the ring lacks, which is no damage.
+pub fn open_frames(
+    cipher: &Cipher,
+    shard: ShardId,
+    sealed: impl IntoIterator<Item = (Lsn, Bytes)>,
+) -> Result<Salvaged, CannotRun> {
+    let mut found = Salvaged::default();
+    for (lsn, body) in sealed {
+        match cipher.open_frame(shard, lsn, body) {
+            Ok(body) => found.frames.push((lsn, body)),
+            Err(StorageError::Corrupt(place)) => found.lost.push(Lost { first: lsn, last: lsn, place }),
+            Err(error) => return Err(CannotRun(error.to_string())),
+        }
+    }
+    Ok(found)
 }
 
 /// The WAL slots lent to the `listed` segments. Skips segments with an unreadable index.

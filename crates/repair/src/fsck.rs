@@ -12,7 +12,7 @@
 //! 5. runs against partition offsets
 
 use super::batches;
-use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
+use super::directory::{Directory, blobs_of, evicted_of, lent_to, open_frames, place_of, read_block, refuse_newer};
 use super::{CannotRun, Coordinators, Finding, count};
 use kernel::Catalog;
 use kernel::format::FormatError;
@@ -28,11 +28,13 @@ use kernel::state::State;
 use model::storage::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};
 use ops::text::bytes;
+use secrets::outer_keys::OuterKeys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use storage::bucket::names;
 use storage::disk::{Disk, FileName, read_all};
+use storage::encrypted::Cipher;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::WalOpenError;
 use storage::local::wal::survey::{Survey, SurveyRequest, survey};
@@ -69,8 +71,8 @@ pub struct CheckedCounts {
 }
 
 /// Checks a data directory.
-pub fn run(path: &Path, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
-    let directory = Directory::open(path)?;
+pub fn run(path: &Path, keys: &OuterKeys, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
+    let directory = Directory::open(path, keys)?;
     let mut report = FsckReport { directory: path.display().to_string(), ..FsckReport::default() };
     directory.findings.iter().for_each(|finding| report.add(finding.clone()));
     if directory.shard_count == 0 {
@@ -126,11 +128,27 @@ fn check_shard(
     let Some(loaded) = loaded else {
         return check_segments(&mut disk, shard, None, report);
     };
-    let frames = log.iter().flat_map(|log| &log.frames);
-    refuse_newer(shard, &loaded, frames.clone().map(|frame| (frame.lsn, &frame.body)), coordinators)?;
-    let frames = frames.map(|frame| (FileName::WalSlot { shard, slot: frame.slot }, frame.lsn, &frame.body));
+    let stored = log.iter().flat_map(|log| &log.frames);
+    let frames = replayable(&directory.cipher, shard, stored.clone().map(|it| (it.lsn, it.body.clone())), report)?;
+    refuse_newer(shard, &loaded, frames.iter().map(|(lsn, body)| (*lsn, body)), coordinators)?;
+    let frames = stored.zip(&frames).map(|(it, (lsn, body))| (FileName::WalSlot { shard, slot: it.slot }, *lsn, body));
     let state = fold(&loaded, frames, shard, report);
     check_segments(&mut disk, shard, Some((&loaded, &state)), report)
+}
+
+/// Decrypts a log, and reports each frame that does not open. Returns the frames before the first such frame.
+pub(super) fn replayable(
+    cipher: &Cipher,
+    shard: ShardId,
+    sealed: impl IntoIterator<Item = (model::Lsn, bytes::Bytes)>,
+    report: &mut FsckReport,
+) -> Result<Vec<(model::Lsn, bytes::Bytes)>, CannotRun> {
+    let mut found = open_frames(cipher, shard, sealed)?;
+    found.frames.retain(|(lsn, _)| found.lost.first().is_none_or(|lost| *lsn < lost.first));
+    for lost in found.lost {
+        report.add(Finding::damage(lost.place.name, None, lost.place.why, "the broker will not start"));
+    }
+    Ok(found.frames)
 }
 
 /// Verifies all checkpoints, and returns the chain that a start would load.
@@ -173,6 +191,7 @@ fn check_checkpoints(
             Ok(file) => file,
             Err(error) => {
                 report.add(Finding::damage(name, None, error.to_string(), "the checkpoint cannot be read"));
+                bad.insert(name.to_string());
                 continue;
             }
         };

@@ -6,17 +6,19 @@
 
 use super::bucket_disk::BucketDisk;
 use super::directory::{blobs_of, refuse_newer};
-use super::fsck::{FsckReport, check_segments, fold, load_checkpoints};
+use super::fsck::{FsckReport, check_segments, fold, load_checkpoints, replayable};
 use super::objects::{self, PATIENCE_US};
 use super::shared_values::{KeyPlace, SharedValues};
 use super::{CannotRun, Coordinators, Finding};
 use model::storage::{BlobKind, WalOpened};
 use model::{Lsn, ShardEpoch, ShardId};
 use s3::{Store, now_us};
+use secrets::outer_keys::OuterKeys;
 use secrets::random;
 use storage::bucket::names;
 use storage::bucket::owner::{End, OwnerConfig, Tuning};
 use storage::bucket::rehearsal::Rehearsal;
+use storage::encrypted::Cipher;
 use storage::identity::Identity;
 
 const UNOPENED: &str = "the shard will not open until the object returns, or `polylog salvage` accepts the loss";
@@ -25,13 +27,18 @@ const UNOPENED: &str = "the shard will not open until the object returns, or `po
 ///
 /// # Errors
 /// The store fails, a tiered node holds the log, or a running owner makes the findings doubtful.
-pub fn run(store: &Store, key: KeyPlace, coordinators: Coordinators) -> Result<FsckReport, CannotRun> {
-    let SharedValues { identity, findings, .. } = SharedValues::read(store, key)?;
+pub fn run(
+    store: &Store,
+    key: KeyPlace,
+    keys: &OuterKeys,
+    coordinators: Coordinators,
+) -> Result<FsckReport, CannotRun> {
+    let SharedValues { identity, cipher, findings, .. } = SharedValues::read(store, key, keys)?;
     let mut report = FsckReport { directory: store.to_string(), findings, ..FsckReport::default() };
     for shard in (0..identity.shard_count).map(ShardId) {
-        let mut disk = BucketDisk::new(store.blobs(PATIENCE_US));
+        let mut disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
         let (damage_before, checkpoints) = (report.damage_count(), blobs_of(&mut disk, shard, BlobKind::Checkpoint)?);
-        check_shard(store, identity, &mut disk, shard, coordinators, &mut report)?;
+        check_shard(store, (identity, &cipher), &mut disk, shard, coordinators, &mut report)?;
         disk.check()?;
         // An owner deletes a needed object only after a new checkpoint.
         if report.damage_count() > damage_before && blobs_of(&mut disk, shard, BlobKind::Checkpoint)? != checkpoints {
@@ -44,7 +51,7 @@ pub fn run(store: &Store, key: KeyPlace, coordinators: Coordinators) -> Result<F
 
 fn check_shard(
     store: &Store,
-    identity: Identity,
+    (identity, cipher): (Identity, &Cipher),
     disk: &mut BucketDisk,
     shard: ShardId,
     coordinators: Coordinators,
@@ -56,7 +63,7 @@ fn check_shard(
         report.add(Finding::damage(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, UNOPENED));
     }
     let frames = match rehearse(store, identity, shard, (loaded.epoch, loaded.lsn.next()))? {
-        Ok(log) => log.frames,
+        Ok(log) => replayable(cipher, shard, log.frames, report)?,
         Err(why) => {
             report.add(Finding::damage(names::wals(shard), None, why, UNOPENED));
             Vec::new()
@@ -69,7 +76,7 @@ fn check_shard(
     check_segments(disk, shard, Some((&loaded, &state)), report)
 }
 
-/// Returns the log after the checkpoint, or the damage that would stop the next owner.
+/// Returns the stored log after the checkpoint, or the damage that would stop the next owner.
 pub(super) fn rehearse(
     store: &Store,
     identity: Identity,

@@ -6,6 +6,7 @@
 //!
 //! No input causes a panic. The tool reports bad checksums and still prints the readable parts.
 
+use super::directory::read_remains;
 use super::{CannotRun, count, thousands};
 use head_kafka::coordinator;
 use kernel::format::FormatError;
@@ -15,16 +16,21 @@ use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
 use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
+use model::ShardId;
 use model::base64;
 use model::limits::PAGE_BYTES;
 use model::storage::{BlobKind, BlobName};
 use ops::text::bytes;
+use secrets::key_ring;
+use secrets::outer_keys::OuterKeys;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use storage::bucket::names;
 use storage::disk::real::RealDisk;
+use storage::disk::{DirName, FileName, list, read_all};
+use storage::encrypted::{Cipher, Decrypted, RingHead};
 use storage::identity::{self, IdentityError};
 use storage::local::wal::frame::FrameKind;
 use storage::local::wal::offline::{FrameReport, FrameState, inspect_slot};
@@ -48,16 +54,17 @@ pub struct Inspected {
     json: Value,
 }
 
-/// Inspects a file.
-pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
+/// Inspects a file. An encrypted file must lie in its data directory, whose key ring `keys` open.
+pub fn run(path: &Path, keys: &OuterKeys) -> Result<Inspected, CannotRun> {
     let cannot = |error: std::io::Error| CannotRun(format!("{}: {error}", path.display()));
     let mut file = File::open(path).map_err(cannot)?;
     let metadata = file.metadata().map_err(cannot)?;
     if !metadata.is_file() {
         return Err(CannotRun(format!("{} is not a file; use `polylog fsck` to check a directory", path.display())));
     }
-    let length = metadata.len();
-    let mut source = Source { file: &mut file, length };
+    let mut source = Source { file: &mut file, length: metadata.len(), encrypted: None, fault: None };
+    source.unlock(path, keys)?;
+    let length = source.length;
     let start = source.read(0, PAGE_BYTES as u64).map_err(cannot)?;
     if let Some(older) = older_format(path, &start) {
         return Err(CannotRun(format!("{}: {older}", path.display())));
@@ -67,10 +74,16 @@ pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
         Some(BlobKind::Checkpoint) => checkpoint(&mut source).map_err(cannot)?,
         None if start.starts_with(b"PLWS") => log_slot(&mut source).map_err(cannot)?,
         None if start.starts_with(b"PLID") => identity(&start),
+        None if start.starts_with(b"PLKR") => ring(source.read(0, length).map_err(cannot)?),
         None if start.starts_with(b"PLTS") => stub(&start),
         None if start.starts_with(b"PLTC") => claim(start),
         None | Some(BlobKind::Slot | BlobKind::Scratch) => unknown(&start, length),
     };
+    if let Some(why) = source.fault {
+        inspected.is_damaged = true;
+        inspected.text.push_str(&format!("{why}\n"));
+        inspected.json["encryption_error"] = json!(why);
+    }
     inspected.text = format!("{}: {}, {}\n{}", path.display(), inspected.kind, bytes(length), inspected.text);
     inspected.json["file"] = json!(path.display().to_string());
     inspected.json["kind"] = json!(inspected.kind);
@@ -93,11 +106,46 @@ fn older_format(path: &Path, start: &[u8]) -> Option<IdentityError> {
 struct Source<'a> {
     file: &'a mut File,
     length: u64,
+    /// Shows an encrypted file as clear text.
+    encrypted: Option<(Decrypted<RealDisk>, FileName)>,
+    /// The first piece that did not open.
+    fault: Option<String>,
 }
 
 impl Source<'_> {
+    /// Checks the keys against the file's data directory, if the file lies in one.
+    fn unlock(&mut self, path: &Path, keys: &OuterKeys) -> Result<(), CannotRun> {
+        let Ok(path) = path.canonicalize() else { return Ok(()) };
+        // The files at the top need no key, so an operator can look up the fingerprint of the missing key.
+        if let Some(parent) = path.parent().filter(|_| keys.first().is_some()) {
+            key_ring::unlock(parent, keys).map_err(CannotRun)?;
+        }
+        let Some(root) = path.ancestors().nth(3) else { return Ok(()) };
+        let shard = path.parent().and_then(Path::file_name).and_then(|name| name.to_str()?.parse().ok());
+        let Some(shard) = shard.map(ShardId) else { return Ok(()) };
+        let Some(cipher) = key_ring::unlock(root, keys).map_err(CannotRun)?.filter(Cipher::is_on) else {
+            return Ok(());
+        };
+        let mut disk =
+            Decrypted::new(RealDisk::open_read_only(root).map_err(|why| CannotRun(why.to_string()))?, &cipher);
+        let listings =
+            [BlobKind::Segment, BlobKind::Checkpoint].map(|kind| list(&mut disk, DirName::Blobs(shard, kind)));
+        let mut files = listings.into_iter().flatten().flatten();
+        if let Some((file, length)) = files.find(|(file, _)| root.join(file.to_string()) == path) {
+            (self.length, self.encrypted) = (length, Some((disk, file)));
+        }
+        Ok(())
+    }
+
     /// Reads up to `length` bytes, fewer at the end of the file.
     fn read(&mut self, at: u64, length: u64) -> std::io::Result<Vec<u8>> {
+        if let Some((disk, file)) = &mut self.encrypted {
+            let read = read_all(disk, *file, at, length).or_else(|error| {
+                self.fault.get_or_insert(error.to_string());
+                read_remains(disk, *file, at, length)
+            });
+            return read.map_err(|error| std::io::Error::other(error.to_string()));
+        }
         let mut out = Vec::new();
         self.file.seek(SeekFrom::Start(at))?;
         self.file.take(length).read_to_end(&mut out)?;
@@ -111,15 +159,30 @@ fn identity(start: &[u8]) -> Inspected {
             let cluster_id = base64::write_id(&identity.cluster_id);
             let state =
                 if identity.made { "made" } else { "initialization incomplete: the next start creates the WALs" };
+            let encrypted = if identity.key_ring.is_some() { "encrypted\n" } else { "" };
             Inspected {
                 kind: "identity",
                 is_damaged: false,
-                text: format!("cluster {cluster_id}\n{}\n{state}\n", count(u64::from(identity.shard_count), "shard")),
-                json: json!({ "cluster_id": cluster_id, "shards": identity.shard_count, "made": identity.made }),
+                text: format!(
+                    "cluster {cluster_id}\n{}\n{state}\n{encrypted}",
+                    count(u64::from(identity.shard_count), "shard")
+                ),
+                json: json!({ "cluster_id": cluster_id, "shards": identity.shard_count, "made": identity.made, "encrypted": identity.key_ring.is_some() }),
             }
         }
         Err(error) => damaged("identity", error.to_string()),
     }
+}
+
+fn ring(stored: Vec<u8>) -> Inspected {
+    const KIND: &str = "key ring";
+    let Ok(RingHead { version, fingerprint, made_ms, .. }) = RingHead::read(&stored.into()) else {
+        return damaged(KIND, "the checksum is wrong, or a newer version wrote the file".to_owned());
+    };
+    let time = ops::text::moment::write_rfc3339(made_ms as i64).unwrap_or_default();
+    let text = format!("data key {version}, made {time}\nneeds the outer key {fingerprint}\n");
+    let json = json!({ "key_version": version, "rotated_at_ms": made_ms, "fingerprint": fingerprint.to_string() });
+    Inspected { kind: KIND, is_damaged: false, text, json }
 }
 
 fn stub(start: &[u8]) -> Inspected {
@@ -152,7 +215,7 @@ fn unknown(start: &[u8], length: u64) -> Inspected {
         "the file starts with zeros, like a WAL slot in preparation".to_owned()
     } else {
         let first: Vec<String> = start.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        format!("the file starts with {}", first.join(" "))
+        format!("the file starts with {}. An encrypted file opens only in its data directory", first.join(" "))
     };
     Inspected {
         kind: "not a file of a data directory",

@@ -14,7 +14,8 @@ use kernel::segments::segment_index;
 use ops::text::bytes;
 use ops::text::moment::write_rfc3339;
 use s3::Store;
-use secrets::{keys, random};
+use secrets::outer_keys::OuterKeys;
+use secrets::{key_ring, keys, random};
 use std::fmt::Display;
 use std::path::Path;
 use storage::disk::real::{DirLock, RealDisk};
@@ -46,6 +47,7 @@ pub fn run(
     store: &Store,
     target: &Path,
     RestorePlan { is_detached, accepts_loss, key }: RestorePlan,
+    outer_keys: &OuterKeys,
     coordinators: Coordinators,
 ) -> Result<RestoreReport, CannotRun> {
     let cannot = |why: &dyn Display| CannotRun(format!("cannot restore into {}: {why}", target.display()));
@@ -53,7 +55,7 @@ pub fn run(
     if store.find_identity() == Ok(None) {
         return Err(cannot(&format!("{store}: {}", RestoreError::NoBackup)));
     }
-    let values = SharedValues::read(store, key).map_err(|error| cannot(&error))?;
+    let values = SharedValues::read(store, key, outer_keys).map_err(|error| cannot(&error))?;
     if let Some(finding) = values.findings.first().filter(|_| !accepts_loss) {
         return Err(cannot(&format!("{store}: {}: {}. {ADVICE}", finding.file, finding.what)));
     }
@@ -62,15 +64,29 @@ pub fn run(
     if let Some(key) = values.master_key {
         keys::keep_master_key(target, key).map_err(CannotRun)?;
     }
+    if let Some(ring) = values.cipher.ring() {
+        key_ring::keep(target, &ring.wrapped).map_err(CannotRun)?;
+    }
     let (mut salvaged, mut backup) = (None, None);
     if accepts_loss {
         let (source, findings) = (store.to_string(), values.findings);
         let report = SalvageReport { source, target: target.display().to_string(), findings, ..Default::default() };
-        let rest = salvage::backup::run(store, values.identity, target, coordinators, salvaged.insert(report));
+        let rest = salvage::backup::run(
+            store,
+            (values.identity, &values.cipher),
+            target,
+            coordinators,
+            salvaged.insert(report),
+        );
         backup = Some(rest.map_err(|error| cannot(&error))?);
     }
     let disk = RealDisk::open(target).map_err(|error| cannot(&error))?;
-    let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, seed: random::seed() };
+    let options = RestoreOptions {
+        is_detached,
+        find_index: segment_index::start_of_index,
+        cipher: values.cipher,
+        seed: random::seed(),
+    };
     let restored = store.run(&mut Restore::of(Box::new(disk), options, backup), Restore::poll_done);
     let restored = restored.map_err(|error| match error {
         RestoreError::Store(_) => cannot(&format!("{store}: {error}")),
@@ -81,7 +97,7 @@ pub fn run(
         _ => cannot(&format!("{store}: {error}. {ADVICE}")),
     })?;
     drop(lock);
-    let check = fsck::run(target, coordinators)?;
+    let check = fsck::run(target, outer_keys, coordinators)?;
     Ok(RestoreReport { bucket: store.to_string(), is_detached, restored, check, salvaged })
 }
 

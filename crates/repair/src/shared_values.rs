@@ -9,10 +9,12 @@ use cluster::layout;
 use model::ShardId;
 use model::layout::Layout;
 use s3::{Purpose, Store};
+use secrets::outer_keys::OuterKeys;
 use secrets::{keys, random};
 use storage::bucket::identity::{ClusterName, KeyPrint, Shared, is_intact};
 use storage::bucket::names;
 use storage::bucket::store::Request;
+use storage::encrypted::{Cipher, RingHead};
 use storage::identity::Identity;
 
 /// The most shards of a cluster.
@@ -30,6 +32,7 @@ pub enum KeyPlace {
 pub struct SharedValues {
     /// Has the newest layout's number of shards.
     pub identity: Identity,
+    pub cipher: Cipher,
     /// The bucket's master key, or the new key that replaces a lost one.
     pub master_key: Option<[u8; 32]>,
     pub findings: Vec<Finding>,
@@ -41,14 +44,20 @@ impl SharedValues {
     /// Reads all values, and writes nothing.
     ///
     /// # Errors
-    /// The store fails, a newer version wrote the identity, or the prefix holds no data.
-    pub fn read(store: &Store, place: KeyPlace) -> Result<SharedValues, CannotRun> {
+    /// The store fails, a newer version wrote the identity,
+    /// the prefix holds no data, or `keys` do not suit the data.
+    pub fn read(store: &Store, place: KeyPlace, keys: &OuterKeys) -> Result<SharedValues, CannotRun> {
         let stored = objects::fetch(store, names::IDENTITY, |bytes| is_intact(&bytes).then_some(()))?;
         let identity = match stored {
             Stored::Intact(()) => store.connect(Purpose::Read).map_err(|error| CannotRun(error.to_string()))?,
             Stored::Missing | Stored::Damaged => infer_identity(store)?,
         };
-        let mut values = SharedValues { identity, master_key: None, findings: Vec::new(), mends: Vec::new() };
+        let cipher = store.unlock(&identity, keys).map_err(CannotRun)?;
+        let place = match (place, cipher.ring()) {
+            (KeyPlace::Bucket, Some(ring)) => KeyPlace::File(Some(ring.master_key)),
+            _ => place,
+        };
+        let mut values = SharedValues { identity, cipher, master_key: None, findings: Vec::new(), mends: Vec::new() };
         if !matches!(stored, Stored::Intact(())) {
             let consequence = "no node will start; the claims still tell the cluster's id and its shards";
             values.add(names::IDENTITY, stored.fault(), consequence, overwrite(names::IDENTITY, identity.encode()));
@@ -146,12 +155,16 @@ fn read<T: Shared>(store: &Store) -> Result<Stored<T>, CannotRun> {
 
 /// Every shard has claims, and every claim names the cluster.
 fn infer_identity(store: &Store) -> Result<Identity, CannotRun> {
-    let mut identity = None;
+    let stored = store.newest_key_ring().map_err(CannotRun)?;
+    let head = stored.map(|stored| RingHead::read(&stored)).transpose();
+    let unreadable = |_| CannotRun(format!("{store} has no intact identity and no readable key ring. Restore both"));
+    let (mut identity, key_ring) = (None, head.map_err(unreadable)?.map(|head| head.id));
     for shard in 0..SHARDS_MAX {
         let Some(claim) = objects::newest_claim(store, ShardId(shard))? else { continue };
         // Nothing tells the allowed format any more, and the newest format keeps older versions out.
         let format = model::format::Format::NEWEST;
-        identity = Some(Identity { cluster_id: claim.cluster_id, shard_count: shard + 1, made: true, format });
+        identity =
+            Some(Identity { cluster_id: claim.cluster_id, shard_count: shard + 1, made: true, format, key_ring });
     }
     identity.ok_or_else(|| CannotRun(format!("cannot use {store}: the prefix holds no Polylog data. Check the prefix")))
 }

@@ -13,6 +13,7 @@ use storage::bucket::identity::{Agreement, ClusterName, KeyPrint, SetupError, Sh
 use storage::bucket::names;
 use storage::bucket::probe::{Probe, ProbeError};
 use storage::bucket::store::{Answer, Request, StoreError};
+use storage::encrypted::RingId;
 use storage::identity::Identity;
 
 /// Covers a store that starts together with the node, and one retry after a timeout.
@@ -21,8 +22,8 @@ const PATIENCE_US: u64 = 15_000_000;
 /// The use that a process makes of its bucket.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
-    /// Joins the bucket's cluster, or founds a cluster of `shard_count` shards in `format`.
-    Bucket { shard_count: u32, format: Format },
+    /// Joins the bucket's cluster, or founds a cluster of `shard_count` shards in `format`, with a stored ring.
+    Bucket { shard_count: u32, format: Format, key_ring: Option<RingId> },
     /// Copies the data directory that has this identity.
     Tiered(Identity),
     /// Writes nothing.
@@ -51,7 +52,7 @@ impl Store {
     /// Checks that the bucket suits the purpose, and returns the bucket's identity. Blocks.
     pub fn connect(&self, purpose: Purpose) -> Result<Identity, ConnectError> {
         let identity = match purpose {
-            Purpose::Bucket { shard_count, format } => self.join(shard_count, format)?,
+            Purpose::Bucket { shard_count, format, key_ring } => self.join(shard_count, format, key_ring)?,
             Purpose::Tiered(own) => self.attach(own)?,
             Purpose::Read => self.identity(None)?,
         };
@@ -105,7 +106,7 @@ impl Store {
         })
     }
 
-    fn join(&self, shard_count: u32, format: Format) -> Result<Identity, ConnectError> {
+    fn join(&self, shard_count: u32, format: Format, key_ring: Option<RingId>) -> Result<Identity, ConnectError> {
         // The probe writes objects, and a newer version's bucket must stay untouched.
         self.find_identity()?;
         if let Some(finding) = self.probe()? {
@@ -114,7 +115,7 @@ impl Store {
                  another store, or storage = \"tiered\""
             )));
         }
-        let proposal = Identity { cluster_id: random::bytes(), shard_count, made: true, format };
+        let proposal = Identity { cluster_id: random::bytes(), shard_count, made: true, format, key_ring };
         let identity = self.identity(Some(proposal))?;
         let own = self.cluster_name();
         match self.agree(Some(ClusterName(own.to_owned())))? {

@@ -10,6 +10,7 @@ mod client;
 mod connect;
 mod driver;
 mod handle;
+mod key_ring;
 mod lanes;
 mod location;
 mod log_address;

@@ -189,7 +189,9 @@ fn a_real_store_passes_the_probe_and_takes_a_blob_in_parts() {
     let Some(bucket) = Bucket::new() else { return };
     let store = open(bucket.url(), bucket.endpoint());
     assert!(store.connect(Purpose::Read).unwrap_err().to_string().contains("holds no Polylog data"));
-    let founded = store.connect(Purpose::Bucket { shard_count: 3, format: model::format::Format::NEWEST }).unwrap();
+    let founded = store
+        .connect(Purpose::Bucket { shard_count: 3, format: model::format::Format::NEWEST, key_ring: None })
+        .unwrap();
     assert_eq!(store.connect(Purpose::Read), Ok(founded));
 
     let (mut blobs, piece) = (store.blobs(60_000_000), Bytes::from(b"012".repeat(1 << 20)));

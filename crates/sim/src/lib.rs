@@ -18,6 +18,7 @@ pub mod disk;
 pub mod fleet;
 pub mod guard;
 pub mod hosting;
+mod keys;
 pub mod network;
 pub mod process;
 pub mod records;

@@ -22,10 +22,11 @@ use model::storage::{BlobDone, BlobOp, BlobTag, Blobs, ShardImage, StorageError,
 use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs, EncryptedWal};
 use storage::identity::{self, IdentityError};
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::{LocalWal, WalOpenError, WalOptions};
-use storage::tiered::{Event, Tier, stub::WithStubs};
+use storage::tiered::{Event, Tier, TierConfig, stub::WithStubs};
 
 /// The ticket of every reservation. The process takes the replies itself.
 const RESERVATION: Ticket = Ticket(u64::MAX);
@@ -57,6 +58,8 @@ pub struct Settings {
     pub message_us: u64,
     /// The world sets this field for each process with tiered storage.
     pub tiering: Option<Tiering>,
+    /// The world sets this field for a run with encryption.
+    pub cipher: Cipher,
 }
 
 impl Settings {
@@ -115,8 +118,8 @@ pub enum StartError {
 struct DrivenShard {
     id: ShardId,
     shard: Shard,
-    wal: LocalWal<DiskHandle>,
-    blobs: LocalBlobs<DiskHandle>,
+    wal: EncryptedWal<LocalWal<DiskHandle>>,
+    blobs: EncryptedBlobs<LocalBlobs<DiskHandle>>,
     /// Blocks being read, by the tag of the operation.
     reads: BTreeMap<u64, BlockRead>,
     /// Open demands for fetch memory, each with the time of its reservation.
@@ -141,8 +144,10 @@ impl DrivenShard {
         let config = settings.shard_config(ShardId(shard));
         let mut blobs = LocalBlobs::new(disk.handle());
         blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Storage(error)))?;
+        let (cipher, id) = (&settings.cipher, config.shard);
+        let mut blobs = EncryptedBlobs::new(blobs, cipher);
         let loaded = match config.is_tiered {
-            true => Loaded::load(&config, &mut LocalBlobs::new(WithStubs::new(disk.handle()))),
+            true => Loaded::load(&config, &mut LocalBlobs::new(WithStubs::new(Decrypted::new(disk.handle(), cipher)))),
             false => Loaded::load(&config, &mut blobs),
         };
         let loaded = loaded.map_err(StartError::Open)?;
@@ -156,10 +161,12 @@ impl DrivenShard {
         options.may_create = may_create;
         options.nonce = rng.bits();
         let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
+        let frames =
+            cipher.open_frames(id, opened.frames).map_err(|error| StartError::Open(OpenError::Storage(error)))?;
+        let (wal, opened) = (EncryptedWal::new(wal, cipher, id), WalOpened { frames, ..opened });
         let WalOpened { copied_forward, next, .. } = opened;
         let torn = opened.torn_at.is_some();
         let coordinators = settings.all_coordinators();
-        let id = config.shard;
         let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
         let recovered = Lsn(next.0 - 1);
         let lent_slots = shard.figures().lent_slots;
@@ -268,8 +275,10 @@ impl Process {
             unit.shard.hello(clock.now(), epochs.clone());
         }
         let tier = settings.tiering.as_ref().map(|tiering| {
-            let tier = Tier::open(Box::new(disk.handle()), tiering.options.config(epochs.to_vec(), rng.bits()))?;
-            Ok(tiering.drive(tier, rng.bits()))
+            let config =
+                TierConfig { cipher: settings.cipher.clone(), ..tiering.options.config(epochs.to_vec(), rng.bits()) };
+            let tier = Tier::open(Box::new(disk.handle()), config)?;
+            Ok(tiering.drive(tier, rng.bits(), &settings.cipher))
         });
         let process = Process {
             tier: tier.transpose().map_err(|error| StartError::Open(OpenError::Storage(error)))?,
@@ -391,8 +400,8 @@ impl Process {
             busy = true;
         }
         if unit.prepare_us <= now.mono_us {
-            unit.wal.prepare_step();
-            if unit.wal.figures().preparing_failed.is_some() {
+            unit.wal.inner.prepare_step();
+            if unit.wal.inner.figures().preparing_failed.is_some() {
                 unit.prepare_us = now.mono_us + PREPARE_AGAIN_US;
             }
         }
@@ -562,7 +571,7 @@ impl Process {
     pub fn idle(&self) -> bool {
         self.work.is_empty()
             && self.messages.is_empty()
-            && self.units.iter().all(|unit| unit.shard.idle() && unit.wal.idle() && unit.demands.is_empty())
+            && self.units.iter().all(|unit| unit.shard.idle() && unit.wal.inner.idle() && unit.demands.is_empty())
     }
 
     /// The WAL error, if any, that forces the process to exit.

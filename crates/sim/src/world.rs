@@ -210,6 +210,11 @@ impl World {
         &self.settings
     }
 
+    /// Encrypts all storage. Call before the first start.
+    pub fn encrypt(&mut self, cipher: storage::encrypted::Cipher) {
+        self.settings.cipher = cipher;
+    }
+
     /// The hash of a shard's state at a frame, if the run has recorded one.
     pub fn live_hash(&self, shard: ShardId, lsn: Lsn) -> Option<u64> {
         self.hashes[shard.0 as usize].get(&lsn).copied()
@@ -337,6 +342,10 @@ impl World {
                 }
                 _ => others_max += OTHERS_READ_TIMES_MAX * bytes as u64,
             }
+        }
+        if self.settings.cipher.is_on() {
+            // A read grows to whole pieces, and a stub's header takes a piece of its own.
+            (segments_max, others_max) = (2 * segments_max, 2 * others_max);
         }
         if self.damage_done {
             // A start reads a damaged index twice, to tell stored damage from damage in transit.

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!  0 magic u32 "PLID" | 4 format u16 | 6 zero u16 | 8 incompatible features u32 | 12 compatible features u32
-//! 16 cluster id 16 B | 32 shard count u32 | 36 state u32 (0 = initializing, 1 = initialized) | 40 zeros
-//! 60 crc u32 of bytes 0..60
+//! 16 cluster id 16 B | 32 shard count u32 | 36 state u32 (0 = initializing, 1 = initialized)
+//! 40 id of the key ring 16 B, with the incompatible feature 1 (encrypted) | 56 zeros | 60 crc u32 of bytes 0..60
 //! ```
 //! The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory. WALs may be missing
 //! while the directory is initializing. After `finish`, a missing WAL means damage rather than a new directory.
@@ -13,6 +13,7 @@
 //! Must not know: the source of the random bytes, or the rest of the directory.
 
 use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
+use crate::encrypted::RingId;
 use bytes::Bytes;
 use model::Corrupt;
 use model::crc::crc32c;
@@ -21,7 +22,8 @@ use model::storage::StorageError;
 use std::fmt;
 
 const MAGIC: [u8; 4] = *b"PLID";
-const FEATURES_KNOWN: u32 = 0;
+const ENCRYPTED: u32 = 1;
+const FEATURES_KNOWN: u32 = ENCRYPTED;
 const BYTES: usize = 64;
 const CRC_AT: usize = 60;
 
@@ -35,6 +37,8 @@ pub struct Identity {
     pub made: bool,
     /// The newest format that any file may have. Only an operator raises the value.
     pub format: Format,
+    /// Names the keys of encrypted data. Fixed when the directory is created.
+    pub key_ring: Option<RingId>,
 }
 
 /// Why the directory cannot be used.
@@ -74,15 +78,25 @@ impl fmt::Display for IdentityError {
 
 impl std::error::Error for IdentityError {}
 
-/// Reads the directory's identity, or creates it from `random` and `shard_count`.
+/// Reads the directory's identity, or creates it from `random` and `shard_count`, without encryption.
 pub fn open(disk: &mut dyn Disk, random: [u8; 16], shard_count: u32) -> Result<Identity, IdentityError> {
+    open_with_ring(disk, random, shard_count, None)
+}
+
+/// Like [`open`], but a new identity names this key ring, which must be durable.
+pub fn open_with_ring(
+    disk: &mut dyn Disk,
+    random: [u8; 16],
+    shard_count: u32,
+    key_ring: Option<RingId>,
+) -> Result<Identity, IdentityError> {
     if let Some(identity) = read(disk)? {
         // The name may be visible but not durable, if the last run was killed in `write`.
         let synced = run(disk, DiskOp::SyncDir { dir: DirName::Root });
         synced.map_err(|error| IdentityError::Storage(error.on(FileName::Identity)))?;
         return Ok(identity);
     }
-    let identity = Identity { cluster_id: random, shard_count, made: false, format: Format::NEWEST };
+    let identity = Identity { cluster_id: random, shard_count, made: false, format: Format::NEWEST, key_ring };
     write(disk, identity)?;
     Ok(identity)
 }
@@ -140,6 +154,10 @@ pub fn encode(identity: Identity) -> Bytes {
     bytes[16..32].copy_from_slice(&identity.cluster_id);
     bytes[32..36].copy_from_slice(&identity.shard_count.to_le_bytes());
     bytes[36..40].copy_from_slice(&u32::from(identity.made).to_le_bytes());
+    if let Some(id) = identity.key_ring {
+        bytes[8..12].copy_from_slice(&ENCRYPTED.to_le_bytes());
+        bytes[40..56].copy_from_slice(&id);
+    }
     let crc = crc32c(&bytes[..CRC_AT]);
     bytes[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     Bytes::from(bytes)
@@ -183,7 +201,8 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
     }
     let mut cluster_id = [0; 16];
     cluster_id.copy_from_slice(&head[16..32]);
-    Ok(Identity { cluster_id, shard_count: word(32), made, format: Format(format).max(Format::V3) })
+    let key_ring = head[40..].first_chunk().copied().filter(|_| word(8) & ENCRYPTED != 0);
+    Ok(Identity { cluster_id, shard_count: word(32), made, format: Format(format).max(Format::V3), key_ring })
 }
 
 #[cfg(test)]
@@ -195,7 +214,10 @@ mod tests {
     fn the_first_open_makes_what_later_ones_read() {
         let store = TestDisk::new();
         let made = open(&mut store.clone(), [1; 16], 2).unwrap();
-        assert_eq!(made, Identity { cluster_id: [1; 16], shard_count: 2, made: false, format: Format::NEWEST });
+        assert_eq!(
+            made,
+            Identity { cluster_id: [1; 16], shard_count: 2, made: false, format: Format::NEWEST, key_ring: None }
+        );
         assert_eq!(open(&mut store.clone(), [9; 16], 7).unwrap(), made, "the first one rules");
         let finished = finish(&mut store.clone(), made).unwrap();
         assert!(finished.made);
@@ -206,7 +228,7 @@ mod tests {
     #[test]
     fn an_older_format_is_read_and_raised_only_at_the_end_of_a_start() {
         let mut disk = TestDisk::new();
-        let identity = Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V3 };
+        let identity = Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V3, key_ring: None };
         let mut older = encode(identity).to_vec();
         older[4] = Format::OLDEST_READ.0 as u8;
         let crc = crc32c(&older[..CRC_AT]);
@@ -224,7 +246,9 @@ mod tests {
 
     #[test]
     fn errors_name_the_damaged_position_or_the_newer_feature() {
-        let good = encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V4 }).to_vec();
+        let good =
+            encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true, format: Format::V4, key_ring: None })
+                .to_vec();
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);

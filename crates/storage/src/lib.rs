@@ -6,6 +6,7 @@
 
 pub mod bucket;
 pub mod disk;
+pub mod encrypted;
 pub mod identity;
 pub mod local;
 pub mod memory;

@@ -5,6 +5,8 @@
 //!
 //! The file is a convenience. A node without the file, or with a damaged file, starts a new history.
 
+use node::Node;
+use node::encryption::Encryption;
 use ops::Metrics;
 use ops::admin::host::Host;
 use ops::history::{STEP_MS, Sampler, sample_lags, watch_births};
@@ -14,7 +16,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
@@ -34,21 +35,17 @@ const LAG_PAUSE_FACTOR: u32 = 50;
 pub struct Keeper {
     host: Arc<dyn Host>,
     cluster_id: String,
+    encryption: Arc<Encryption>,
     /// `None` for in-memory storage. Only the holder of the lock writes the file.
     path: Mutex<Option<PathBuf>>,
 }
 
 impl Keeper {
     /// Loads the saved history, and starts the tasks, which end with the runtime.
-    pub fn start(
-        runtime: &Handle,
-        host: Arc<dyn Host>,
-        metrics: Arc<Metrics>,
-        cluster_id: &str,
-        data_dir: Option<&Path>,
-    ) -> Arc<Keeper> {
+    pub fn start(host: Arc<dyn Host>, node: &Node, cluster_id: &str, data_dir: Option<&Path>) -> Arc<Keeper> {
+        let (runtime, metrics, encryption) = (&node.runtime, node.metrics.clone(), node.encryption.clone());
         let path = Mutex::new(data_dir.map(|dir| dir.join(FILE)));
-        let keeper = Arc::new(Keeper { host, cluster_id: cluster_id.to_owned(), path });
+        let keeper = Arc::new(Keeper { host, cluster_id: cluster_id.to_owned(), encryption, path });
         keeper.load();
         watch_births(&keeper.host);
         let lag_is_due = Arc::new(Notify::new());
@@ -62,6 +59,7 @@ impl Keeper {
     pub fn save(&self) {
         let Some(path) = &*self.path.lock() else { return };
         let saved = self.host.history().lock().save(&self.cluster_id);
+        let saved = self.encryption.cipher.seal_file(FILE, saved.into());
         if let Err(error) = private_file::write(path, saved, true) {
             // On a full disk, the draft must not keep the last free bytes. The draft may not exist.
             let _ = std::fs::remove_file(path.with_extension("new"));
@@ -72,7 +70,10 @@ impl Keeper {
     fn load(&self) {
         let Some(path) = &*self.path.lock() else { return };
         let loaded = match std::fs::read(path) {
-            Ok(saved) => self.host.history().lock().load(&self.cluster_id, &saved).map_err(str::to_owned),
+            Ok(sealed) => match self.encryption.cipher.open_file(FILE, sealed.into()) {
+                Ok(saved) => self.host.history().lock().load(&self.cluster_id, &saved).map_err(str::to_owned),
+                Err(error) => Err(error.to_string()),
+            },
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error.to_string()),
         };

@@ -6,6 +6,7 @@
 
 pub mod alerts;
 pub mod dialects;
+mod encryption;
 pub mod history;
 pub mod jobs;
 mod nodes;
@@ -283,6 +284,10 @@ impl Host for NodeHost {
 
     fn refresh_format(&self) -> Pending<'_, Result<()>> {
         Box::pin(upgrade::refresh(&self.node))
+    }
+
+    fn keys(&self) -> &dyn ops::admin::encryption::Keys {
+        self
     }
 
     fn wake_jobs(&self) {

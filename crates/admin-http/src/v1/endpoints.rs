@@ -17,6 +17,7 @@ use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::dead_letters::LetterQuery;
 use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSources, NewJob, StartedJob};
+use ops::admin::encryption::Encryption;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger};
 use ops::admin::events::shapes::{TriggerReplay, TriggerTest, Webhook, WebhookAttempts, WebhookRotation, WebhookTest};
@@ -93,6 +94,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Renews the token of a SQL session.
     renew_sql_token: POST "/v1/sql/token", Connect, [] -> Grant = call.admin()?.renew_grant();
 
+    /// Shows whether the stored data is encrypted, and the keys of each node.
+    encryption: GET "/v1/encryption", Monitor, [] -> Encryption = call.admin()?.encryption().await;
+    /// Starts a new data key, and wraps all keys by the first key of the key file or the key command.
+    rotate_keys: POST "/v1/encryption/rotate", Administer, [] -> Encryption = call.admin()?.rotate_keys().await;
     /// Shows the stored format and the versions of the nodes.
     upgrade: GET "/v1/upgrade", Monitor, [] -> Upgrade = call.admin()?.upgrade();
     /// Allows the newest stored format, which ends the possibility of a downgrade.

@@ -12,6 +12,7 @@ mod dead_letters;
 mod definitions;
 mod demo;
 mod doctor;
+mod encryption;
 mod events;
 mod exchange;
 mod flags;
@@ -133,6 +134,9 @@ pub enum Command {
     /// Show the fast stores that hold a cluster's log
     #[command(subcommand)]
     LogStore(log_store::LogStoreCommand),
+    /// Show and rotate the keys of encryption at rest
+    #[command(subcommand)]
+    Encryption(encryption::EncryptionCommand),
     /// Follow an upgrade, and allow its new stored format
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
@@ -205,6 +209,7 @@ impl Command {
             Command::Node(command) => command.run(),
             Command::Shard(command) => command.run(),
             Command::LogStore(command) => command.run(),
+            Command::Encryption(command) => command.run(),
             Command::Upgrade(command) => command.run(),
             Command::User(command) => command.run(),
             Command::Vhost(command) => command.run(),

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use storage::bucket::retry::{Retrier, Settled};
 use storage::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use storage::encrypted::Cipher;
 
 /// The longest pause that a cut causes. A sound cut takes two round trips between the nodes.
 pub const HOLD_US_MAX: u64 = 1_000_000;
@@ -58,7 +59,8 @@ pub struct Agent {
     /// By order.
     pins: BTreeMap<u64, Pin>,
     pinned: Arc<BTreeSet<BlobName>>,
-    uploads: VecDeque<(String, ShardImage)>,
+    uploads: VecDeque<(String, ShardId, ShardImage)>,
+    cipher: Cipher,
     leader: Leader,
 }
 
@@ -86,8 +88,26 @@ impl Agent {
     pub fn new(seed: u64) -> Agent {
         let (order, running_until_us, hold, pins, pinned, uploads, leader) = Default::default();
         let (requests, random, read_due_us) = (Retrier::new(seed, ORDER_LIFE_US), Random::new(!seed), Some(0));
-        let is_leader = false;
-        Agent { is_leader, requests, random, read_due_us, order, running_until_us, hold, pins, pinned, uploads, leader }
+        let (is_leader, cipher) = (false, Cipher::default());
+        Agent {
+            is_leader,
+            requests,
+            random,
+            read_due_us,
+            order,
+            running_until_us,
+            hold,
+            pins,
+            pinned,
+            uploads,
+            cipher,
+            leader,
+        }
+    }
+
+    /// Makes the agent encrypt the frames of its images.
+    pub fn with_cipher(self, cipher: &Cipher) -> Agent {
+        Agent { cipher: cipher.clone(), ..self }
     }
 
     pub fn restraint(&self) -> Restraint {
@@ -150,7 +170,7 @@ impl Agent {
         epochs.retain(|&(shard, epoch)| {
             let Some(image) = shards.image(shard, epoch) else { return false };
             pin.blobs.extend(&image.blobs);
-            self.uploads.push_back((objects::image_key(order, attempt, shard, epoch), image));
+            self.uploads.push_back((objects::image_key(order, attempt, shard, epoch), shard, image));
             true
         });
         pin.blobs.sort();
@@ -193,9 +213,10 @@ impl Agent {
             self.requests.send(Job::ReadOrder, Request::Get { key: objects::ORDER.to_owned(), span });
         }
         while self.requests.tags().filter(|job| **job == Job::PutImage).count() < UPLOADS_MAX
-            && let Some((key, image)) = self.uploads.pop_front()
+            && let Some((key, shard, image)) = self.uploads.pop_front()
         {
-            self.requests.send(Job::PutImage, Request::Overwrite { key, parts: objects::encode_image(&image) });
+            let parts = objects::encode_image(&self.cipher.seal_image(shard, image));
+            self.requests.send(Job::PutImage, Request::Overwrite { key, parts });
         }
         for (job, request) in std::mem::take(&mut self.leader.requests) {
             if job == leader::Job::PutObstacle {

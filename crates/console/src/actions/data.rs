@@ -424,6 +424,21 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
+        id: "rotate-keys",
+        title: ("Rotate the keys", "轮换密钥"),
+        effect: (
+            "New data gets a new key. From now on, only the first key of the key file opens the data.",
+            "新数据将使用新密钥。此后只有密钥文件中的第一个密钥能打开这些数据。",
+        ),
+        risk: Risk::Disrupts,
+        operation: "rotate_keys",
+        names: &[],
+        is_global: true,
+        command: |it| it.line("encryption rotate"),
+        then: "nodes",
+        ..ACTION
+    },
+    Action {
         id: "finalize-upgrade",
         title: ("Finalize the upgrade", "完成升级"),
         effect: (

@@ -165,6 +165,7 @@ fn words(code: Code) -> (Words, &'static str) {
             (("The user guest exists", "guest 用户仍然存在"), "先创建自己的管理员和用户，再删除该用户。")
         }
         Code::NoBackup => (("No backup", "没有备份"), "以分层存储方式重启，备份会保存在你的存储桶中。"),
+        Code::OldKey => (("Old encryption key", "加密密钥过旧"), "在每个节点的密钥文件第一行写入新密钥，然后轮换。"),
         Code::NodeSkew => (("Uneven nodes", "节点负载倾斜"), "将一个分片迁移到最空闲的节点。"),
         Code::PartitionSkew => {
             (("Hot partition", "分区负载倾斜"), "让消息的键更分散。只有多个热点键落在同一分区时，增加分区才有效。")
@@ -225,6 +226,7 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
         Code::WeakLog => format!("{} 个日志存储中，本节点有 {} 个无法使用。", n("stores"), n("failing")),
         Code::GuestExists => "新服务器的默认用户仍然存在，本机的任何程序都能使用它。".to_owned(),
         Code::NoBackup => "消息、用户和位点只在这台机器上保存了一份。".to_owned(),
+        Code::OldKey => format!("加密密钥已使用 {} 天。", n("days")),
         Code::NodeSkew => {
             format!("该节点承载 {}/s，所有节点的平均值为 {}/s。", size("bytes_per_s"), size("mean_bytes_per_s"))
         }

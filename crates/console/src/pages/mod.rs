@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 mod clients;
 mod dead_letters;
+mod encryption;
 mod finder;
 mod groups;
 mod log_stores;

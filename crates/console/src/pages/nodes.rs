@@ -170,6 +170,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         .text(("Advertised", "对外地址"), |it| text::code(&it.advertised));
     let answering: Vec<u32> = facts.figures.iter().map(|node| node.node_id as u32).collect();
     let upgrade = super::upgrade::card(view).await?;
+    let encryption = super::encryption::card(view).await?;
     let body = html! {
         @if !is_cluster { (tiles) }
         (upgrade)
@@ -179,6 +180,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
         (super::backup::card(view, own))
+        (encryption)
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))

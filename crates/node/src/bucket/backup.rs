@@ -35,7 +35,8 @@ pub async fn run(host: Arc<Host>) {
             Box::pin(async move { ask_self(&asked, question).await.unwrap_or_default().to_vec() })
         })
     });
-    let (mut agent, mut driver) = (Agent::new(secrets::random::seed()), Driver::new(&host.resources.store));
+    let mut agent = Agent::new(secrets::random::seed()).with_cipher(&node.encryption.cipher);
+    let mut driver = Driver::new(&host.resources.store);
     let mut asking: Pending<'_, Answers> = Box::pin(std::future::pending());
     loop {
         agent.is_leader = *node.shards[ShardId::META.0 as usize].is_served.borrow();

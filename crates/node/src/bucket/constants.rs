@@ -29,13 +29,21 @@ pub struct Constants {
 }
 
 impl Constants {
-    /// Takes the master key from `auth.key_file`, or else from the bucket. Blocks.
+    /// Takes the master key from `auth.key_file`, or else from the key ring, or else from the bucket. Blocks.
     ///
     /// # Errors
     /// The master key is missing or unreadable, or differs from the key of the other nodes.
-    pub fn agree(settings: &Settings, store: &Store, identity: Identity) -> Result<(Constants, Keyring), String> {
-        let is_key_in_bucket = settings.auth_key_file.is_empty();
-        let (master, source) = if is_key_in_bucket {
+    pub fn agree(
+        settings: &Settings,
+        store: &Store,
+        identity: Identity,
+        in_ring: Option<[u8; 32]>,
+    ) -> Result<(Constants, Keyring), String> {
+        let in_ring = in_ring.filter(|_| settings.auth_key_file.is_empty());
+        let is_key_in_bucket = settings.auth_key_file.is_empty() && in_ring.is_none();
+        let (master, source) = if let Some(master) = in_ring {
+            (master, "the key ring, in place of auth.key_file,".to_owned())
+        } else if is_key_in_bucket {
             // A directory that was tiered before brings the key of its credentials along.
             let own = read_master_key(&settings.data_dir.join(MASTER_KEY_FILE))?;
             (store.master_key(own).map_err(|error| error.to_string())?, "the object `master.key`".to_owned())
@@ -65,7 +73,13 @@ impl Constants {
     pub async fn mend(&self, node: &Node) {
         // The bucket's metrics report an outage, and the next check tries again.
         if let Err(error) = self.try_mend(node).await {
-            tracing::debug!(%error, "cannot check the shared values");
+            return tracing::debug!(%error, "cannot check the shared values");
+        }
+        if node.encryption.cipher.is_on() {
+            let (encryption, metrics) = (node.encryption.clone(), node.metrics.clone());
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || encryption.keep(&metrics)).await {
+                tracing::error!(error, "cannot follow the key ring, so this node may fail to open shards");
+            }
         }
     }
 

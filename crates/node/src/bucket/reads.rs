@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::bucket::cache::{CacheFigures, ReadCache};
+use storage::encrypted::Cipher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -35,9 +36,16 @@ pub fn cache_bytes_max(settings: &Settings) -> u64 {
 }
 
 impl BucketReads {
-    pub fn start(runtime: &Handle, store: &Store, bytes_max: u64, metrics: Arc<Metrics>) -> BucketReads {
+    pub fn start(
+        runtime: &Handle,
+        store: &Store,
+        bytes_max: u64,
+        cipher: &Cipher,
+        metrics: Arc<Metrics>,
+    ) -> BucketReads {
         let (orders, inbox) = mpsc::unbounded_channel();
-        runtime.spawn(serve(ReadCache::new(random::seed(), bytes_max), Driver::new(store), inbox, metrics));
+        let cache = ReadCache::new(random::seed(), bytes_max).with_cipher(cipher);
+        runtime.spawn(serve(cache, Driver::new(store), inbox, metrics));
         BucketReads { orders }
     }
 

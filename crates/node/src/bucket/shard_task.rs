@@ -61,7 +61,8 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
             ..Tuning::default()
         },
     })
-    .with_known_end(claimant.log_end);
+    .with_known_end(claimant.log_end)
+    .with_cipher(&node.encryption.cipher);
     let config = ShardConfig { shard, shard_count: node.shards.len() as u32, ..resources.configs[0].clone() };
     let (effect_sender, effects) = mpsc::unbounded_channel();
     let mut task = ShardTask {

@@ -50,6 +50,13 @@ contract::declare_settings! {
     auth_key_file: String = "auth.key_file", Kind::Text, "", None,
         "File of the master key that protects access keys and tokens. Created on first use. Empty = master.key in \
          data_dir. With storage = bucket, every node needs a copy of the file, and empty = a key in the bucket.";
+    encryption_key_file: String = "encryption.key_file", Kind::Text, "", Some(("encryption-key-file", "FILE")),
+        "File with the key that encrypts all stored data: 32 bytes in base64. Further lines hold older keys. Only a \
+         new data directory or bucket can choose encryption. Empty = no encryption.";
+    encryption_key_command: String = "encryption.key_command", Kind::Text, "", None,
+        "Shell command that prints the keys, in place of encryption.key_file. Runs at each start and rotation.";
+    encryption_allow_clear_tables: bool = "encryption.allow_clear_tables", Kind::Switch, "false", None,
+        "Lets users of an encrypted broker keep topics as Iceberg tables, whose files are not encrypted.";
     oauth_jwks: String = "oauth.jwks", Kind::Text, "", None,
         "File or https address of the keys that sign bearer tokens. The node contacts no other address.";
     oauth_ca_file: String = "oauth.ca_file", Kind::Text, "", None,

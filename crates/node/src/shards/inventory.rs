@@ -43,6 +43,12 @@ pub fn watch_directory(node: &Arc<Node>, mut disk: RealDisk, pause: Duration) {
     node.runtime.clone().spawn(async move {
         loop {
             tokio::time::sleep(pause).await;
+            // A failed node must leave its directory alone.
+            if !node.failure.happened()
+                && let Err(error) = tokio::task::block_in_place(|| node.encryption.keep(&node.metrics))
+            {
+                tracing::error!(error, "cannot put back the key ring, without which no data can be read");
+            }
             for shard in (0..node.shards.len() as u32).map(ShardId) {
                 let needed = node.shards[shard.0 as usize].with(&node, Shard::inventory).unwrap_or_default();
                 match tokio::task::block_in_place(|| find_missing(&mut disk, shard, needed)) {

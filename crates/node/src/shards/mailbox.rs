@@ -689,6 +689,7 @@ pub mod tests {
             loops,
             fetch_bytes_max: 1 << 20,
             schemas: crate::validation::SchemaCache::new(1 << 20),
+            encryption: Arc::default(),
         };
         let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults(Heads(&[], &[])));
         settings.storage = crate::settings::StorageMode::Memory;

@@ -5,8 +5,8 @@
 //! Must not know: sockets, threads.
 //!
 //! ```text
-//! lock -> identity (created if missing) -> for each shard: read the checkpoint, and the WAL from there
-//!      -> for each shard: open the WAL, replay -> mark the identity as complete -> hello to every shard
+//! key -> lock -> identity (created if missing) -> for each shard: read the checkpoint, and the WAL from there
+//!     -> for each shard: open the WAL, replay -> mark the identity as complete -> hello to every shard
 //! ```
 //! Invariant: a start reads all shards before its first write, so the refusal of a newer format changes nothing.
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
@@ -14,10 +14,12 @@
 use super::{budgets, volume};
 use crate::bucket::affiliation;
 use crate::bucket::tiering::Completion;
+use crate::encryption::{self, Encryption, Home};
 use crate::heads::Heads;
 use crate::process::clock::Clock;
 use crate::settings::StorageMode;
 use crate::shards::read_pool::ReadPool;
+use bytes::Bytes;
 use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{
@@ -28,14 +30,16 @@ use model::base64;
 use model::format::{Format, FormatGate};
 use model::limits::BLOCK_BYTES;
 use model::storage::{BlobKind, Blobs, StorageError, Wal, WalDone, WalOp, WalOpened};
-use model::{ShardEpoch, ShardId};
+use model::{Lsn, ShardEpoch, ShardId};
 use ops::Health;
 use s3::{Purpose, Store};
-use secrets::random;
+use secrets::outer_keys::{KeySource, OuterKeys};
+use secrets::{key_ring, random};
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage::disk::real::{DirLock, RealDisk};
 use storage::disk::{DirName, list};
+use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs, EncryptedWal, RingId};
 use storage::identity::{self, Identity};
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::survey::Survey;
@@ -56,6 +60,7 @@ const SCRATCH_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 pub struct StorageSettings {
     pub mode: StorageMode,
     pub data_dir: PathBuf,
+    pub key_source: KeySource,
     /// The requested count. A directory with fewer shards grows.
     pub shards: Option<u32>,
     /// The memory limit suffices for this many shards.
@@ -103,6 +108,7 @@ pub struct Storage {
     /// 22 characters.
     pub cluster_id: String,
     pub format: FormatGate,
+    pub encryption: Arc<Encryption>,
     settings: StorageSettings,
     shard_count: u32,
     back_end: BackEnd,
@@ -110,7 +116,7 @@ pub struct Storage {
 
 /// A shard's WAL on any back end.
 pub enum AnyWal {
-    Local(Box<LocalWal<RealDisk>>),
+    Local(Box<EncryptedWal<LocalWal<RealDisk>>>),
     Memory(MemoryWal),
 }
 
@@ -134,7 +140,7 @@ impl AnyWal {
     /// Takes a slot for another thread to zero-fill.
     pub fn take_preparation(&mut self) -> Option<SlotPreparation> {
         match self {
-            AnyWal::Local(wal) => wal.take_preparation(),
+            AnyWal::Local(wal) => wal.inner.take_preparation(),
             AnyWal::Memory(_) => None,
         }
     }
@@ -142,14 +148,14 @@ impl AnyWal {
     /// Reports that the slot cannot be filled at the moment.
     pub fn preparation_fails(&mut self, error: StorageError) {
         if let AnyWal::Local(wal) = self {
-            wal.preparation_fails(error);
+            wal.inner.preparation_fails(error);
         }
     }
 
     /// Hands back a filled slot.
     pub fn give_preparation(&mut self, preparation: SlotPreparation) {
         if let AnyWal::Local(wal) = self {
-            wal.give_preparation(preparation);
+            wal.inner.give_preparation(preparation);
         }
     }
 }
@@ -181,30 +187,37 @@ impl Storage {
             let most = settings.shards_max;
             return Err(format!("this node has memory for {most} shards, not {wanted}. Raise memory.bytes_max"));
         }
+        let keys = settings.key_source.read()?;
         if settings.mode == StorageMode::Memory {
             return Ok(Storage {
                 cluster_id: base64::write_id(&random::bytes::<16>()),
                 format: FormatGate::default(),
+                encryption: Arc::default(),
                 settings: settings.clone(),
                 shard_count: settings.shards.unwrap_or(SHARDS_DEFAULT),
                 back_end: BackEnd::Memory(MemoryStorage::new()),
             });
         }
+        // The lock would create a file, and a refused key must change nothing.
+        key_ring::unlock(&settings.data_dir, &keys)?;
         let dir = settings.data_dir.display();
         let lock = DirLock::take(&settings.data_dir).map_err(|error| error.to_string())?;
         let mut disk = RealDisk::open(&settings.data_dir).map_err(|error| error.to_string())?;
         check_mode(settings, &mut disk).map_err(|why| format!("data directory {dir}: {why}"))?;
         let shards_wanted = settings.shards.unwrap_or(SHARDS_DEFAULT);
-        let mut identity = identity::open(&mut disk, random::bytes(), shards_wanted)
+        let cipher = unlock_or_found(settings, &keys)?;
+        let mut identity = identity::open_with_ring(&mut disk, random::bytes(), shards_wanted, cipher.ring_id())
             .map_err(|error| format!("data directory {dir}: {error}"))?;
         if !identity.made {
             identity.format = identity.format.min(settings.versions.format);
         }
         settings.versions.admit_format(identity.format).map_err(|why| format!("data directory {dir}: {why}"))?;
         let shard_count = grown_count(settings, &identity).map_err(|why| format!("data directory {dir}: {why}"))?;
+        let home = Home::Directory(settings.data_dir.clone());
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
             format: FormatGate::new(identity.format),
+            encryption: Arc::new(Encryption::new(cipher, settings.key_source.clone(), keys, home)),
             settings: settings.clone(),
             shard_count,
             back_end: BackEnd::Local { identity, disk, _lock: lock },
@@ -216,6 +229,10 @@ impl Storage {
     /// # Errors
     /// The directory or the bucket is unusable. The message is meant for the operator.
     pub fn open_bucket(settings: &StorageSettings, store: Store) -> Result<Storage, String> {
+        let keys = settings.key_source.read()?;
+        // The lock and the probe write, and a refused key must change nothing.
+        let found = store.find_identity().map_err(|error| error.to_string())?;
+        found.map(|identity| store.unlock(&identity, &keys)).transpose()?;
         let dir = settings.data_dir.display();
         let lock = DirLock::take(&settings.data_dir).map_err(|error| error.to_string())?;
         let mut disk = RealDisk::open(&settings.data_dir).map_err(|error| error.to_string())?;
@@ -224,16 +241,19 @@ impl Storage {
         }
         affiliation::check(&settings.data_dir, &store)?;
         let shard_count = settings.shards.unwrap_or(BUCKET_SHARDS_DEFAULT);
-        let purpose = Purpose::Bucket { shard_count, format: settings.versions.format };
+        let key_ring = if found.is_none() { found_ring(settings, &store, &keys)? } else { None };
+        let purpose = Purpose::Bucket { shard_count, format: settings.versions.format, key_ring };
         let identity = store.connect(purpose).map_err(|error| error.to_string())?;
         settings.versions.admit_format(identity.format).map_err(|why| format!("cannot use {store}: {why}"))?;
         if settings.shards.is_some_and(|wanted| wanted != identity.shard_count) {
             tracing::info!("the setting `shards` counts only for a new cluster; `polylog shard add` adds shards");
         }
+        let (cipher, home) = (store.unlock(&identity, &keys)?, Home::Bucket(store.clone()));
         affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
             cluster_id: base64::write_id(&identity.cluster_id),
             format: FormatGate::new(identity.format),
+            encryption: Arc::new(Encryption::new(cipher, settings.key_source.clone(), keys, home)),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             back_end: BackEnd::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },
@@ -249,7 +269,8 @@ impl Storage {
     /// The store and the bucket's identity, if the log is in a bucket.
     pub fn cluster(&self) -> Option<(&Store, Identity)> {
         let (store, cluster_id, _) = self.bucket()?;
-        Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true, format: self.format.get() }))
+        let (format, key_ring) = (self.format.get(), self.encryption.cipher.ring_id());
+        Some((store, Identity { cluster_id, shard_count: self.shard_count, made: true, format, key_ring }))
     }
 
     /// The directory's identity and a disk handle, if segments move to a bucket.
@@ -371,7 +392,8 @@ impl Storage {
                 .map_err(|error| wal_failure(shard, &loaded, &error))?;
             // A closed segment may return or be salvaged, so its unknown slots must not be reused.
             options.lent.extend(loaded.closed_epoch().into_iter().flat_map(|epoch| found.may_be_lent(epoch)));
-            let frames = found.frames.iter().map(|frame| (frame.lsn, &frame.body));
+            let frames = self.open_frames(shard, found.frames.iter().map(|frame| (frame.lsn, frame.body.clone())))?;
+            let frames = frames.iter().map(|(lsn, body)| (*lsn, body));
             let machines = self.settings.heads.coordinators(&self.settings.values);
             check_known(shard, loaded.checkpoints(), frames, &machines).map_err(failed)?;
             log = Some((options, found));
@@ -438,12 +460,27 @@ impl Storage {
                 .map(|(wal, opened)| (AnyWal::Memory(wal), opened))
                 .map_err(|error| wal_failure(shard, loaded, &error)),
             (BackEnd::Local { disk, .. }, Some((options, found))) => {
-                LocalWal::resume(disk.another(), options, from, found)
-                    .map(|(wal, opened)| (AnyWal::Local(Box::new(wal)), opened))
-                    .map_err(|error| wal_failure(shard, loaded, &error))
+                let resumed = LocalWal::resume(disk.another(), options, from, found);
+                let (wal, opened) = resumed.map_err(|error| wal_failure(shard, loaded, &error))?;
+                let wal = Box::new(EncryptedWal::new(wal, &self.encryption.cipher, shard));
+                Ok((AnyWal::Local(wal), WalOpened { frames: self.open_frames(shard, opened.frames)?, ..opened }))
             }
             _ => unreachable!("a local log has been read, and a shard's own task opens a log in a bucket"),
         }
+    }
+
+    fn open_frames(
+        &self,
+        shard: ShardId,
+        sealed: impl IntoIterator<Item = (Lsn, Bytes)>,
+    ) -> Result<Vec<(Lsn, Bytes)>, String> {
+        self.encryption.cipher.open_frames(shard, sealed).map_err(|error| {
+            let error = match error {
+                StorageError::Corrupt(corrupt) => OpenError::Corrupt(corrupt),
+                error => OpenError::Storage(error),
+            };
+            format!("cannot open the WAL of shard {shard}: {}", OpenErrorText(&error))
+        })
     }
 
     /// The sizes of a shard's local WAL.
@@ -467,7 +504,7 @@ impl Storage {
 
     fn blobs_for_loading(&self) -> Box<dyn Blobs + Send> {
         match self.tiered() {
-            Some((_, disk)) => Box::new(LocalBlobs::new(WithStubs::new(disk))),
+            Some((_, disk)) => Box::new(LocalBlobs::new(WithStubs::new(Decrypted::new(disk, &self.encryption.cipher)))),
             None => self.blobs_for_reading(),
         }
     }
@@ -476,7 +513,9 @@ impl Storage {
     pub fn blobs_for_reading(&self) -> Box<dyn Blobs + Send> {
         match &self.back_end {
             BackEnd::Memory(storage) => Box::new(storage.blobs()),
-            BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
+            BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => {
+                Box::new(EncryptedBlobs::new(LocalBlobs::new(disk.another()), &self.encryption.cipher))
+            }
         }
     }
 
@@ -485,7 +524,7 @@ impl Storage {
         match &self.back_end {
             BackEnd::Memory(storage) => Box::new(storage.blobs()),
             BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => {
-                Box::new(LocalBlobs::new(disk.another().paced()))
+                Box::new(EncryptedBlobs::new(LocalBlobs::new(disk.another().paced()), &self.encryption.cipher))
             }
         }
     }
@@ -497,6 +536,29 @@ impl Storage {
             BackEnd::Local { disk, .. } | BackEnd::Bucket { disk, .. } => Some(disk.another()),
         }
     }
+}
+
+/// Returns the cipher of the locked directory. A new directory gets its ring, and a damaged file of a ring is replaced.
+fn unlock_or_found(settings: &StorageSettings, keys: &OuterKeys) -> Result<Cipher, String> {
+    let cipher = match key_ring::unlock(&settings.data_dir, keys)? {
+        Some(cipher) => cipher,
+        None => encryption::first_ring(keys, settings.versions.format)?
+            .map_or_else(Cipher::default, |ring| Cipher::new(ring, random::bytes)),
+    };
+    if let Some(ring) = cipher.ring()
+        && let [file] = key_ring::keep(&settings.data_dir, &ring.wrapped)?[..]
+    {
+        tracing::warn!(file, "one file of the key ring was missing, damaged or older, and is replaced");
+    }
+    Ok(cipher)
+}
+
+/// Stores the ring of a new cluster, and returns the id of the ring that counts. Several founders may race.
+fn found_ring(settings: &StorageSettings, store: &Store, keys: &OuterKeys) -> Result<Option<RingId>, String> {
+    let Some(proposal) = encryption::first_ring(keys, settings.versions.format)? else { return Ok(None) };
+    store.propose_key_ring(&proposal)?;
+    let stored = store.newest_key_ring()?.ok_or_else(|| format!("{store} has lost the new key ring"))?;
+    Ok(Some(keys.open(store, &stored)?.head.id))
 }
 
 /// Names a damaged newest checkpoint too, because that damage makes a start ask for frames that the WAL has trimmed.

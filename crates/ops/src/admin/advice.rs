@@ -133,6 +133,13 @@ impl Checkup<'_> {
         }
         report.add(exposure::plaintext_listeners(setup).chain(exposure::no_backup(setup)));
         report.add(log_stores::weak_log(&setup.log_stores));
+        report.add(
+            admin
+                .host
+                .keys()
+                .own()
+                .and_then(|keys| exposure::old_key(keys.id, keys.rotated_at_ms, admin.host.now().wall_ms)),
+        );
         let mut nodes = admin.host.cluster().nodes;
         nodes.retain(|node| node.state == NodeWord::Active);
         let Some(rates) = admin.host.history().lock().watch.shard_rates() else {

@@ -4,6 +4,7 @@
 
 use super::cluster::Describe;
 use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
+use super::encryption::{FindKey, FollowKeys, ReadKeys};
 use super::habits::JudgeClients;
 use super::history::ReadClients;
 use super::host::Host;
@@ -32,6 +33,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
         )+ };
     }
     one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
+    one_of!(ReadKeys, FindKey, FollowKeys);
     one_of!(FetchPage, CancelQuery, RefreshFormat);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))

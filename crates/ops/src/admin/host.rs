@@ -184,6 +184,8 @@ pub trait Host: Send + Sync {
     /// Reads the allowed format from the bucket.
     fn refresh_format(&self) -> Pending<'_, Result<()>>;
 
+    /// The keys of encryption at rest.
+    fn keys(&self) -> &dyn super::encryption::Keys;
     /// Makes the node look for running jobs now.
     fn wake_jobs(&self);
 

@@ -26,6 +26,7 @@ pub mod connections;
 pub mod consoles;
 pub mod dead_letters;
 pub mod dialect;
+pub mod encryption;
 mod error;
 pub mod events;
 pub mod exchanges;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Judges the node's own setup: the well-known user, the listeners, and the backup.
+//! Judges the node's own setup: the well-known user, the listeners, the backup, and the encryption key.
 
 use super::{Code, Finding, Object, ObjectKind, Severity, command};
 use contract::users::GUEST;
@@ -51,4 +51,15 @@ pub fn no_backup(setup: &Setup) -> Option<Finding> {
     let command = command::line("serve", &[("storage", Some("tiered")), ("bucket", Some("s3://BUCKET/polylog"))], &[]);
     (!setup.has_bucket)
         .then(|| finding.mended("Restart with tiered storage, which keeps a backup in your bucket.", command))
+}
+
+/// Finds a data key that has encrypted for more than a year.
+pub fn old_key(node: u32, rotated_at_ms: u64, now_ms: u64) -> Option<Finding> {
+    const DAY_MS: u64 = 86_400_000;
+    let days = now_ms.saturating_sub(rotated_at_ms) / DAY_MS;
+    let (object, evidence) =
+        (Object::global(ObjectKind::Node, node), format!("The encryption key is {days} days old."));
+    let finding = Finding::new(Code::OldKey, Severity::Notice, object, &[("days", days)], evidence);
+    let remedy = "Put a new key into the first line of the key file on every node, and rotate.";
+    (days > 365).then(|| finding.mended(remedy, command::line("encryption rotate", &[], &[])))
 }

@@ -8,7 +8,7 @@
 //! | [`groups`] | lag near retention, idle members, repeated rebalances |
 //! | [`lag_cause`] | the reason why one group lags |
 //! | [`clients`] | the habits of clients |
-//! | [`exposure`] | the default user, listeners without TLS, a missing backup |
+//! | [`exposure`] | the default user, listeners without TLS, a missing backup, an old key |
 //! | [`log_stores`] | a failing log store, and a log with one copy |
 //!
 //! Owns: the thresholds, the shapes and the order of findings. Must not know: rights, shards, clocks.
@@ -79,6 +79,8 @@ pub enum Code {
     GuestExists,
     /// No bucket holds a copy of the data.
     NoBackup,
+    /// The encryption key is older than a year.
+    OldKey,
     /// One node carries more than its share of the traffic.
     NodeSkew,
     /// One partition gets far more records than the others.

@@ -270,6 +270,10 @@ pub struct Levels {
     pub cluster: Cluster,
     /// The allowed stored format, and the newest format that this node reads.
     pub formats: [u16; 2],
+    /// The number of the data key for new data, or 0 without encryption.
+    pub key_version: u16,
+    pub key_age_s: u64,
+    pub decryption_failures: u64,
     pub alerts: AlertLevels,
     /// Unix time in seconds.
     pub started_at_s: u64,

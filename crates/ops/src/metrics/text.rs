@@ -46,6 +46,7 @@ impl Scrape {
         self.metrics.log_stores.write(page)?;
         self.background(page)?;
         self.tier(page)?;
+        self.encryption(page)?;
         self.metrics.sql.write(page)?;
         self.levels.alerts.write(page)?;
         self.shards(page)
@@ -62,6 +63,14 @@ impl Scrape {
         let help = "Entries that the audit log or the trace could not keep";
         page.counts("system_entries_dropped", Measure::Count, help, labelled("topic", dropped))?;
         page.counts("scrapes", Measure::Count, "Scrapes of this page", one(self.metrics.scrapes.get()))
+    }
+
+    fn encryption(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let (levels, help) = (&self.levels, "Number of the data key for new data; 0 without encryption");
+        page.levels("encryption_key_version", Measure::Count, help, one(levels.key_version.into()))?;
+        page.levels("encryption_key_age", Measure::Seconds, "Time since the last rotation", one(levels.key_age_s))?;
+        let help = "Reads of encrypted data that did not pass authentication";
+        page.counts("encryption_failed_reads", Measure::Count, help, one(levels.decryption_failures))
     }
 
     fn cluster(&self, page: &mut Page<'_, '_>) -> fmt::Result {

@@ -15,6 +15,8 @@ pub struct TierMetrics {
     pub backup_age_s: Gauge,
     /// The total time that spills have waited for evictions.
     pub waited_us: Gauge,
+    /// The version of the key ring in the bucket, as far as this process has seen.
+    pub key_version: Gauge,
     pub cache_bytes: Gauge,
     pub cache_hits: Counter,
     pub cache_misses: Counter,

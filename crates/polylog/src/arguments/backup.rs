@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The arguments of `polylog backup` and `polylog restore`, and their progress bar. The crate `repair` does the work.
 
-use super::offline::{Format, cannot_run, coordinators, key_place, open_bucket};
+use super::offline::{Format, cannot_run, coordinators, key_place, open_bucket, outer_keys};
 use super::settings::{SettingFlags, show_flags};
 use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
@@ -21,7 +21,7 @@ const BAR_CELLS: u64 = 30;
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-#[command(after_help = HELP, mut_args = show_flags(&["bucket.endpoint"]))]
+#[command(after_help = HELP, mut_args = show_flags(&["bucket.endpoint", "encryption.key_file"]))]
 pub struct Backup {
     #[command(subcommand)]
     verb: Option<Verb>,
@@ -73,7 +73,7 @@ struct Kept {
 }
 
 #[derive(Args)]
-#[command(after_help = HELP, mut_args = show_flags(&["data_dir", "bucket.endpoint"]))]
+#[command(after_help = HELP, mut_args = show_flags(&["data_dir", "bucket.endpoint", "encryption.key_file"]))]
 pub struct Restore {
     /// The target of `polylog backup`, or the s3://NAME/PREFIX of a tiered node or a cluster
     #[arg(value_name = "SOURCE")]
@@ -110,7 +110,8 @@ impl Backup {
             )));
         }
         let to = open_place(to, &self.flags)?;
-        let saved = with_bar(|progress| backup::save(&store, &to, self.keep, progress)).map_err(cannot_run)?;
+        let keys = outer_keys(&self.flags)?;
+        let saved = with_bar(|progress| backup::save(&store, &keys, &to, self.keep, progress)).map_err(cannot_run)?;
         self.format.finish(|| saved.to_text(), || saved.to_json(), saved.exit_code())
     }
 }
@@ -137,7 +138,8 @@ impl Verb {
                 format.finish(|| table.to_text(), || serde_json::json!(rows), 0)
             }
             Verb::Verify { instant, .. } => {
-                let report = backup::verify(&target, *instant, coordinators).map_err(cannot_run)?;
+                let report =
+                    backup::verify(&target, *instant, &outer_keys(&kept.flags)?, coordinators).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
             Verb::Prune { keep, .. } => {
@@ -170,7 +172,8 @@ impl Restore {
             return self.copy(Origin::Bucket(&store));
         }
         let plan = RestorePlan { is_detached: self.detach, accepts_loss: self.accept_loss, key: key_place(&settings)? };
-        let report = restore::run(&store, &settings.data_dir, plan, coordinators).map_err(cannot_run)?;
+        let report = restore::run(&store, &settings.data_dir, plan, &outer_keys(&self.flags)?, coordinators)
+            .map_err(cannot_run)?;
         self.format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
     }
 
@@ -190,7 +193,8 @@ impl Restore {
             Some(store) => Destination::Cluster(store, key_place(&settings)?),
             None => Destination::Directory(&settings.data_dir),
         };
-        let report = with_bar(|progress| backup::restore(origin, destination, progress, coordinators));
+        let keys = outer_keys(&self.flags)?;
+        let report = with_bar(|progress| backup::restore(origin, destination, &keys, progress, coordinators));
         let report = report.map_err(cannot_run)?;
         self.format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The arguments of the tools that work on a stopped broker's data. The crate `repair` does the work.
 //!
-//! A tool that opens a bucket accepts all settings, like the node that wrote the bucket.
+//! A tool accepts all settings, like the node that wrote the data.
 
 use super::settings::{SERVE_FLAGS, SettingFlags, show_flags};
 use super::{exit_with, print};
@@ -12,12 +12,13 @@ use node::settings::{self, Settings};
 use repair::{CannotRun, KeyPlace, fsck, fsck_bucket, inspect, salvage};
 use s3::Store;
 use secrets::keys::read_master_key;
+use secrets::outer_keys::OuterKeys;
 use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
 pub enum Command {
     /// Verify every file and checksum of a stopped broker's data directory or bucket; read-only
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url", "encryption.key_file"]))]
     Fsck {
         /// A data directory, or s3://NAME/PREFIX
         dir: PathBuf,
@@ -27,14 +28,17 @@ pub enum Command {
         flags: SettingFlags,
     },
     /// Show the contents of one file from a data directory
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["encryption.key_file"]))]
     Inspect {
         /// A file of the WAL, a segment or a checkpoint
         file: PathBuf,
         #[command(flatten)]
         format: Format,
+        #[command(flatten)]
+        flags: SettingFlags,
     },
     /// List the losses of a damaged directory or bucket, and save the intact data
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url", "encryption.key_file"]))]
     Salvage {
         /// The damaged data directory, which stays unchanged, or a cluster's s3://NAME/PREFIX
         dir: PathBuf,
@@ -69,23 +73,29 @@ impl Command {
                 let report = match url_of(dir) {
                     Some(url) => {
                         let (store, settings) = open_bucket(url, flags)?;
-                        fsck_bucket::run(&store, key_place(&settings)?, coordinators)
+                        fsck_bucket::run(&store, key_place(&settings)?, &outer_keys(flags)?, coordinators)
                     }
-                    None => fsck::run(dir, coordinators),
+                    None => fsck::run(dir, &outer_keys(flags)?, coordinators),
                 };
                 let report = report.map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
-            Command::Inspect { file, format } => {
-                let report = inspect::run(file).map_err(cannot_run)?;
+            Command::Inspect { file, format, flags } => {
+                let report = inspect::run(file, &outer_keys(flags)?).map_err(cannot_run)?;
                 format.finish(|| report.to_text(), || report.to_json(), report.exit_code())
             }
             Command::Salvage { dir, out, accept_loss, format, flags } => {
                 let report = match (url_of(dir), out) {
-                    (None, Some(out)) => salvage::run(dir, out, coordinators),
+                    (None, Some(out)) => salvage::run(dir, out, &outer_keys(flags)?, coordinators),
                     (Some(url), None) => {
                         let (store, settings) = open_bucket(url, flags)?;
-                        salvage::cluster::run(&store, key_place(&settings)?, *accept_loss, coordinators)
+                        salvage::cluster::run(
+                            &store,
+                            key_place(&settings)?,
+                            &outer_keys(flags)?,
+                            *accept_loss,
+                            coordinators,
+                        )
                     }
                     (None, None) => return Err(CommandError::usage("name the new data directory with --out")),
                     (Some(_), Some(_)) => return Err(CommandError::usage("a bucket is repaired in place: omit --out")),
@@ -126,6 +136,11 @@ pub(super) fn key_place(settings: &Settings) -> Result<KeyPlace, CommandError> {
         "" => KeyPlace::Bucket,
         path => KeyPlace::File(read_master_key(path.as_ref()).map_err(CommandError::usage)?),
     })
+}
+
+/// Reads `encryption.key_file`, or runs `encryption.key_command`.
+pub(super) fn outer_keys(flags: &SettingFlags) -> Result<OuterKeys, CommandError> {
+    flags.load()?.settings.key_source().and_then(|source| source.read()).map_err(CommandError::usage)
 }
 
 pub(super) fn open_bucket(url: &str, flags: &SettingFlags) -> Result<(Store, Settings), CommandError> {

@@ -71,6 +71,7 @@ impl Member {
                 &node.runtime,
                 store,
                 reads::cache_bytes_max(&loaded.settings),
+                &node.encryption.cipher,
                 node.metrics.clone(),
             ),
             disk: disk.another(),

@@ -45,6 +45,7 @@ use ops::metrics::Limits;
 use ops::{Health, Metrics};
 use report::Report;
 use s3::Store;
+use secrets::keys::Keyring;
 use secrets::operator_token;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -66,9 +67,10 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let _inside = runtime.enter();
     let (mut signals, hangups) = (Signals::listen()?, stop::hangups()?);
     node::egress::check_authorities(&settings.egress_ca_file)?;
-    let parts = parts(loaded, &runtime, notify.clone())?;
+    let mut parts = parts(loaded, &runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded, parts.schemas.clone())?;
+    parts.encryption = storage.encryption.clone();
     let memory = Budget::new("memory.session_bytes_max", limits.session_bytes_max as usize);
     let mut info = node_info(settings, &storage, &runtime);
     let about = About {
@@ -186,6 +188,7 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
         loaded: loaded.clone(),
         fetch_bytes_max: limits.fetch_bytes_max,
         schemas: SchemaCache::new(budget::schema_bytes_max(&limits)),
+        encryption: Arc::default(),
         clock: Clock::start(),
         metrics: Arc::new(Metrics::default()),
         health: health.clone(),
@@ -199,9 +202,11 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
 fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
+    settings.check_key_places()?;
     let wanted = StorageSettings {
         mode: settings.storage,
         data_dir: settings.data_dir.clone(),
+        key_source: settings.key_source()?,
         shards: settings.shards.map(|shards| shards as u32),
         shards_max: node::shards::budgets::shards_max(limits.total_bytes_max),
         tail_bytes_max: limits.tail_bytes_max,
@@ -246,8 +251,14 @@ fn upgrade_of(settings: &Settings, storage: &Storage) -> Result<Upgrade, String>
 
 /// In a cluster, the logins need the master key that all nodes share.
 fn open_logins(settings: &Settings, storage: &Storage) -> Result<(Logins, Option<Constants>), String> {
-    let Some((store, identity)) = storage.cluster() else { return Ok((Logins::open(settings)?, None)) };
-    let (constants, keyring) = Constants::agree(settings, store, identity)?;
+    let in_ring = storage.encryption.master_key();
+    let Some((store, identity)) = storage.cluster() else {
+        return match in_ring.filter(|_| settings.auth_key_file.is_empty()) {
+            Some(master) => Ok((Logins::with_keyring(settings, Keyring::from_master(master))?, None)),
+            None => Ok((Logins::open(settings)?, None)),
+        };
+    };
+    let (constants, keyring) = Constants::agree(settings, store, identity, in_ring)?;
     Ok((Logins::with_keyring(settings, keyring)?, Some(constants)))
 }
 

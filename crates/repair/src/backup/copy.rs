@@ -10,6 +10,8 @@ use kernel::format::v1::segment::Block;
 use kernel::segments::segment_index;
 use kernel::shard::OpenError;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, StorageError};
+use storage::disk::FileName;
+use storage::encrypted::Cipher;
 
 /// A piece grows to the end of its last block.
 const PIECE_BYTES: u64 = 8 << 20;
@@ -32,9 +34,11 @@ pub(super) fn copy(
     from: &mut dyn Blobs,
     to: &mut dyn Blobs,
     (name, length): (BlobName, u64),
+    cipher: &Cipher,
     note_bytes: &dyn Fn(u64),
 ) -> Result<Copied, CopyError> {
     let copied = match name.kind {
+        _ if cipher.is_on() => copy_encrypted(from, to, (name, length), cipher, note_bytes),
         BlobKind::Checkpoint => copy_checkpoint(from, to, name, length).inspect(|_| note_bytes(length)),
         _ => copy_segment(from, to, name, length, note_bytes),
     };
@@ -44,6 +48,45 @@ pub(super) fn copy(
         // Another backup has made the copy.
         Err(CopyError::Write(StorageError::Exists { .. })) => Ok(Copied::Intact),
         other => other,
+    }
+}
+
+/// The tags cover every byte, so the copy needs no index.
+fn copy_encrypted(
+    from: &mut dyn Blobs,
+    to: &mut dyn Blobs,
+    (name, length): (BlobName, u64),
+    cipher: &Cipher,
+    note_bytes: &dyn Fn(u64),
+) -> Result<Copied, CopyError> {
+    let (plain_bytes, mut held, mut is_intact) = (cipher.plain_bytes(length), Vec::new(), true);
+    for plain_at in (0..plain_bytes.max(1)).step_by(PIECE_BYTES as usize) {
+        let (at, len) = cipher.stored_range(plain_at, PIECE_BYTES as u32);
+        let is_last = plain_bytes - plain_at <= PIECE_BYTES;
+        let len = if is_last { length - at } else { len.into() };
+        let (mut bytes, mut is_sound) = (Bytes::new(), false);
+        for _ in 0..READS_MAX {
+            bytes = get(from, name, at, len)?;
+            // A truncated blob has more clear text than its length tells.
+            match cipher.open_range(FileName::Blob(name), plain_at, u32::MAX, bytes.clone()) {
+                Ok(plain) if plain.len() as u64 == PIECE_BYTES.min(plain_bytes - plain_at) => is_sound = true,
+                Ok(_) | Err(StorageError::Corrupt(_)) => continue,
+                Err(error) => return Err(CopyError::Read(error)),
+            }
+            break;
+        }
+        is_intact &= is_sound;
+        note_bytes(len);
+        match name.kind {
+            BlobKind::Checkpoint => held.push(bytes),
+            _ => write(to, BlobOp::PutPiece { name, at, parts: vec![bytes], is_last })?,
+        }
+    }
+    match (name.kind, is_intact) {
+        (BlobKind::Checkpoint, true) => write(to, BlobOp::Put { name, parts: held }).map(|()| Copied::Intact),
+        (BlobKind::Checkpoint, false) => Ok(Copied::Unavailable),
+        (_, true) => Ok(Copied::Intact),
+        (_, false) => Ok(Copied::Damaged),
     }
 }
 

@@ -25,7 +25,8 @@ use model::layout::Layout;
 use model::storage::{BlobKind, Blobs, ShardImage};
 use model::{ShardEpoch, ShardId};
 use s3::Store;
-use secrets::{keys, random};
+use secrets::outer_keys::OuterKeys;
+use secrets::{key_ring, keys, random};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
@@ -37,6 +38,7 @@ use storage::bucket::objects::{Claim, Head, Kind};
 use storage::bucket::owner::Tuning;
 use storage::disk::FileName;
 use storage::disk::real::RealDisk;
+use storage::encrypted::{Cipher, RingHead};
 use storage::identity::Identity;
 use storage::local::blobs::LocalBlobs;
 use storage::tiered::formats;
@@ -77,6 +79,7 @@ pub struct Restored {
 pub fn restore(
     origin: Origin,
     destination: Destination,
+    outer_keys: &OuterKeys,
     progress: &Progress,
     coordinators: Coordinators,
 ) -> Result<Restored, CannotRun> {
@@ -90,19 +93,20 @@ pub fn restore(
     };
     let (origin, moved) = match origin {
         Origin::Backup(target, number) => {
-            let kept = target.instant(number)?;
+            let kept = target.instant(number, outer_keys)?;
             let moved = fill(&kept, &target.cluster_id, &|| Ok(kept.manifest.common.clone()))?;
             (format!("instant {} in {}", kept.number, target.place), moved)
         }
         Origin::Bucket(store) => {
             let cluster_id = model::base64::write_id(&source::identity(store)?.cluster_id);
+            let cipher = source::unlock(store, outer_keys)?;
             let work = |from: &dyn Source| fill(from, &cluster_id, &|| source::common(store));
-            (store.to_string(), source::with_source((store, progress), name, work, |_| None)?)
+            (store.to_string(), source::with_source((store, &cipher, progress), name, work, |_| None)?)
         }
     };
     let check = match destination {
-        Destination::Directory(path) => fsck::run(path, coordinators)?,
-        Destination::Cluster(store, key) => fsck_bucket::run(store, key, coordinators)?,
+        Destination::Directory(path) => fsck::run(path, outer_keys, coordinators)?,
+        Destination::Cluster(store, key) => fsck_bucket::run(store, key, outer_keys, coordinators)?,
     };
     let (taken_ms, shard_count, bytes) = (moved.taken_ms, moved.ends.len(), moved.blobs.values().sum());
     Ok(Restored { origin, taken_ms, shard_count, bytes, start, check })
@@ -126,13 +130,21 @@ fn fill_directory(
     if let Some(stored) = &common.master_key {
         keys::keep_master_key(path, <[u8; 32]>::decode(stored).map_err(CannotRun)?).map_err(CannotRun)?;
     }
+    if let Some(wrapped) = &common.key_ring {
+        key_ring::keep(path, wrapped).map_err(CannotRun)?;
+    }
     // The blobs are in place, so the machine needs only the format from its store.
     let mut store = MemoryStore::new();
-    store.objects.insert(names::IDENTITY.to_owned(), identity_of(claim.cluster_id, &moved, &common));
+    store.objects.insert(names::IDENTITY.to_owned(), identity_of(claim.cluster_id, &moved, &common, source.cipher()));
     claim.epochs = moved.ends.iter().map(|(epoch, _)| *epoch).collect();
     let images = std::mem::take(&mut *directory.images.lock().unwrap_or_else(PoisonError::into_inner));
     let backup = Backup { claim, complete_ms: Some(moved.taken_ms), images: images.into_values().collect() };
-    let options = RestoreOptions { is_detached: true, find_index: segment_index::start_of_index, seed: random::seed() };
+    let options = RestoreOptions {
+        is_detached: true,
+        find_index: segment_index::start_of_index,
+        cipher: source.cipher().clone(),
+        seed: random::seed(),
+    };
     let disk = RealDisk::open(path).map_err(|error| cannot(&error))?;
     let mut machine = Restore::of(Box::new(disk), options, Some(backup));
     memory::run(&mut machine, &mut 0, |request| Ok(store.apply(request)), Restore::poll_done)
@@ -161,20 +173,25 @@ fn fill_prefix(
     for (key, value) in [(names::MASTER_KEY, &common.master_key), (names::KEY_PRINT, &common.key_print)] {
         value.clone().map_or(Ok(()), |value| place.put(key.to_owned(), vec![value.into()]))?;
     }
+    if let Some(wrapped) = common.key_ring.clone().map(Bytes::from) {
+        let head = RingHead::read(&wrapped).map_err(|_| prefix.cannot_write(&"the key ring is damaged"))?;
+        place.put(names::key_ring(head.version), vec![wrapped])?;
+    }
     let mut first = Layout { number: 1, ..Layout::first(moved.ends.len() as u32) };
     first.shards.iter_mut().zip(&common.pools).for_each(|(row, pool)| row.pool = pool.as_deref().map(Into::into));
     if first.shards.iter().any(|row| row.pool.is_some()) {
         place.put(layout::key(first.number), layout::encode(&first, 0))?;
     }
-    if !place.create(names::IDENTITY, identity_of(prefix.cluster_id, &moved, &common))? {
+    if !place.create(names::IDENTITY, identity_of(prefix.cluster_id, &moved, &common, source.cipher()))? {
         return Err(in_use());
     }
     place.delete([UNFINISHED.to_owned()])?;
     Ok(moved)
 }
 
-fn identity_of(cluster_id: [u8; 16], moved: &Transferred, common: &Common) -> Bytes {
-    Identity { cluster_id, shard_count: moved.ends.len() as u32, made: true, format: Format(common.format) }.encode()
+fn identity_of(cluster_id: [u8; 16], moved: &Transferred, common: &Common, cipher: &Cipher) -> Bytes {
+    let (format, key_ring) = (Format(common.format), cipher.ring_id());
+    Identity { cluster_id, shard_count: moved.ends.len() as u32, made: true, format, key_ring }.encode()
 }
 
 /// A checkpoint of another instant would pass for the newest state.

@@ -18,6 +18,7 @@ use model::storage::{BlobName, Blobs, ShardImage};
 use model::{ShardEpoch, ShardId, base64};
 use ops::text::bytes;
 use s3::Store;
+use secrets::outer_keys::OuterKeys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::num::NonZeroUsize;
@@ -38,10 +39,17 @@ pub struct Saved {
 ///
 /// # Errors
 /// The target is foreign or full, a store fails, or the cluster gives no cut. The earlier instants stay whole.
-pub fn save(store: &Store, to: &Place, keep: Option<NonZeroUsize>, progress: &Progress) -> Result<Saved, CannotRun> {
+pub fn save(
+    store: &Store,
+    keys: &OuterKeys,
+    to: &Place,
+    keep: Option<NonZeroUsize>,
+    progress: &Progress,
+) -> Result<Saved, CannotRun> {
+    let cipher = source::unlock(store, keys)?;
     let target = Target::claim(to, base64::write_id(&source::identity(store)?.cluster_id))?;
     let work = |from: &dyn Source| add_instant(from, &|| source::common(store), &target, keep, progress);
-    source::with_source((store, progress), to.to_string(), work, |saved| Some(saved.finished.clone()))
+    source::with_source((store, &cipher, progress), to.to_string(), work, |saved| Some(saved.finished.clone()))
 }
 
 pub(super) fn add_instant(

@@ -19,10 +19,12 @@ use kernel::segments::checkpoint;
 use model::storage::{BlobKind, BlobName, ShardImage};
 use model::{ShardEpoch, ShardId};
 use s3::{Purpose, Store};
+use secrets::outer_keys::OuterKeys;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use storage::bucket::identity::is_intact;
 use storage::bucket::names;
+use storage::encrypted::{Cipher, EncryptedBlobs, RingHead};
 use storage::identity::Identity;
 use storage::tiered::formats;
 
@@ -39,6 +41,9 @@ pub(super) struct Common {
     /// The objects `master.key` and `master.fingerprint`.
     pub master_key: Option<Vec<u8>>,
     pub key_print: Option<Vec<u8>>,
+    /// The key ring of encrypted data, under the outer key of that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_ring: Option<Vec<u8>>,
     /// The pool of each shard. Pins name nodes, so a copy has none.
     pub pools: Vec<Option<String>>,
 }
@@ -52,7 +57,12 @@ pub(super) fn identity(store: &Store) -> Result<Identity, CannotRun> {
     store.connect(Purpose::Read).map_err(|error| CannotRun(error.to_string()))
 }
 
-/// Reads the values after a cut, so that the format covers all frames of the cut.
+/// Checks the keys. Every command does so before its first write.
+pub(super) fn unlock(store: &Store, keys: &OuterKeys) -> Result<Cipher, CannotRun> {
+    store.unlock(&identity(store)?, keys).map_err(CannotRun)
+}
+
+/// Reads the values after a cut, so that the format and the key ring cover all frames of the cut.
 pub(super) fn common(store: &Store) -> Result<Common, CannotRun> {
     let value = |key: &str| match objects::fetch(store, key, |bytes| is_intact(&bytes).then(|| bytes.to_vec()))? {
         Stored::Damaged => Err(CannotRun(format!("{store}: `{key}` is damaged. Run `polylog fsck {store}`"))),
@@ -60,7 +70,12 @@ pub(super) fn common(store: &Store) -> Result<Common, CannotRun> {
     };
     let identity = identity(store)?;
     let (master_key, key_print) = (value(names::MASTER_KEY)?, value(names::KEY_PRINT)?);
-    Ok(Common { format: identity.format.0, master_key, key_print, pools: pools(store, identity)? })
+    let is_intact = |stored: &bytes::Bytes| RingHead::read(stored).is_ok();
+    let lost = || CannotRun(format!("{store} has lost its key ring. Let a running node put the ring back"));
+    let ring =
+        identity.key_ring.map(|_| store.newest_key_ring().map_err(CannotRun)?.filter(is_intact).ok_or_else(lost));
+    let key_ring = ring.transpose()?.map(Vec::from);
+    Ok(Common { format: identity.format.0, master_key, key_print, key_ring, pools: pools(store, identity)? })
 }
 
 /// One entry for each shard of the newest layout.
@@ -81,23 +96,24 @@ fn pools(store: &Store, identity: Identity) -> Result<Vec<Option<String>>, Canno
 
 /// Runs `work` with the bucket as a source. `record` tells the nodes of a cluster about a finished backup.
 pub(super) fn with_source<T>(
-    (store, progress): (&Store, &Progress),
+    (store, cipher, progress): (&Store, &Cipher, &Progress),
     target: String,
     work: impl FnOnce(&dyn Source) -> Result<T, CannotRun>,
     record: impl FnOnce(&T) -> Option<Finished>,
 ) -> Result<T, CannotRun> {
     let place = Place::new(store.clone());
     if !is_cluster(store)? {
-        return work(&Tiered(place));
+        return work(&Tiered(place, cipher));
     }
     // No waiting for a cut can mend a lost layout.
     pools(store, identity(store)?)?;
-    Nodes::order((&place, progress), target, |nodes| work(&Cluster { store, place: &place, nodes }), record)
+    Nodes::order((&place, progress), target, |nodes| work(&Cluster { store, place: &place, cipher, nodes }), record)
 }
 
 struct Cluster<'a, 'b> {
     store: &'a Store,
     place: &'a Place,
+    cipher: &'a Cipher,
     nodes: &'a Nodes<'b>,
 }
 
@@ -106,13 +122,17 @@ impl Source for Cluster<'_, '_> {
         self.place
     }
 
+    fn cipher(&self) -> &Cipher {
+        self.cipher
+    }
+
     fn cut(&self) -> Result<Cut<'_>, CannotRun> {
         let began = Instant::now();
         let id = match self.nodes.ask() {
             Ok(id) => id,
             Err(refusal) => {
                 let advice = "A running cluster needs the right to write `backup/` in its bucket";
-                return read_at_rest(self.store, self.place)
+                return read_at_rest(self.store, self.place, self.cipher)
                     .map_err(|why| CannotRun(format!("{why}. {advice}: {refusal}")));
             }
         };
@@ -121,7 +141,7 @@ impl Source for Cluster<'_, '_> {
             if let Some(cut) = self.nodes.wait_for_cut(id, ANSWER_WAIT)? {
                 return Ok(cut);
             }
-            match read_at_rest(self.store, self.place) {
+            match read_at_rest(self.store, self.place, self.cipher) {
                 Ok(cut) => return Ok(cut),
                 Err(why) if objects::heartbeats(self.store)? == heartbeats => {
                     return Err(CannotRun(format!("no node of {} runs, and {why}", self.store)));
@@ -141,14 +161,14 @@ impl Source for Cluster<'_, '_> {
 }
 
 /// Reads every log twice. The images come from a third reading, so that no more than a few are in memory.
-fn read_at_rest<'a>(store: &'a Store, place: &'a Place) -> Result<Cut<'a>, CannotRun> {
+fn read_at_rest<'a>(store: &'a Store, place: &'a Place, cipher: &'a Cipher) -> Result<Cut<'a>, CannotRun> {
     let taken_ms = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as u64);
     let first = identity(store)?;
     let identity = Identity { shard_count: pools(store, first)?.len() as u32, ..first };
     let end_of = |(epoch, image): &(ShardEpoch, ShardImage)| (*epoch, image.from.0 + image.frames.len() as u64);
     let read_ends = || -> Result<Vec<_>, CannotRun> {
         (0..identity.shard_count)
-            .map(|shard| Ok(end_of(&read_shard(store, place, identity, ShardId(shard))?)))
+            .map(|shard| Ok(end_of(&read_shard(store, (place, cipher), identity, ShardId(shard))?)))
             .collect()
     };
     let ends = read_ends()?;
@@ -158,7 +178,7 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a Place) -> Result<Cut<'a>, Canno
     let epochs = ends.iter().map(|(epoch, _)| *epoch).collect();
     let images = move |shard: ShardId| {
         // The next round reports a lasting failure.
-        let read = read_shard(store, place, identity, shard).ok();
+        let read = read_shard(store, (place, cipher), identity, shard).ok();
         Ok(read.filter(|read| end_of(read) == ends[shard.0 as usize]).map(|(_, image)| image))
     };
     Ok(Cut { taken_ms, epochs, images: Box::new(images) })
@@ -167,12 +187,12 @@ fn read_at_rest<'a>(store: &'a Store, place: &'a Place) -> Result<Cut<'a>, Canno
 /// The newest epoch, and the state that the next owner would find.
 fn read_shard(
     store: &Store,
-    place: &Place,
+    (place, cipher): (&Place, &Cipher),
     identity: Identity,
     shard: ShardId,
 ) -> Result<(ShardEpoch, ShardImage), CannotRun> {
     let damage = |why: &dyn std::fmt::Display| CannotRun(format!("shard {shard} does not open: {why}"));
-    let loaded = checkpoint::load(&mut place.blobs(), shard);
+    let loaded = checkpoint::load(&mut EncryptedBlobs::new(place.blobs(), cipher), shard);
     let loaded = loaded.map_err(|error| damage(&crate::directory::place_of(&error).1))?;
     if let Some(passed_over) = &loaded.passed_over {
         return Err(damage(&passed_over.corrupt));
@@ -187,9 +207,13 @@ fn read_shard(
     Ok((ShardEpoch(log.epoch.0 - 1), image))
 }
 
-struct Tiered(Place);
+struct Tiered<'a>(Place, &'a Cipher);
 
-impl Source for Tiered {
+impl Source for Tiered<'_> {
+    fn cipher(&self) -> &Cipher {
+        self.1
+    }
+
     fn place(&self) -> &Place {
         &self.0
     }

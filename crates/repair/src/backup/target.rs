@@ -17,12 +17,15 @@ use super::time_text;
 use super::transfer::{Cut, Source};
 use crate::CannotRun;
 use crate::objects::Stored;
+use bytes::Bytes;
 use cluster::backup::objects::{decode, decode_image, encode};
 use model::storage::ShardImage;
 use model::{ShardEpoch, ShardId};
+use secrets::outer_keys::OuterKeys;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
+use storage::encrypted::{Cipher, RingHead};
 
 const MARKER: &str = "polylog-backup";
 const INSTANTS: &str = "instant/";
@@ -67,6 +70,7 @@ pub(super) struct Kept<'a> {
     pub target: &'a Target,
     pub number: u64,
     pub manifest: Manifest,
+    pub cipher: Cipher,
 }
 
 pub(super) fn image_key(nonce: u64, shard: ShardId) -> String {
@@ -178,17 +182,34 @@ impl Target {
     }
 
     /// The instant with this number, or else the newest instant.
-    pub(super) fn instant(&self, number: Option<u64>) -> Result<Kept<'_>, CannotRun> {
+    pub(super) fn instant(&self, number: Option<u64>, keys: &OuterKeys) -> Result<Kept<'_>, CannotRun> {
         let place = &self.place;
         let number = number.or(self.numbers()?.pop());
         let number = number.ok_or_else(|| CannotRun(format!("no backup to {place} has finished yet")))?;
         let stored = self.manifest(number)?;
         let why = format!("{place}: instant {number}: {}. Choose from `polylog backup list`", stored.fault());
-        let manifest = stored.intact().ok_or(CannotRun(why))?;
+        let mut manifest = stored.intact().ok_or(CannotRun(why))?;
         if manifest.common.format > model::format::Format::NEWEST.0 {
             return Err(CannotRun(format!("a newer version wrote instant {number} in {place}: upgrade Polylog")));
         }
-        Ok(Kept { target: self, number, manifest })
+        let cipher = self.unlock(number, &manifest, keys)?;
+        manifest.common.key_ring = cipher.ring().map(|ring| ring.wrapped.to_vec());
+        Ok(Kept { target: self, number, manifest, cipher })
+    }
+
+    /// Tries the instant's own ring, and then the newest instant's ring, which has all earlier data keys too.
+    fn unlock(&self, number: u64, manifest: &Manifest, keys: &OuterKeys) -> Result<Cipher, CannotRun> {
+        let place = format!("instant {number} in {}", self.place);
+        let ring_of = |manifest: &Manifest| manifest.common.key_ring.clone().map(Bytes::from);
+        let head = ring_of(manifest).map(|own| RingHead::read(&own)).transpose();
+        let id =
+            head.map_err(|_| CannotRun(format!("a newer version wrote {place}: upgrade Polylog")))?.map(|it| it.id);
+        let refusal = match keys.unlock(&place, id, ring_of(manifest)) {
+            Ok(cipher) => return Ok(cipher),
+            Err(refusal) => refusal,
+        };
+        let newest = self.manifest(self.numbers()?.pop().unwrap_or(number))?.intact();
+        keys.unlock(&place, id, newest.as_ref().and_then(ring_of)).map_err(|_| CannotRun(refusal))
     }
 }
 
@@ -208,6 +229,10 @@ impl Kept<'_> {
 impl Source for Kept<'_> {
     fn place(&self) -> &Place {
         &self.target.place
+    }
+
+    fn cipher(&self) -> &Cipher {
+        &self.cipher
     }
 
     fn cut(&self) -> Result<Cut<'_>, CannotRun> {

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use storage::bucket::memory::MemoryStore;
 use storage::bucket::store::{Outcome, Request, StoreError};
+use storage::encrypted::Cipher;
 
 /// A store that is full after some requests.
 #[derive(Clone)]
@@ -53,9 +54,13 @@ impl std::fmt::Display for Memory {
 }
 
 /// Has the blobs of the last state. Each cut shows the next state, and then the last state again.
-struct Cluster<'a>(Place, &'a [State], AtomicUsize);
+struct Cluster<'a>(Place, &'a [State], AtomicUsize, Cipher);
 
 impl Source for Cluster<'_> {
+    fn cipher(&self) -> &Cipher {
+        &self.3
+    }
+
     fn place(&self) -> &Place {
         &self.0
     }
@@ -69,7 +74,8 @@ impl Source for Cluster<'_> {
 
 fn back_up(states: &[State], target: &Target, keep: usize) -> Result<Saved, CannotRun> {
     let place = Place::new(Memory::with(states.last().unwrap().blobs.clone()));
-    let (source, common) = (Cluster(place, states, AtomicUsize::new(0)), Common { format: 4, ..Common::default() });
+    let (source, common) =
+        (Cluster(place, states, AtomicUsize::new(0), Cipher::default()), Common { format: 4, ..Common::default() });
     add_instant(&source, &|| Ok(common.clone()), target, NonZeroUsize::new(keep), &Progress::default())
 }
 
@@ -78,7 +84,7 @@ fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
 }
 
 fn damage_count(target: &Target, instant: u64) -> u64 {
-    verify(target, Some(instant), coordinators).unwrap().damage_count()
+    verify(target, Some(instant), &Default::default(), coordinators).unwrap().damage_count()
 }
 
 fn a_segment(state: &State) -> String {
@@ -94,7 +100,9 @@ fn a_folder_gives_back_each_instant_and_a_later_backup_copies_only_the_differenc
     assert!(second.copied_bytes < second.finished.bytes);
     for (instant, count) in [(Some(1), 10), (None, 20)] {
         let (origin, path) = (Origin::Backup(&target, instant), dir.join(&count.to_string()));
-        let restored = restore(origin, Destination::Directory(&path), &Progress::default(), coordinators).unwrap();
+        let restored =
+            restore(origin, Destination::Directory(&path), &Default::default(), &Progress::default(), coordinators)
+                .unwrap();
         assert_eq!((restored.exit_code(), record_counts(&path)), (0, [count; 2]));
     }
     assert!(back_up(&states[..1], &target, 0).unwrap_err().0.contains("older than instant 2"));
@@ -115,7 +123,11 @@ fn a_failure_at_any_request_leaves_whole_instants_and_the_next_backup_tidies_up(
         assert!(!numbers.is_empty() && numbers.iter().all(|number| damage_count(&target, *number) == 0), "{requests}");
         back_up(&states[1..], &target, 1).unwrap();
         // The marker and the manifest are the only other objects.
-        assert_eq!(memory.objects().len(), target.instant(None).unwrap().manifest.objects.len() + 2, "{requests}");
+        assert_eq!(
+            memory.objects().len(),
+            target.instant(None, &Default::default()).unwrap().manifest.objects.len() + 2,
+            "{requests}"
+        );
         if has_finished {
             return;
         }

@@ -13,6 +13,7 @@ use model::{Lsn, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use storage::bucket::names;
+use storage::encrypted::Cipher;
 
 const ROUNDS_MAX: u32 = 8;
 /// Each thread holds an image, a checkpoint, or two pieces of a segment.
@@ -36,6 +37,8 @@ impl Progress {
 pub(super) trait Source {
     /// Holds the blobs.
     fn place(&self) -> &Place;
+    /// Checks the blobs. Encrypted blobs and frames travel as they are stored.
+    fn cipher(&self) -> &Cipher;
     fn cut(&self) -> Result<Cut<'_>, CannotRun>;
 }
 
@@ -78,6 +81,7 @@ pub(super) fn transfer(
     progress: &Progress,
 ) -> Result<Transferred, CannotRun> {
     let (from, mut absent_before, mut damaged) = (source.place(), BTreeSet::new(), BTreeSet::new());
+    let cipher = source.cipher();
     for _ in 0..ROUNDS_MAX {
         sink.begin_round()?;
         let cut = source.cut()?;
@@ -88,10 +92,12 @@ pub(super) fn transfer(
         progress.total_bytes.store(copied_bytes + wanted.iter().map(|(_, length)| length).sum::<u64>(), Relaxed);
         let outcomes = in_parallel(&wanted, |blob| {
             let note_bytes = |bytes: u64| _ = progress.copied_bytes.fetch_add(bytes, Relaxed);
-            copy::copy(&mut from.blobs(), &mut *sink.blobs()?, *blob, &note_bytes).map_err(|error| match error {
-                CopyError::Read(error) => CannotRun(format!("cannot read from {from}: {error}")),
-                CopyError::Write(error) => sink.cannot_write(&error),
-            })
+            copy::copy(&mut from.blobs(), &mut *sink.blobs()?, *blob, cipher, &note_bytes).map_err(
+                |error| match error {
+                    CopyError::Read(error) => CannotRun(format!("cannot read from {from}: {error}")),
+                    CopyError::Write(error) => sink.cannot_write(&error),
+                },
+            )
         })?;
         for ((name, length), outcome) in wanted.into_iter().zip(outcomes) {
             if outcome == Copied::Damaged {

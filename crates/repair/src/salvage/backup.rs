@@ -18,6 +18,7 @@ use std::path::Path;
 use storage::bucket::identity::is_intact;
 use storage::disk::real::RealDisk;
 use storage::disk::{Disk, FileName};
+use storage::encrypted::{Cipher, EncryptedBlobs};
 use storage::identity::Identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::{Lost, Salvaged};
@@ -28,7 +29,7 @@ use storage::tiered::restore::Backup;
 /// Writes the rewritten segments and the checkpoints into `target`. Returns the rest of the backup, which is intact.
 pub(crate) fn run(
     store: &Store,
-    identity: Identity,
+    (identity, cipher): (Identity, &Cipher),
     target: &Path,
     coordinators: Coordinators,
     report: &mut SalvageReport,
@@ -39,7 +40,8 @@ pub(crate) fn run(
     let keys = objects::list(store, formats::PREFIX)?;
     let claim = find_claim(store, identity, &keys, report)?;
     let (complete_ms, images) = find_images(store, &claim, &keys, report)?;
-    let mut source = Remains { identity, images, disk: BucketDisk::new(store.blobs(PATIENCE_US)) };
+    let mut source =
+        Remains { identity, images, cipher: cipher.clone(), disk: BucketDisk::new(store.blobs(PATIENCE_US), cipher) };
     for shard in (0..identity.shard_count).map(ShardId) {
         // Blobs that are newer than the backup would show another instant.
         let image = source.images.get(shard.0 as usize);
@@ -51,7 +53,8 @@ pub(crate) fn run(
     // A directory with a claim but no identity is an unfinished restore, which no broker opens.
     std::fs::write(target.join(FileName::Tier.to_string()), claim.encode())
         .map_err(|error| CannotRun(error.to_string()))?;
-    let mut blobs = LocalBlobs::new(RealDisk::open(target).map_err(|error| CannotRun(error.to_string()))?);
+    let disk = RealDisk::open(target).map_err(|error| CannotRun(error.to_string()))?;
+    let mut blobs = EncryptedBlobs::new(LocalBlobs::new(disk), cipher);
     let mut images = Vec::new();
     for (one, epoch) in shards.iter_mut().zip(&claim.epochs) {
         let store = &mut |name, parts| put(&mut blobs, name, parts);
@@ -128,6 +131,7 @@ fn fetch<T>(store: &Store, key: &str, decode: fn(Bytes) -> Option<T>) -> Result<
 struct Remains {
     identity: Identity,
     images: Vec<ShardImage>,
+    cipher: Cipher,
     disk: BucketDisk,
 }
 
@@ -138,6 +142,10 @@ impl Source for Remains {
 
     fn disk(&mut self) -> &mut dyn Disk {
         &mut self.disk
+    }
+
+    fn cipher(&self) -> &Cipher {
+        &self.cipher
     }
 
     fn log(&mut self, start: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun> {

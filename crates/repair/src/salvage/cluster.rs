@@ -21,6 +21,7 @@ use model::storage::BlobKind;
 use model::{Lsn, ShardEpoch, ShardId};
 use ops::text::moment::write_rfc3339;
 use s3::Store;
+use secrets::outer_keys::OuterKeys;
 use secrets::random;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,7 @@ use storage::bucket::names;
 use storage::bucket::objects::{Claim, Head, Kind};
 use storage::bucket::owner::Tuning;
 use storage::disk::Disk;
+use storage::encrypted::{Cipher, EncryptedBlobs};
 use storage::identity::Identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::Salvaged;
@@ -44,18 +46,20 @@ const NO_NODE: u32 = u32::MAX;
 pub fn run(
     store: &Store,
     key: KeyPlace,
+    keys: &OuterKeys,
     accepts_loss: bool,
     coordinators: Coordinators,
 ) -> Result<SalvageReport, CannotRun> {
-    let values = SharedValues::read(store, key)?;
+    let values = SharedValues::read(store, key, keys)?;
     if objects::newest_claim(store, ShardId::META)?.is_some_and(|claim| claim.is_tiered()) {
         return Err(CannotRun(format!(
             "{store} holds the backup of a tiered node: run `polylog restore --accept-loss`"
         )));
     }
-    let (identity, disk) = (values.identity, BucketDisk::new(store.blobs(PATIENCE_US)));
+    let (identity, cipher) = (values.identity, values.cipher);
+    let disk = BucketDisk::new(store.blobs(PATIENCE_US), &cipher);
     let mut cluster =
-        Cluster { store, identity, disk, coordinators, verdicts: BTreeMap::new(), sealed: BTreeMap::new() };
+        Cluster { store, identity, cipher, disk, coordinators, verdicts: BTreeMap::new(), sealed: BTreeMap::new() };
     let (mut report, damaged) = cluster.check()?;
     if accepts_loss {
         if !damaged.is_empty() {
@@ -74,6 +78,7 @@ pub fn run(
 struct Cluster<'a> {
     store: &'a Store,
     identity: Identity,
+    cipher: Cipher,
     disk: BucketDisk,
     coordinators: Coordinators,
     /// The reason why a take-over fails, for each shard that no node can open.
@@ -121,7 +126,7 @@ impl Cluster<'_> {
         if let Some(shard) = now_damaged.into_iter().find(|shard| !damaged.contains(shard)) {
             return Err(changed(shard));
         }
-        let (mut blobs, mut all_saved) = (self.store.blobs(PATIENCE_US), Vec::new());
+        let (mut blobs, mut all_saved) = (EncryptedBlobs::new(self.store.blobs(PATIENCE_US), &self.cipher), Vec::new());
         for mut one in shards.into_iter().filter(|one| damaged.contains(&one.shard)) {
             let output = Output::Beside(self.sealed[&one.shard]);
             let saved =
@@ -242,6 +247,10 @@ impl Source for Cluster<'_> {
 
     fn disk(&mut self) -> &mut dyn Disk {
         &mut self.disk
+    }
+
+    fn cipher(&self) -> &Cipher {
+        &self.cipher
     }
 
     fn log(&mut self, start: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun> {

@@ -12,10 +12,13 @@ use crate::directory::Directory;
 use crate::{CannotRun, Coordinators, Finding};
 use model::limits::PAGE_BYTES;
 use model::{Lsn, ShardEpoch, ShardId};
+use secrets::key_ring;
 use secrets::keys::{MASTER_KEY_FILE, copy_master_key};
+use secrets::outer_keys::OuterKeys;
 use std::path::Path;
 use storage::disk::real::{DirLock, RealDisk};
 use storage::disk::{DirName, Disk, FileName, list, read_all};
+use storage::encrypted::{Cipher, Decrypted, EncryptedBlobs};
 use storage::identity;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::{Salvaged, read_for_salvage};
@@ -23,8 +26,13 @@ use storage::local::wal::slot::{self, SlotPage};
 use storage::local::wal::survey::{SurveyRequest, survey};
 
 /// Copies the intact data of `source` into `target`, which must be missing or empty.
-pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<SalvageReport, CannotRun> {
-    let directory = Directory::open(source)?;
+pub fn run(
+    source: &Path,
+    target: &Path,
+    keys: &OuterKeys,
+    coordinators: Coordinators,
+) -> Result<SalvageReport, CannotRun> {
+    let directory = Directory::open(source, keys)?;
     let is_free = match std::fs::read_dir(target) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -47,13 +55,16 @@ pub fn run(source: &Path, target: &Path, coordinators: Coordinators) -> Result<S
 
     let lock = DirLock::take(target).map_err(|error| CannotRun(error.to_string()))?;
     let open = || RealDisk::open(target).map_err(|error| CannotRun(error.to_string()));
-    let mut blobs = LocalBlobs::new(open()?);
+    let mut blobs = EncryptedBlobs::new(LocalBlobs::new(open()?), &directory.cipher);
     for shard in &mut shards {
         let store = &mut |name, parts| put(&mut blobs, name, parts);
         let saved = shard.write(&mut files.disk, Output::Copy, store, &mut report)?;
         store(saved.checkpoint, saved.parts)?;
     }
-    identity::open(&mut open()?, directory.cluster_id, directory.shard_count)
+    if let Some(ring) = directory.cipher.ring() {
+        key_ring::keep(target, &ring.wrapped).map_err(CannotRun)?;
+    }
+    identity::open_with_ring(&mut open()?, directory.cluster_id, directory.shard_count, directory.cipher.ring_id())
         .map_err(|error| CannotRun(error.to_string()))?;
     for shard in &shards {
         prove(&mut blobs, shard)?;
@@ -83,7 +94,7 @@ fn missing_slots(disk: &mut dyn Disk, shard: ShardId) -> Result<Vec<Finding>, Ca
 
 struct Files<'a> {
     directory: &'a Directory,
-    disk: RealDisk,
+    disk: Decrypted<RealDisk>,
 }
 
 impl Source for Files<'_> {
@@ -93,6 +104,10 @@ impl Source for Files<'_> {
 
     fn disk(&mut self) -> &mut dyn Disk {
         &mut self.disk
+    }
+
+    fn cipher(&self) -> &Cipher {
+        &self.directory.cipher
     }
 
     fn log(&mut self, LogStart { shard, lent, .. }: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun> {

@@ -32,7 +32,9 @@ mod transactions;
 pub use directory::run;
 
 use super::batches::{self, IntactBatch};
-use super::directory::{blobs_of, evicted_of, lent_to, place_of, read_block, refuse_newer};
+use super::directory::{
+    blobs_of, evicted_of, lent_to, open_frames, place_of, read_remains, refuse_newer, salvage_block,
+};
 use super::fsck::partition_name;
 use super::{CannotRun, Coordinators, Finding, count, thousands};
 use bytes::Bytes;
@@ -62,7 +64,8 @@ use ops::text::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::bucket::names;
-use storage::disk::{DirName, Disk, FileName, read_all};
+use storage::disk::{DirName, Disk, FileName};
+use storage::encrypted::Cipher;
 use storage::local::blobs::LocalBlobs;
 use storage::local::wal::offline::Salvaged;
 use storage::tiered::stub::WithStubs;
@@ -107,7 +110,8 @@ trait Source {
     /// Shows the segments and checkpoints.
     fn disk(&mut self) -> &mut dyn Disk;
 
-    /// Returns the intact frames of a shard's log, and the highest epoch of that log.
+    fn cipher(&self) -> &Cipher;
+    /// Returns the intact frames of a shard's log as they are stored, and the highest epoch of that log.
     fn log(&mut self, start: LogStart<'_>) -> Result<(Salvaged, ShardEpoch), CannotRun>;
 
     /// Whether recovery would pass over a damaged checkpoint, because the log is intact from `start` on.
@@ -265,7 +269,7 @@ impl ShardSalvage {
             if certain.contains(&name.number) || name.number < certain_highest {
                 continue;
             }
-            let file = match read_all(disk, FileName::Blob(name), 0, length) {
+            let file = match read_remains(disk, FileName::Blob(name), 0, length) {
                 Ok(file) => file,
                 Err(error) => {
                     self.state_is_damaged = true;
@@ -384,7 +388,7 @@ impl ShardSalvage {
             let index = match segment_index::load(&mut LocalBlobs::new(&mut *disk), name, length) {
                 Ok(index) => index,
                 Err(_) => {
-                    let mut read = |file, at, bytes| read_block(disk, file, at, bytes).ok();
+                    let mut read = |file, at, bytes| salvage_block(disk, file, at, bytes).ok();
                     // `read_segment` reports unreadable segments.
                     let Ok((index, _)) = salvage_index(name, length, &mut read) else { continue };
                     index
@@ -425,7 +429,10 @@ impl ShardSalvage {
     /// Replays the intact WAL frames and collects their batches.
     fn read_log(&mut self, source: &mut dyn Source, report: &mut SalvageReport) -> Result<(), CannotRun> {
         let (shard, dir, lent) = (self.shard, DirName::Wal(self.shard), self.lent(source.disk())?);
-        let (found, epoch) = source.log(self.log_start(&lent))?;
+        let (mut found, epoch) = source.log(self.log_start(&lent))?;
+        let opened = open_frames(source.cipher(), shard, std::mem::take(&mut found.frames))?;
+        found.frames = opened.frames;
+        found.lost.extend(opened.lost);
         self.epoch = self.epoch.max(epoch);
         let ends = found.frames.iter().map(|(lsn, _)| *lsn).chain(found.lost.iter().map(|lost| lost.last));
         self.log_end = ends.fold(self.lsn_reached, Lsn::max);
@@ -627,7 +634,7 @@ impl ShardSalvage {
             Ok(index) => index,
             Err(error) => {
                 let (at, why) = place_of(&error);
-                let mut read = |file, at, bytes| read_block(disk, file, at, bytes).ok();
+                let mut read = |file, at, bytes| salvage_block(disk, file, at, bytes).ok();
                 let saved = salvage_index(name, length, &mut read);
                 if let Ok((index, false)) = saved {
                     report.findings.push(Finding::note(name, at, why, "repaired without loss"));
@@ -678,7 +685,7 @@ impl ShardSalvage {
                 let file = block.file(name);
                 // An unlisted segment no longer owns its slots, and the WAL may have reused them.
                 let is_its = is_listed || block.place.slot().is_none();
-                let mut read = || match read_block(disk, file, block.pos(), u64::from(block.bytes)) {
+                let mut read = || match salvage_block(disk, file, block.pos(), u64::from(block.bytes)) {
                     Ok(block_bytes) => batches::walk(&block_bytes, expected),
                     Err(error) => batches::Walk { faults: vec![(0, error.to_string())], ..batches::Walk::default() },
                 };

@@ -452,8 +452,8 @@ fn contents(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 
 /// Salvages a directory. Checks that the result is clean and lacks exactly the records reported as lost.
 fn salvaged(dir: &TestDir) -> (salvage::SalvageReport, u64) {
-    let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
-    let checked = fsck::run(&dir.out(), coordinators).unwrap();
+    let report = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
+    let checked = fsck::run(&dir.out(), &no_keys(), coordinators).unwrap();
     assert_eq!(checked.damage_count(), 0, "{}", checked.to_text());
     let all = contents(&dir.out());
     let mut lost = 0;
@@ -477,6 +477,10 @@ fn blob_files(dir: &TestDir, kind: BlobKind) -> Vec<PathBuf> {
 }
 
 /// The coordinators whose notes these tests write.
+fn no_keys() -> secrets::outer_keys::OuterKeys {
+    Default::default()
+}
+
 fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
     coordinator::machines(&GroupSettings::default())
 }
@@ -485,7 +489,7 @@ fn coordinators() -> Vec<Box<dyn kernel::coordinator::Coordinator>> {
 fn a_whole_directory_is_clean_and_salvage_loses_nothing() {
     for shard_count in [1, 2] {
         let dir = filled(shard_count);
-        let report = fsck::run(&dir.data(), coordinators).unwrap();
+        let report = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
         assert_eq!((report.exit_code(), report.looked_at.shards), (0, u64::from(shard_count)), "{}", report.to_text());
         assert_eq!(report.looked_at.partitions, 4);
         assert_eq!(report.looked_at.batches, 4 * END / PER_BATCH);
@@ -506,7 +510,7 @@ fn a_salvaged_directory_goes_on_where_the_old_one_ended() {
     broker.checkpoint();
     drop(broker);
     assert_eq!(contents(&dir.out()).len() as u64, 4 * END + PER_BATCH);
-    assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.out(), &no_keys(), coordinators).unwrap().exit_code(), 0);
 }
 
 #[test]
@@ -527,15 +531,15 @@ fn committed_offsets_are_inspected_and_salvaged() {
     let committed = broker.committed("billing");
     assert_eq!(committed.len(), 3);
     drop(broker);
-    let checked = fsck::run(&dir.data(), coordinators).unwrap();
+    let checked = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
     assert_eq!(checked.exit_code(), 0, "{}", checked.to_text());
     let newest = blob_files(&dir, BlobKind::Checkpoint).pop().unwrap();
-    let shown = inspect::run(&newest).unwrap().to_text();
+    let shown = inspect::run(&newest, &no_keys()).unwrap().to_text();
     assert!(shown.contains("group \"billing\": topic "), "{shown}");
     assert!(shown.contains("partition 0 committed 900"), "{shown}");
-    let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
+    let report = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
     assert_eq!(report.exit_code(), 0, "{}", report.to_text());
-    assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.out(), &no_keys(), coordinators).unwrap().exit_code(), 0);
     assert_eq!(Broker::open(&dir.out(), 1).unwrap().committed("billing"), committed);
 }
 
@@ -548,7 +552,7 @@ fn a_rotten_record_costs_its_batch_and_nothing_else() {
     let bytes = std::fs::read(&segments[0]).unwrap();
     let at = bytes.windows(needle.len()).position(|window| window == needle).unwrap() as u64;
     flip(&segments[0], at + 3, 2);
-    let report = fsck::run(&dir.data(), coordinators).unwrap();
+    let report = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
     assert_eq!(report.exit_code(), 1);
     let text = report.to_text();
     assert!(text.contains("damage: seg/00/") && text.contains("orders/1 offsets"), "{text}");
@@ -570,7 +574,7 @@ fn a_batch_whose_outer_header_rots_is_mended() {
     for byte in 0..21 {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], batch_at + byte, 4);
-        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1, "byte {byte}");
+        assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 1, "byte {byte}");
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {byte}: {}", report.to_text());
     }
@@ -588,7 +592,7 @@ fn a_lost_or_unreadable_segment_costs_its_records() {
             1 => std::fs::write(file, &std::fs::read(file).unwrap()[..length as usize - 40]).unwrap(),
             _ => std::fs::write(file, b"").unwrap(),
         }
-        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
+        assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 1);
         assert_eq!(Broker::open(&dir.data(), 1).unwrap().shards[0].shard.damage().count(), 1);
         let (report, lost) = salvaged(&dir);
         // The WAL may still supply records of the second segment.
@@ -605,7 +609,7 @@ fn a_flip_in_a_segment_outside_its_records_costs_nothing() {
     for at in [0, 33, 60, length - 1, length - 40, length - 64, length - 70, length - 120, length - 150] {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], at, 5);
-        assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1, "byte {at}");
+        assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 1, "byte {at}");
         assert_eq!(Broker::open(&dir.data(), 1).unwrap().shards[0].shard.damage().count(), 1);
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {at}: {}", report.to_text());
@@ -641,7 +645,7 @@ fn a_rotten_log_costs_its_frame_and_nothing_else() {
     });
     let (file, at) = found.unwrap();
     flip(&file, at as u64, 0);
-    let report = fsck::run(&dir.data(), coordinators).unwrap();
+    let report = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
     assert!(report.to_text().contains("damage: wal/00/"), "{}", report.to_text());
     assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
     let (report, lost) = salvaged(&dir);
@@ -658,15 +662,15 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
         for at in [0, 40, 70, 100, 200, length / 2, length - 70, length - 1] {
             let dir = dir.copy();
             flip(&dir.data().join(file.strip_prefix(dir_of(file)).unwrap()), at.min(length - 1), 1);
-            let checked = fsck::run(&dir.data(), coordinators).unwrap();
+            let checked = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
             assert_ne!(checked.findings.len(), 0, "{} byte {at}", file.display());
-            let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
+            let report = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
             // Every record is saved, possibly under a placeholder topic name.
             assert_eq!(report.records, 4 * END, "{} byte {at}: {}", file.display(), report.to_text());
             let mut broker = Broker::open(&dir.out(), 1).unwrap();
             broker.checkpoint();
             drop(broker);
-            assert_eq!(fsck::run(&dir.out(), coordinators).unwrap().exit_code(), 0, "{}", report.to_text());
+            assert_eq!(fsck::run(&dir.out(), &no_keys(), coordinators).unwrap().exit_code(), 0, "{}", report.to_text());
         }
     }
 }
@@ -680,7 +684,7 @@ fn dir_of(file: &Path) -> PathBuf {
 fn a_lost_identity_is_inferred_from_the_other_files() {
     let dir = filled(2);
     std::fs::remove_file(dir.data().join("identity")).unwrap();
-    assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
+    assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 1);
     let (report, lost) = salvaged(&dir);
     assert_eq!(lost, 0, "{}", report.to_text());
     let identity = identity::read(&mut RealDisk::open(&dir.out()).unwrap()).unwrap().unwrap();
@@ -707,12 +711,12 @@ fn a_flip_anywhere_is_found_or_harmless() {
         let at = random(length.min(100_000));
         flip(file, at, random(8) as u32);
         let place = format!("round {round}: {} byte {at}", file.display());
-        let checked = fsck::run(&copy.data(), coordinators).unwrap();
-        assert!(inspect::run(file).is_ok());
+        let checked = fsck::run(&copy.data(), &no_keys(), coordinators).unwrap();
+        assert!(inspect::run(file, &no_keys()).is_ok());
         if checked.exit_code() == 0 {
             assert_eq!(contents(&copy.copy().data()), whole, "{place}: not found by fsck");
         }
-        let report = salvage::run(&copy.data(), &copy.out(), coordinators).unwrap();
+        let report = salvage::run(&copy.data(), &copy.out(), &no_keys(), coordinators).unwrap();
         let saved = contents_there(&copy.out());
         assert!(saved.iter().all(|(key, value)| whole.get(key) == Some(value)), "{place}");
         let missing = whole.keys().filter(|key| !saved.contains_key(*key)).count() as u64;
@@ -766,7 +770,7 @@ fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
     for file in files_of(&dir.data().join("wal/01")) {
         std::fs::remove_file(file).unwrap();
     }
-    salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
+    salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
     let mut broker = Broker::open(&dir.out(), 2).unwrap();
     assert_eq!(broker.read(&format!("salvaged-partition-{lost}"), 0), [(0, sent(0))].into());
     assert!(declare(&mut broker) > lost, "the cell issues no id twice");
@@ -778,18 +782,23 @@ fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
 fn a_directory_in_use_is_left_alone() {
     let dir = filled(1);
     let lock = DirLock::take(&dir.data()).unwrap();
-    assert!(fsck::run(&dir.data(), coordinators).unwrap_err().0.contains("stop the broker first"));
-    assert!(salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err().0.contains("stop the broker first"));
+    assert!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap_err().0.contains("stop the broker first"));
+    assert!(
+        salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators)
+            .unwrap_err()
+            .0
+            .contains("stop the broker first")
+    );
     drop(lock);
     let before: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
-    fsck::run(&dir.data(), coordinators).unwrap();
-    salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
+    fsck::run(&dir.data(), &no_keys(), coordinators).unwrap();
+    salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
     let after: Vec<Vec<u8>> = files_of(&dir.data()).iter().map(|file| std::fs::read(file).unwrap()).collect();
     assert!(before == after, "nothing is changed");
-    let refused = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap_err();
+    let refused = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap_err();
     assert!(refused.0.contains("is not an empty directory"), "{refused}");
-    assert!(fsck::run(&dir.0, coordinators).unwrap_err().0.contains("is not a data directory"));
-    assert!(fsck::run(&dir.0.join("nothing"), coordinators).unwrap_err().0.contains("is not a directory"));
+    assert!(fsck::run(&dir.0, &no_keys(), coordinators).unwrap_err().0.contains("is not a data directory"));
+    assert!(fsck::run(&dir.0.join("nothing"), &no_keys(), coordinators).unwrap_err().0.contains("is not a directory"));
 }
 
 #[test]
@@ -797,7 +806,7 @@ fn every_file_is_identified_by_its_magic_bytes() {
     let dir = filled(1);
     let mut kinds = Vec::new();
     for file in files_of(&dir.data()).into_iter().filter(|file| !file.ends_with("lock")) {
-        let shown = inspect::run(&file).unwrap();
+        let shown = inspect::run(&file, &no_keys()).unwrap();
         assert_eq!(shown.exit_code(), 0, "{}", shown.to_text());
         assert_eq!(shown.to_json()["kind"], shown.kind);
         let expected = match shown.kind {
@@ -820,13 +829,13 @@ fn inspect_lists_the_lent_slots_of_a_segment() {
     let dir = filled(1);
     let file = dir.0.join("with_slots");
     std::fs::write(&file, include_bytes!("../../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
-    let shown = inspect::run(&file).unwrap();
+    let shown = inspect::run(&file, &no_keys()).unwrap();
     assert_eq!((shown.kind, shown.exit_code()), ("segment", 0), "{}", shown.to_text());
     assert!(shown.to_text().contains("further batches are in WAL slots 7, 40000;"), "{}", shown.to_text());
     let mut rotten = std::fs::read(&file).unwrap();
     rotten[80] ^= 1;
     std::fs::write(&file, rotten).unwrap();
-    let shown = inspect::run(&file).unwrap();
+    let shown = inspect::run(&file, &no_keys()).unwrap();
     assert!(shown.exit_code() == 1 && shown.to_text().contains("1 block ROTTEN"), "{}", shown.to_text());
 }
 
@@ -840,16 +849,16 @@ fn any_bytes_are_shown_or_refused() {
             [0, 1, 8, 63, 64, 65, 127, 128, 200, 4095, 4096, 4200].into_iter().filter(|length| *length <= whole.len())
         {
             std::fs::write(&noise, &whole[..length]).unwrap();
-            inspect::run(&noise).unwrap();
+            inspect::run(&noise, &no_keys()).unwrap();
         }
         for at in (0..200.min(whole.len())).step_by(3) {
             let mut bytes = whole[..whole.len().min(20_000)].to_vec();
             bytes[at] ^= 0x55;
             std::fs::write(&noise, &bytes).unwrap();
-            inspect::run(&noise).unwrap();
+            inspect::run(&noise, &no_keys()).unwrap();
         }
     }
-    assert!(inspect::run(&dir.data()).unwrap_err().0.contains("is not a file"));
+    assert!(inspect::run(&dir.data(), &no_keys()).unwrap_err().0.contains("is not a file"));
 }
 
 fn segment_bytes(dir: &Path) -> u64 {
@@ -869,12 +878,12 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     broker.checkpoint();
     drop(broker);
 
-    assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 0);
+    assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 0);
     let file = &blob_files(&dir, BlobKind::Segment)[0];
-    let inspected = inspect::run(file).unwrap().to_text();
+    let inspected = inspect::run(file, &no_keys()).unwrap().to_text();
     assert!(inspected.contains("(shared: run 4)"), "{inspected}");
 
-    let saved = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
+    let saved = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
     assert_eq!((saved.lost.len(), saved.records), (0, 5 + 3 * 35), "{}", saved.to_text());
     assert!(
         segment_bytes(&dir.out()) < 2 * segment_bytes(&dir.data()),
@@ -887,7 +896,7 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     assert_eq!(broker.drain("c"), values(5..40));
 
     flip(file, 6_000, 0);
-    let report = fsck::run(&dir.data(), coordinators).unwrap().to_text();
+    let report = fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().to_text();
     assert_eq!(report.matches("cannot be read; nothing else is affected").count(), 3, "{report}");
     assert!(queues.iter().all(|queue| report.contains(&format!("queue {queue} offsets "))), "{report}");
     flip(file, 6_000, 0);
@@ -895,5 +904,5 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     // Queue names are lost with the checkpoint, so records are saved by partition.
     blob_files(&dir, BlobKind::Checkpoint).iter().for_each(|file| std::fs::write(file, b"gone").unwrap());
     std::fs::remove_dir_all(dir.out()).unwrap();
-    assert_eq!(salvage::run(&dir.data(), &dir.out(), coordinators).unwrap().records, 5 + 3 * 35);
+    assert_eq!(salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap().records, 5 + 3 * 35);
 }

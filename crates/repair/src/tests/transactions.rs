@@ -79,8 +79,8 @@ fn committed_at(broker: &mut Broker, (partition, shard): (PartitionId, ShardId))
 }
 
 fn salvage_and_open(dir: &TestDir) -> (Broker, String) {
-    let report = salvage::run(&dir.data(), &dir.out(), coordinators).unwrap();
-    let checked = fsck::run(&dir.out(), coordinators).unwrap();
+    let report = salvage::run(&dir.data(), &dir.out(), &no_keys(), coordinators).unwrap();
+    let checked = fsck::run(&dir.out(), &no_keys(), coordinators).unwrap();
     assert_eq!(checked.damage_count(), 0, "{}", checked.to_text());
     (Broker::open(&dir.out(), 1).unwrap(), report.to_text())
 }
@@ -132,7 +132,7 @@ fn an_intact_directory_keeps_its_open_transaction() {
 fn a_lost_abort_marker_is_written_again() {
     let dir = with_transactions(1);
     lose_abort_markers(&dir);
-    assert_eq!(fsck::run(&dir.data(), coordinators).unwrap().exit_code(), 1);
+    assert_eq!(fsck::run(&dir.data(), &no_keys(), coordinators).unwrap().exit_code(), 1);
     let (mut broker, report) = salvage_and_open(&dir);
     assert_eq!(committed(&mut broker, 0), (vec!["first".into(), "second".into()], true), "{report}");
     assert!(broker.read("t", 0).contains_key(&3), "Kafka's clients skip the producer's batches until the marker");

@@ -164,7 +164,8 @@ impl Backups {
             if seat != self.agents.get(&index).map(|hosted| hosted.seat) {
                 self.agents.remove(&index);
                 around.backups.restraints.remove(&index);
-                let (agent, port) = (Agent::new(self.rng.bits()), around.bucket.port(index));
+                let (agent, port) =
+                    (Agent::new(self.rng.bits()).with_cipher(&around.settings.cipher), around.bucket.port(index));
                 self.agents.extend(seat.map(|seat| (index, Hosted { seat, agent, port, round: None })));
             }
         }
@@ -318,7 +319,8 @@ fn restore(around: &mut Surroundings, found: Vec<(ShardEpoch, ShardImage)>) -> R
     let (disk, frames) =
         (SimDisk::new(clock.clone(), Rng::new(0), Knobs::calm()), Vec::from_iter(images.iter().map(last_frame)));
     let claim = Claim { cluster_id: CLUSTER_ID, number: 1, nonce: 0, backup: None, epochs: epochs.clone() };
-    let options = RestoreOptions { is_detached: true, find_index: segment_index::start_of_index, seed: 0 };
+    let cipher = around.settings.cipher.clone();
+    let options = RestoreOptions { is_detached: true, find_index: segment_index::start_of_index, cipher, seed: 0 };
     let backup = Backup { claim, complete_ms: None, images };
     let mut machine = Restore::of(Box::new(WithStubs::new(disk.handle())), options, Some(backup));
     let mut port = around.bucket.snapshot().port(0);

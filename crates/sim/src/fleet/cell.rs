@@ -95,9 +95,10 @@ impl Cell {
                 after,
                 log_store_count: around.log_stores.len(),
                 tuning,
-            }),
+            })
+            .with_cipher(&around.settings.cipher),
             port: Ports::new(around, node),
-            jobs: Jobs::new(around.bucket.port(node), nonce),
+            jobs: Jobs::new(around.bucket.port(node), nonce, &around.settings.cipher),
             node,
             withheld: Withheld::default(),
             stage: Stage::Empty,

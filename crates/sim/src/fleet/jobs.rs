@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use storage::bucket::cache::ReadCache;
 use storage::bucket::owner::Owner;
 use storage::bucket::store::StoreClient;
+use storage::encrypted::{Cipher, EncryptedBlobs};
 use storage::memory::{MemoryBlobs, MemoryStorage};
 
 /// The jobs of one epoch. Times are on the node's clock.
@@ -22,7 +23,7 @@ pub struct Jobs {
     pub port: Port,
     cache: ReadCache,
     reads: BTreeMap<BlobTag, BlockRead>,
-    scratch: MemoryBlobs,
+    scratch: EncryptedBlobs<MemoryBlobs>,
     work: Vec<(u64, Work)>,
 }
 
@@ -30,8 +31,9 @@ pub struct Jobs {
 const CACHE_BYTES: u64 = 256 << 20;
 
 impl Jobs {
-    pub fn new(port: Port, seed: u64) -> Jobs {
-        let (cache, scratch) = (ReadCache::new(seed, CACHE_BYTES), MemoryStorage::new().blobs());
+    pub fn new(port: Port, seed: u64, cipher: &Cipher) -> Jobs {
+        let cache = ReadCache::new(seed, CACHE_BYTES).with_cipher(cipher);
+        let scratch = EncryptedBlobs::new(MemoryStorage::new().blobs(), cipher);
         Jobs { port, cache, reads: BTreeMap::new(), scratch, work: Vec::new() }
     }
 

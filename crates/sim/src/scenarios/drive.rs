@@ -17,6 +17,7 @@ use crate::checker;
 use crate::fleet::{Fleet, Layout};
 use crate::guard::guard;
 use crate::history::History;
+use crate::keys;
 use crate::network::Arrival;
 use crate::process::Output;
 use crate::service::Service;
@@ -69,6 +70,9 @@ pub fn play<R: Drive>(
         run.world().clock.trace_lines();
     }
     run.world().clients_alone = setup.clients_alone;
+    if setup.is_encrypted {
+        run.world().encrypt(keys::cipher(setup.seed));
+    }
     run.world().audit = setup.is_tiered.then(|| Audit::new(setup.seed, run.world().clock.clone()));
     if let Some(layout) = setup.layout {
         run.world().move_to_bucket(setup.seed, layout).spares_first_node = !R::REMOTE_CLIENTS;
@@ -127,6 +131,7 @@ pub trait Drive {
             self.run_for(planned.gap_us)?;
             self.world().clock.note(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
             self.step(planned.step)?;
+            keys::rotate_after(&self.world().settings().cipher, *index);
             if let gap_us @ 1.. = audit::after_step(self.world(), *index)? {
                 self.run_for(gap_us)?;
             }

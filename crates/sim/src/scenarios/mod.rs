@@ -6,6 +6,7 @@ pub mod balance;
 pub mod compaction;
 pub mod crowd;
 pub mod drive;
+pub mod encrypted;
 pub mod events;
 pub mod groups;
 pub mod kafka;
@@ -53,6 +54,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("rot", rot::run),
     ("shards", shards::run),
     ("tiered", tiered::run),
+    ("encrypted", encrypted::run),
     ("bucket", nodes::bucket),
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),

@@ -22,6 +22,8 @@ pub struct Setup {
     pub clients_alone: bool,
     /// Move segments and backups to a bucket.
     pub is_tiered: bool,
+    /// Encrypt all storage, and rotate the keys during the run.
+    pub is_encrypted: bool,
     /// Puts the log into a bucket that processes share in this way.
     pub layout: Option<Layout>,
 }
@@ -29,7 +31,16 @@ pub struct Setup {
 impl Setup {
     /// A seed's full plan with all checks.
     pub fn of(seed: u64, shard_count: u32) -> Setup {
-        Setup { seed, shard_count, keep: None, trace: false, clients_alone: false, is_tiered: false, layout: None }
+        Setup {
+            seed,
+            shard_count,
+            keep: None,
+            trace: false,
+            clients_alone: false,
+            is_tiered: false,
+            is_encrypted: false,
+            layout: None,
+        }
     }
 
     /// Whether this operation of the plan runs.

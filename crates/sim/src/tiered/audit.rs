@@ -106,7 +106,8 @@ fn wait(world: &mut World, failure: &str, is_done: impl Fn(&mut World) -> bool) 
 fn try_restore(world: &mut World, tiering: &Tiering, is_detached: bool) -> Result<Option<Vec<Lsn>>, Violation> {
     let (clock, bucket) = (Clock::default(), tiering.bucket.snapshot());
     let disk = SimDisk::new(clock.clone(), Rng::new(0), Knobs::calm());
-    let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, seed: 0 };
+    let cipher = world.settings().cipher.clone();
+    let options = RestoreOptions { is_detached, find_index: segment_index::start_of_index, cipher, seed: 0 };
     let mut restore = Restore::new(Box::new(WithStubs::new(disk.handle())), options);
     serve(&bucket, &mut restore);
     let restored = match restore.poll_done().ok_or("a restore is stuck")? {

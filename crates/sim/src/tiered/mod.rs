@@ -20,6 +20,7 @@ use std::fmt;
 use std::rc::Rc;
 use storage::bucket::cache::ReadCache;
 use storage::bucket::store::StoreClient;
+use storage::encrypted::Cipher;
 use storage::tiered::{self, Event, Tier, TierConfig};
 
 /// The bucket and the tier's settings, which all processes of a run share.
@@ -100,6 +101,7 @@ impl Options {
             takes_over: false,
             takes_back: false,
             find_index: segment_index::start_of_index,
+            cipher: Cipher::default(),
             seed,
         }
     }
@@ -115,10 +117,10 @@ impl Tiering {
         }
     }
 
-    pub fn drive(&self, tier: Tier, seed: u64) -> DrivenTier {
+    pub fn drive(&self, tier: Tier, seed: u64, cipher: &Cipher) -> DrivenTier {
         DrivenTier {
             tier,
-            cache: ReadCache::new(seed, self.options.cache_bytes_max),
+            cache: ReadCache::new(seed, self.options.cache_bytes_max).with_cipher(cipher),
             tier_port: self.bucket.port(0),
             cache_port: self.bucket.port(0),
             local_ops: BTreeMap::new(),

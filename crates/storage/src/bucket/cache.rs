@@ -10,6 +10,7 @@
 use super::names;
 use super::retry::Retrier;
 use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use crate::encrypted::Cipher;
 use bytes::Bytes;
 use model::Corrupt;
 use model::storage::{BlobDone, BlobName, BlobTag, StorageError};
@@ -41,6 +42,7 @@ pub struct ReadCache {
     read_count: u64,
     done: VecDeque<(BlobTag, BlobDone)>,
     figures: CacheFigures,
+    cipher: Cipher,
 }
 
 /// Statistics for metrics. Hits and misses count pieces.
@@ -57,6 +59,8 @@ type Piece = (BlobName, u64);
 #[derive(Debug)]
 struct Read {
     tag: BlobTag,
+    /// The blob, and the position and the length of the wanted clear text.
+    wanted: (BlobName, u64, u32),
     at: u64,
     buffer: Vec<u8>,
     missing_bytes: usize,
@@ -77,7 +81,13 @@ impl ReadCache {
             read_count: 0,
             done: VecDeque::new(),
             figures: CacheFigures::default(),
+            cipher: Cipher::default(),
         }
+    }
+
+    /// Makes reads decrypt. The cache itself holds the stored bytes.
+    pub fn with_cipher(self, cipher: &Cipher) -> ReadCache {
+        ReadCache { cipher: cipher.clone(), ..self }
     }
 
     /// Reads exactly `len` bytes at `at`, like `BlobOp::Get`. An outage of the bucket gives `StorageError::Io`.
@@ -86,8 +96,9 @@ impl ReadCache {
             return self.done.push_back((tag, BlobDone::Got(Ok(Bytes::new()))));
         }
         self.read_count += 1;
-        let read = self.read_count;
-        self.reads.insert(read, Read { tag, at, buffer: vec![0; len as usize], missing_bytes: len as usize });
+        let (read, wanted) = (self.read_count, (name, at, len));
+        let (at, len) = self.cipher.stored_range(at, len);
+        self.reads.insert(read, Read { tag, wanted, at, buffer: vec![0; len as usize], missing_bytes: len as usize });
         for piece in self.pieces(name, at..at + u64::from(len)) {
             if let Some(bytes) = self.remove(piece) {
                 self.figures.hits += 1;
@@ -105,7 +116,9 @@ impl ReadCache {
 
     /// Drops the pieces that hold these positions.
     pub fn forget(&mut self, name: BlobName, range: Range<u64>) {
-        for piece in self.pieces(name, range) {
+        let (at, len) =
+            self.cipher.stored_range(range.start, u32::try_from(range.end - range.start).unwrap_or(u32::MAX));
+        for piece in self.pieces(name, at..at + u64::from(len)) {
             self.remove(piece);
         }
     }
@@ -153,8 +166,9 @@ impl ReadCache {
     }
 
     fn answer(&mut self, number: u64, outcome: Result<(), StorageError>) {
-        if let Some(Read { tag, buffer, .. }) = self.reads.remove(&number) {
-            self.done.push_back((tag, BlobDone::Got(outcome.map(|()| buffer.into()))));
+        if let Some(Read { tag, wanted: (name, at, len), buffer, .. }) = self.reads.remove(&number) {
+            let got = self.cipher.open_exact(name, at, len, outcome.map(|()| buffer.into()));
+            self.done.push_back((tag, BlobDone::Got(got)));
         }
     }
 

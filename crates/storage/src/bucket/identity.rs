@@ -262,7 +262,13 @@ mod tests {
     use model::random::Random;
 
     fn cluster(number: u8) -> Identity {
-        Identity { cluster_id: [number; 16], shard_count: 4, made: true, format: model::format::Format::NEWEST }
+        Identity {
+            cluster_id: [number; 16],
+            shard_count: 4,
+            made: true,
+            format: model::format::Format::NEWEST,
+            key_ring: None,
+        }
     }
 
     fn agree<T: Shared>(proposal: Option<T>, store: impl FnMut(Request) -> Outcome) -> Result<T, SetupError> {

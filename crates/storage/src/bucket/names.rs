@@ -5,6 +5,7 @@
 //! identity                      the cluster's id and shard count
 //! master.key                    the key that protects access keys
 //! master.fingerprint            a hash of that key, wherever the key is kept
+//! keys/<version>                the key ring of an encrypted bucket, which holds the master key too
 //! name                          the operator's name for the cluster
 //! format/<number>               an operator has begun to allow this format
 //! probe/<nonce>-<round>         short-lived objects of the start's probe
@@ -31,6 +32,8 @@ pub const KEY_PRINT: &str = "master.fingerprint";
 pub const CLUSTER_NAME: &str = "name";
 /// The label of a log store. The key sorts first, so a recursive delete removes the label before any log object.
 pub const LABEL: &str = ".label";
+/// The prefix of the key rings. The highest version counts, and a rotation deletes the others.
+pub const KEY_RINGS: &str = "keys/";
 /// The prefix of all heartbeats.
 pub const NODES: &str = "node/";
 
@@ -50,6 +53,15 @@ pub fn probe(nonce: u64, round: u32) -> String {
 /// The announcement of a stored format, which keeps out the nodes that cannot read the format.
 pub fn format(format: model::format::Format) -> String {
     format!("format/{:04x}", format.0)
+}
+
+pub fn key_ring(version: u16) -> String {
+    format!("{KEY_RINGS}{version:04x}")
+}
+
+/// The version in the key of a key ring.
+pub fn key_ring_version(key: &str) -> Option<u16> {
+    hex(key.strip_prefix(KEY_RINGS)?, 4).map(|version| version as u16)
 }
 
 pub fn node(id: u32) -> String {

@@ -14,8 +14,8 @@
 pub mod real;
 
 use bytes::Bytes;
-use model::ShardId;
 use model::storage::{BlobKind, BlobName, StorageError};
+use model::{Corrupt, ShardId};
 use std::fmt;
 
 /// Names a file by role and number, so that no client input becomes a path.
@@ -126,6 +126,11 @@ pub enum DiskError {
     NoSpace,
     Exists,
     Missing,
+    /// The bytes at this position do not decrypt. Only `encrypted::Decrypted` reports this error.
+    Corrupt {
+        at: u64,
+        why: String,
+    },
     /// Any other error, with the system's message.
     Io(String),
 }
@@ -214,7 +219,21 @@ impl DiskError {
             DiskError::NoSpace => StorageError::NoSpace { name },
             DiskError::Exists => StorageError::Exists { name },
             DiskError::Missing => StorageError::Missing { name },
+            DiskError::Corrupt { at, why } => StorageError::Corrupt(Corrupt { name, at, why }),
             DiskError::Io(why) => StorageError::Io { name, why },
+        }
+    }
+}
+
+impl From<StorageError> for DiskError {
+    fn from(error: StorageError) -> DiskError {
+        match error {
+            StorageError::NoSpace { .. } => DiskError::NoSpace,
+            StorageError::Exists { .. } => DiskError::Exists,
+            StorageError::Missing { .. } => DiskError::Missing,
+            StorageError::Corrupt(Corrupt { at, why, .. }) => DiskError::Corrupt { at, why },
+            StorageError::Io { why, .. } => DiskError::Io(why),
+            StorageError::Closed => DiskError::Io(error.to_string()),
         }
     }
 }
@@ -225,7 +244,7 @@ impl fmt::Display for DiskError {
             DiskError::NoSpace => f.write_str("no space left"),
             DiskError::Exists => f.write_str("the file already exists"),
             DiskError::Missing => f.write_str("the file does not exist"),
-            DiskError::Io(why) => f.write_str(why),
+            DiskError::Corrupt { why, .. } | DiskError::Io(why) => f.write_str(why),
         }
     }
 }

@@ -10,10 +10,23 @@ pub mod blobs;
 pub mod disk;
 pub mod wal;
 
+use crate::encrypted::{Cipher, KeyRing, OuterKey};
 pub use blobs::blobs_suite;
+use model::random::Random;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 pub use wal::{WalBackEnd, wal_suite};
+
+/// A cipher whose keys and nonces follow from `seed`, so that a test repeats.
+pub fn seeded_cipher(seed: u64) -> Cipher {
+    let mut random = Random::new(seed);
+    let ring = KeyRing::first(&OuterKey([1; 32]), 0, || {
+        [random.bytes(), random.bytes()].as_flattened().try_into().expect("32 bytes")
+    });
+    let random = Mutex::new(random);
+    Cipher::new(ring, move || *random.lock().expect("no draw panics").bytes().first_chunk().expect("16 bytes"))
+}
 
 /// A unique temporary directory path. The directory does not exist yet and is removed on drop.
 pub struct TempDir(PathBuf);

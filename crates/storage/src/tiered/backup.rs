@@ -96,6 +96,7 @@ impl Shared {
     fn is_backup_due(&self, last_us: u64, was_done: bool) -> bool {
         let state = self.state();
         state.is_finishing
+            || (was_done && state.key_version < self.config.cipher.version())
             || self.io.has_passed(last_us + self.config.copy_age_us_max / 2)
             || ((!was_done || state.has_setback) && self.io.has_passed(last_us + RETRY_US))
     }
@@ -194,6 +195,7 @@ impl Shared {
             _ => self.put_backup(images).await,
         };
         let (_, contents) = stored.insert((id, contents));
+        let older_rings = self.put_key_ring().await;
         for name in contents.blobs.iter().copied() {
             if name.kind == BlobKind::Segment && planted(Bug::CheckpointCopiedBeforeSegments) {
                 continue;
@@ -206,9 +208,22 @@ impl Shared {
             }
         }
         let mut keys = self.take_unneeded(&contents.blobs);
+        keys.extend(older_rings);
         keys.extend(self.renew_claim(Some(BackupRef { id, taken_ms })).await);
         self.delete_objects(keys).await;
         true
+    }
+
+    /// Stores the ring that opens everything written so far, and returns the keys of all other rings.
+    async fn put_key_ring(&self) -> Vec<String> {
+        let Some(ring) = self.config.cipher.ring() else { return Vec::new() };
+        let key = names::key_ring(ring.head.version);
+        if self.io.get(&key, Span::Whole).await.is_none_or(|(bytes, _)| bytes != ring.wrapped) {
+            self.io.store(Request::Overwrite { key: key.clone(), parts: vec![ring.wrapped.clone()] }).await;
+        }
+        self.state().key_version = ring.head.version;
+        let listed = self.io.list(names::KEY_RINGS).await.into_iter().map(|(other, _)| other);
+        listed.filter(|other| *other != key && names::key_ring_version(other).is_some()).collect()
     }
 
     pub(super) async fn delete_objects(&self, keys: Vec<String>) {
@@ -231,6 +246,8 @@ impl Shared {
     }
 
     async fn put_backup(&self, images: Vec<ShardImage>) -> u64 {
+        let seal = |(shard, image)| self.config.cipher.seal_image(shard, image);
+        let images: Vec<ShardImage> = self.config.shards().zip(images).map(seal).collect();
         let (id, parts) = (self.io.random().max(1), formats::encode_backup(&images));
         self.io.store(Request::Overwrite { key: formats::backup_key(id), parts }).await;
         id

@@ -89,7 +89,8 @@ impl Shared {
 
     pub(super) fn identity(&self) -> Bytes {
         let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
-        identity::encode(Identity { cluster_id, shard_count, made: true, format: self.config.format.get() })
+        let (format, key_ring) = (self.config.format.get(), self.config.cipher.ring_id());
+        identity::encode(Identity { cluster_id, shard_count, made: true, format, key_ring })
     }
 
     /// Returns whether the bucket has an identity yet.

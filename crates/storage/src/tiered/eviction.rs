@@ -51,7 +51,7 @@ impl Shared {
         }
         let file = FileName::Blob(name);
         let read = async |at, len| self.io.read(file, at, len).await;
-        let parts = stub::build(name, local.bytes, self.config.find_index, read).await?;
+        let parts = stub::build(name, local.bytes, self.config.find_index, &self.config.cipher, read).await?;
         let stub_bytes = parts.iter().map(|part| part.len() as u64).sum();
         if !self.inventory().advance(name, Stage::Moving, Stage::Swapping) {
             return Ok(());

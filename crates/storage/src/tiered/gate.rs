@@ -54,7 +54,9 @@ impl Shared {
         } else if !is_last {
             self.state().unfinished.insert(name, written_bytes);
         } else {
-            self.inventory().add(name, written_bytes);
+            let stored_bytes = self.config.cipher.stored_bytes(written_bytes);
+            self.budget().take(stored_bytes - written_bytes);
+            self.inventory().add(name, stored_bytes);
             // Most checkpoints are obsolete before a backup needs them.
             if name.kind == BlobKind::Segment {
                 self.inventory().schedule(name);

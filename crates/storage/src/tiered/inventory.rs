@@ -8,6 +8,7 @@
 
 use super::stub;
 use crate::disk::{DirName, Disk, DiskOp, FileName, list, run};
+use crate::encrypted::{Cipher, Decrypted};
 use model::ShardId;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, StorageError};
@@ -53,7 +54,11 @@ pub enum Stage {
 
 impl Inventory {
     /// Lists the disk, and undoes evictions that a crash interrupted.
-    pub fn read(disk: &mut dyn Disk, shards: impl Iterator<Item = ShardId>) -> Result<Inventory, StorageError> {
+    pub fn read(
+        disk: &mut dyn Disk,
+        shards: impl Iterator<Item = ShardId>,
+        cipher: &Cipher,
+    ) -> Result<Inventory, StorageError> {
         let (mut inventory, mut blobs) = (Inventory::default(), Vec::new());
         let dirs_of = |shard| [BlobKind::Segment, BlobKind::Checkpoint].map(|kind| DirName::Blobs(shard, kind));
         for dir in shards.flat_map(dirs_of) {
@@ -65,7 +70,8 @@ impl Inventory {
                         run(disk, DiskOp::Remove { file }).map_err(|error| error.on(file))?;
                     }
                     FileName::Stub(name) => {
-                        let (bytes, _) = stub::header(disk, name).map_err(|error| error.on(file))?;
+                        let header = stub::header(&mut Decrypted::new(&mut *disk, cipher), name);
+                        let bytes = cipher.stored_bytes(header.map_err(|error| error.on(file))?.0);
                         inventory.evicted.insert(name, Evicted { bytes, stub_bytes: file_bytes });
                     }
                     _ => {}

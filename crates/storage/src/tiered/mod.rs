@@ -32,6 +32,7 @@ pub use pulse::WATCH_US;
 use crate::bucket::identity::KeyPrint;
 use crate::bucket::store::{Outcome, Request, RequestId, StoreClient, StoreError};
 use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
+use crate::encrypted::Cipher;
 use budget::Budget;
 use formats::Claim;
 use inventory::Inventory;
@@ -71,6 +72,8 @@ pub struct TierConfig {
     /// Take the bucket although another directory has used it since, and delete the data of that directory.
     pub takes_back: bool,
     pub find_index: stub::FindIndex,
+    /// Encrypts stubs and backups. The driver encrypts the operations of [`Event::Run`].
+    pub cipher: Cipher,
     /// Fresh random bits for each process, which tell copies of a directory apart.
     pub seed: u64,
 }
@@ -128,6 +131,8 @@ pub struct TierFigures {
     pub waited_us: u64,
     /// The wall-clock time of the newest backup.
     pub backup_ms: Option<u64>,
+    /// The version of the key ring that this process has seen in the bucket, or 0.
+    pub key_version: u16,
 }
 
 /// The tiering of all shards of a directory.
@@ -171,6 +176,7 @@ struct State {
     has_watched: bool,
     lost_count: u64,
     waited_us: u64,
+    key_version: u16,
 }
 
 /// True if the directory has ever claimed a bucket.
@@ -200,7 +206,7 @@ impl Tier {
         // The claim must be durable before this process puts the claim into the bucket.
         run(&mut *disk, DiskOp::SyncDir { dir: DirName::Root }).map_err(|error| error.on(FileName::Tier))?;
         let claim = read_claim(&mut *disk)?;
-        let inventory = Inventory::read(&mut *disk, config.shards())?;
+        let inventory = Inventory::read(&mut *disk, config.shards(), &config.cipher)?;
         let events = inventory.evicted.keys().copied().map(Event::Evicted).collect();
         let tasks = Tasks::new(disk, config.seed);
         let shared = Rc::new(Shared {
@@ -280,6 +286,7 @@ impl Tier {
             backlog_bytes: backlog.map(|(_, local)| local.bytes).sum(),
             lost_count: state.lost_count,
             waited_us: state.waited_us,
+            key_version: state.key_version,
             backup_ms: state.claim.as_ref().and_then(|claim| claim.backup).map(|backup| backup.taken_ms),
         }
     }

@@ -15,6 +15,7 @@ use super::{Refusal, handover};
 use crate::bucket::names;
 use crate::bucket::store::{Outcome, Request, RequestId, Span, StoreClient, StoreError};
 use crate::disk::{DirName, Disk, DiskOp, FileName};
+use crate::encrypted::Cipher;
 use crate::identity;
 use crate::local::wal::{LocalWal, WalOptions, frame};
 use bytes::Bytes;
@@ -31,11 +32,13 @@ const PIECE_BYTES: u64 = 4 * 1024 * 1024;
 /// A restore gives up once a request has failed for this long.
 const PATIENCE_US: u64 = 30_000_000;
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct RestoreOptions {
     /// Downloads whole segments, and makes a plain local directory that never uses the bucket.
     pub is_detached: bool,
     pub find_index: FindIndex,
+    /// Opens the backup. The caller stores the key ring in the directory first.
+    pub cipher: Cipher,
     pub seed: u64,
 }
 
@@ -107,7 +110,7 @@ async fn restore(io: &Io, options: RestoreOptions, backup: Option<Backup>) -> Re
         }
     }
     io.write(FileName::TierTmp, FileName::Tier, vec![claim.encode()]).await?;
-    together(BLOBS_AT_ONCE, blobs.iter().map(|(name, length)| restore_blob(io, options, *name, *length))).await?;
+    together(BLOBS_AT_ONCE, blobs.iter().map(|(name, length)| restore_blob(io, &options, *name, *length))).await?;
     for ((shard, image), epoch_min) in (0..).map(ShardId).zip(&images).zip(claim.epochs) {
         let tail_bytes = image.frames.iter().map(|body| frame::frame_bytes(body.len())).sum();
         let options =
@@ -119,7 +122,8 @@ async fn restore(io: &Io, options: RestoreOptions, backup: Option<Backup>) -> Re
         Fetched::Found(found) => found.format,
         Fetched::Missing | Fetched::Damaged => Format::NEWEST,
     };
-    let identity = identity::Identity { cluster_id: claim.cluster_id, shard_count, made: true, format };
+    let key_ring = options.cipher.ring_id();
+    let identity = identity::Identity { cluster_id: claim.cluster_id, shard_count, made: true, format, key_ring };
     io.write(FileName::IdentityTmp, FileName::Identity, vec![identity::encode(identity)]).await?;
     if options.is_detached {
         let file = FileName::Tier;
@@ -160,14 +164,15 @@ async fn fetch<T>(io: &Io, key: String, decode: fn(Bytes) -> Option<T>) -> Resul
     }
 }
 
-async fn restore_blob(io: &Io, options: RestoreOptions, name: BlobName, length: u64) -> Result<(), StorageError> {
+async fn restore_blob(io: &Io, options: &RestoreOptions, name: BlobName, length: u64) -> Result<(), StorageError> {
     let (key, tmp) = (names::blob(name), FileName::BlobTmp(name));
     let read = async |at, len: u64| match io.get(&key, Span::Range { at, len: len as u32 }).await {
         Some((bytes, _)) => Ok(bytes),
         None => Err(StorageError::Missing { name: key.clone() }),
     };
     if name.kind == BlobKind::Segment && !options.is_detached {
-        return io.write(tmp, FileName::Stub(name), stub::build(name, length, options.find_index, read).await?).await;
+        let parts = stub::build(name, length, options.find_index, &options.cipher, read).await?;
+        return io.write(tmp, FileName::Stub(name), parts).await;
     }
     io.steps(tmp, [DiskOp::Create { file: tmp }]).await?;
     for (at, len) in pieces(length, PIECE_BYTES) {

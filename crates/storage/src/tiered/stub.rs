@@ -6,10 +6,12 @@
 //! 24 the segment's first 64 bytes | 88 the segment from the index to its end
 //! ```
 //! The segment's own checksums cover the copied bytes. A segment file beside its stub takes precedence.
+//! Under encryption, these positions count clear text, and the stub is encrypted like a blob.
 //! Must not know: the layout of a segment.
 
 use super::formats::{seal, unseal};
 use crate::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName, list, read_all, run};
+use crate::encrypted::Cipher;
 use bytes::{Buf, Bytes};
 use model::Corrupt;
 use model::storage::{BlobKind, BlobName, StorageError};
@@ -23,24 +25,33 @@ const EDGE_BYTES: u64 = 64;
 /// Finds the position of a segment's index from the segment's name, length and last 64 bytes.
 pub type FindIndex = fn(BlobName, u64, &[u8]) -> Result<u64, String>;
 
-/// Builds a stub. `read` returns the segment's bytes for a position and a length.
+/// Builds a stub. `length` and `read`, which takes a position and a length, describe the stored segment.
 pub(super) async fn build(
     name: BlobName,
     length: u64,
     find_index: FindIndex,
+    cipher: &Cipher,
     read: impl AsyncFn(u64, u64) -> Result<Bytes, StorageError>,
 ) -> Result<Vec<Bytes>, StorageError> {
+    let length = cipher.plain_bytes(length);
+    let read = async |at: u64, len: u64| {
+        let (stored_at, stored_len) = cipher.stored_range(at, len as u32);
+        cipher.open_exact(name, at, len as u32, read(stored_at, stored_len.into()).await)
+    };
     let at = length.saturating_sub(EDGE_BYTES);
     let index_at = find_index(name, length, &read(at, length - at).await?)
         .map_err(|why| StorageError::Corrupt(Corrupt { name: name.to_string(), at, why }))?;
     let mut parts = seal(vec![[&MAGIC[..], &length.to_le_bytes(), &index_at.to_le_bytes()].concat().into()]);
     parts.extend([read(0, EDGE_BYTES).await?, read(index_at, length - index_at).await?]);
-    Ok(parts)
+    Ok(cipher.seal_parts(FileName::Stub(name), parts))
 }
 
 /// Reads the segment's length and the position of its index from a stub. A damaged stub stands for an empty file.
 pub(super) fn header(disk: &mut dyn Disk, name: BlobName) -> Result<(u64, u64), DiskError> {
-    let fields = unseal(read_all(disk, FileName::Stub(name), 0, HEADER_BYTES)?.into(), MAGIC);
+    let fields = match read_all(disk, FileName::Stub(name), 0, HEADER_BYTES) {
+        Err(DiskError::Corrupt { .. }) => None,
+        read => unseal(read?.into(), MAGIC),
+    };
     let header = fields.and_then(|mut fields| fields.try_get_u64_le().ok().zip(fields.try_get_u64_le().ok()));
     Ok(header.unwrap_or((0, 0)))
 }

@@ -79,6 +79,7 @@ impl Rig {
             takes_over: false,
             takes_back: false,
             find_index: FIND_INDEX,
+            cipher: Default::default(),
             seed: epoch.into(),
         };
         change(&mut config);
@@ -183,7 +184,7 @@ impl Rig {
 
     fn restore(&self, is_detached: bool) -> Result<(TestDisk, Restored), RestoreError> {
         let disk = TestDisk::new();
-        let options = RestoreOptions { is_detached, find_index: FIND_INDEX, seed: 1 };
+        let options = RestoreOptions { is_detached, find_index: FIND_INDEX, cipher: Default::default(), seed: 1 };
         let store = |request| Ok(self.bucket.borrow_mut().apply(request));
         let restored =
             memory::run(&mut Restore::new(Box::new(disk.clone()), options), &mut 0, store, Restore::poll_done)?;

@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("service", &["model", "kernel", "contract", "sql-api"]),
     ("ops", &["model", "kernel", "contract", "service", "schemas", "sql-api"]),
     ("console", &["sql-api", "ops"]),
-    ("secrets", &["model", "kernel", "contract", "ops"]),
+    ("secrets", &["model", "storage", "kernel", "contract", "ops"]),
     ("s3", &["model", "storage", "ops", "secrets"]),
     (
         "node",

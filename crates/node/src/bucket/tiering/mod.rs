@@ -62,7 +62,13 @@ impl Tiering {
         store.report_to(&node.metrics);
         plan.config.epochs = node.shards.iter().filter_map(|mailbox| mailbox.with(node, Shard::epoch)).collect();
         let ((inputs, inbox), (reporter, status)) = (mpsc::unbounded_channel(), watch::channel(Status::default()));
-        let reads = BucketReads::start(&node.runtime, &store, plan.cache_bytes_max, node.metrics.clone());
+        let reads = BucketReads::start(
+            &node.runtime,
+            &store,
+            plan.cache_bytes_max,
+            &node.encryption.cipher,
+            node.metrics.clone(),
+        );
         let tiering = node.tiering.get_or_init(|| Tiering {
             inputs,
             status,

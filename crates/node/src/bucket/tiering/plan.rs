@@ -45,7 +45,8 @@ impl Plan {
         let spare_bytes = storage.shard_tail_bytes_max() / 16;
         let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
         let store = Store::open(&settings.store_options())?;
-        let owns_key = settings.auth_key_file.is_empty();
+        // The key ring of an encrypted directory holds the master key.
+        let owns_key = settings.auth_key_file.is_empty() && !storage.encryption.cipher.is_on();
         let master_key = owns_key.then(|| keep_master_key(&settings.data_dir, &store, is_new)).transpose()?;
         let config = TierConfig {
             cluster_id: identity.cluster_id,
@@ -63,6 +64,7 @@ impl Plan {
             takes_over: settings.tier_take_over,
             takes_back: settings.tier_take_back,
             find_index: segment_index::start_of_index,
+            cipher: storage.encryption.cipher.clone(),
             seed: random::seed(),
         };
         let completion = Completion::of(&settings.data_dir);

@@ -125,6 +125,7 @@ impl Running<'_> {
         metrics.backlog_bytes.set(figures.backlog_bytes);
         metrics.lost_segments.set(figures.lost_count);
         metrics.waited_us.set(figures.waited_us);
+        metrics.key_version.set(figures.key_version.into());
         metrics.backup_age_s.set(now_ms.saturating_sub(backup_ms) / 1_000);
         let is_behind = now_ms > backup_ms.max(self.started_ms) + self.age_ms_max;
         match (std::mem::replace(&mut self.is_behind, is_behind), is_behind) {

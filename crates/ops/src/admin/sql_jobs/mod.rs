@@ -122,13 +122,20 @@ impl Admin {
     /// Starts the job that keeps a topic as a table. A topic's existing job stays, unless its owner was deleted.
     ///
     /// # Errors
-    /// `Forbidden` without the rights to read and to configure the topic. `Conflict` in a cluster without a bucket.
+    /// `Forbidden` without the rights to read and to configure the topic. `Conflict` in a cluster without a bucket,
+    /// and on an encrypted broker without the operator's consent.
     pub async fn enable_table(&self, namespace: &str, topic: &str, user: Option<&str>) -> Result<Object> {
         let ((author, scope), name) = (self.author(namespace, user)?, Name::table(topic));
         let id = topics::find(&scope, topic)?.id;
         let (inputs, (statement, plan)) = (vec![topic.to_owned()], Default::default());
         let definition = Definition { kind: Kind::Table, statement, topic: topic.to_owned(), inputs, plan };
         rights::check_creation(&scope, topic, &definition)?;
+        if !self.host.keys().allows_tables() {
+            return Err(AdminError::conflict(
+                "this broker encrypts its data, but the files of a table are not encrypted, because other programs \
+                 read them. The operator consents with the setting encryption.allow_clear_tables",
+            ));
+        }
         if self.host.catalog().nodes().is_cluster() && !self.has_tables_in_bucket() {
             return Err(AdminError::conflict("a cluster keeps its tables in a bucket: set tables.url to s3://…"));
         }

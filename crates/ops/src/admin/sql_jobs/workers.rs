@@ -91,13 +91,15 @@ impl Admin {
         }
         self.fail_tables_over_quota(&mut heartbeat.jobs).await;
         let user = if is_shared { None } else { Some(self.as_owner().await?) };
+        let reaches_tables = self.has_tables_in_bucket()
+            || (is_shared && heartbeat.is_local && !self.host.catalog().nodes().is_cluster());
         let mut beat = Beat {
             worker: WorkerId { name: name.to_owned(), user },
             instance: heartbeat.instance,
             jobs_max: heartbeat.jobs_max.min(JOBS_MAX),
             jobs_elsewhere: 0,
-            keeps_tables: self.has_tables_in_bucket()
-                || (is_shared && heartbeat.is_local && !self.host.catalog().nodes().is_cluster()),
+            // A table may be older than the end of the consent, or come from another site.
+            keeps_tables: reaches_tables && self.host.keys().allows_tables(),
             reports: Vec::new(),
         };
         let (cells, mut unasked) = (Cells::of(&self.host), self.reports_by_cell(heartbeat));

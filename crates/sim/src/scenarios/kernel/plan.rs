@@ -172,6 +172,7 @@ pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
         groups: GroupSettings::default(),
         coordinators: Vec::new,
         tiering: None,
+        cipher: Default::default(),
         work_us: rng.pick(&[0, 100, 5000]),
         message_us: rng.pick(&[0, 50, 2000]),
     };

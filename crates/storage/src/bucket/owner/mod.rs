@@ -34,11 +34,12 @@ use super::names;
 use super::objects::Claim;
 use super::retry::FOREVER;
 use super::store::{Outcome, Request, RequestId, StoreClient, StoreError};
+use crate::encrypted::{BlobSealer, Cipher, Next};
 use canary::Canary;
 use claim::Claiming;
 use lease::Lease;
 use model::planted::{Bug, planted};
-use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp};
+use model::storage::{BlobName, BlobOp, BlobTag, WalDone, WalOp, WalOpened};
 use model::{Lsn, ShardEpoch};
 use requests::{Job, Reply, Requests};
 use std::collections::VecDeque;
@@ -65,6 +66,8 @@ pub struct Owner {
     stores: LogStores,
     is_bypassing_stores: bool,
     blobs: BucketBlobs,
+    cipher: Cipher,
+    sealer: BlobSealer,
     lease: Lease<Guarded>,
     canary: Canary,
     /// The own claim, once it has landed.
@@ -109,6 +112,8 @@ impl Owner {
             stores: LogStores::new(config),
             is_bypassing_stores: false,
             blobs: BucketBlobs::new(!config.nonce, FOREVER).with_part_bytes(config.tuning.part_bytes),
+            cipher: Cipher::default(),
+            sealer: BlobSealer::default(),
             lease: Lease::new(&config),
             canary: Canary::default(),
             claim: None,
@@ -125,6 +130,11 @@ impl Owner {
     /// Tells the take-over that a heartbeat has recorded this frame as durable. A shorter log is then damage.
     pub fn with_known_end(self, known_end: Lsn) -> Owner {
         Owner { known_end, ..self }
+    }
+
+    /// Makes the owner encrypt frames and blobs. The driver then deals only in clear text.
+    pub fn with_cipher(self, cipher: &Cipher) -> Owner {
+        Owner { cipher: cipher.clone(), sealer: BlobSealer::new(cipher.clone()), ..self }
     }
 
     /// The bucket's keys that a successor would need now, besides the blobs. Empty unless the log is open.
@@ -176,7 +186,7 @@ impl Owner {
     pub fn submit_wal(&mut self, op: WalOp) {
         let (Phase::Writing(writer), false) = (&mut self.phase, self.is_releasing) else { return };
         match op {
-            WalOp::Append { lsn, body } => writer.append(lsn, body),
+            WalOp::Append { lsn, body } => writer.append(lsn, self.cipher.seal_frame(self.config.shard, lsn, body)),
             WalOp::Trim { below } => self.lease.guard(Guarded::DeleteLog(writer.trim(below))),
             WalOp::Lend { .. } => self.events.push_back(Event::Wal(WalDone::Lent { slots: Vec::new() })),
             WalOp::Settle | WalOp::GiveBack { .. } | WalOp::Shrink => {}
@@ -185,9 +195,11 @@ impl Owner {
 
     /// Takes an operation on a segment or checkpoint. No result follows [`Event::Ended`].
     pub fn submit_blob(&mut self, tag: BlobTag, op: BlobOp) {
-        match op {
-            BlobOp::Delete { name } => self.lease.guard(Guarded::DeleteBlob(tag, name)),
-            op => self.blobs.submit(tag, op),
+        match self.sealer.begin(tag, op) {
+            Next::Submit(BlobOp::Delete { name }) => self.lease.guard(Guarded::DeleteBlob(tag, name)),
+            Next::Submit(op) => self.blobs.submit(tag, op),
+            Next::Done(_) if self.has_ended() => {}
+            Next::Done(done) => self.events.push_back(Event::Blob(tag, done)),
         }
     }
 
@@ -220,15 +232,35 @@ impl Owner {
 
     pub fn poll_event(&mut self) -> Option<Event> {
         self.collect_events();
-        self.events.pop_front()
+        match self.events.pop_front()? {
+            Event::Opened(log) => Some(self.decrypt(log)),
+            event => Some(event),
+        }
+    }
+
+    /// The frames have passed their checksums, so no successor's delete explains a failure here.
+    fn decrypt(&mut self, log: WalOpened) -> Event {
+        match self.cipher.open_frames(self.config.shard, log.frames) {
+            Ok(frames) => Event::Opened(WalOpened { frames, ..log }),
+            Err(error) => {
+                self.phase = Phase::Ended;
+                self.events.clear();
+                Event::Ended(End::Damaged(error.to_string()))
+            }
+        }
     }
 
     fn collect_events(&mut self) {
         if let Phase::Writing(writer) = &mut self.phase {
             self.events.extend(std::iter::from_fn(|| writer.poll_event()));
         }
-        if !self.has_ended() {
-            self.events.extend(std::iter::from_fn(|| self.blobs.poll_done()).map(|(tag, done)| Event::Blob(tag, done)));
+        while !self.has_ended()
+            && let Some((tag, done)) = self.blobs.poll_done()
+        {
+            match self.sealer.finish(tag, done) {
+                Next::Done(done) => self.events.push_back(Event::Blob(tag, done)),
+                Next::Submit(op) => self.blobs.submit(tag, op),
+            }
         }
     }
 

@@ -23,6 +23,7 @@
 //! The durable mark states that all frames up to it were synced before this frame was written. It distinguishes a torn,
 //! unacknowledged end from corruption.
 
+use crate::encrypted::SEAL_BYTES;
 use model::crc::crc32c_of;
 use model::limits::{FRAME_BODY_BYTES_MAX, PAGE_BYTES};
 use model::planted::{Bug, planted};
@@ -30,6 +31,8 @@ use model::{Lsn, ShardEpoch, ShardId};
 
 /// Bytes before the body.
 pub const HEADER_BYTES: usize = 64;
+/// The largest body of the kernel, after encryption.
+pub const BODY_BYTES_MAX: usize = FRAME_BODY_BYTES_MAX + SEAL_BYTES;
 /// Page size as a file position.
 pub const PAGE: u64 = PAGE_BYTES as u64;
 const MAGIC: [u8; 4] = *b"PLWF";
@@ -151,7 +154,7 @@ pub fn decode(place: FrameLocation<'_>, shard: ShardId, bytes: &[u8]) -> Result<
         return Err(FrameFault::Shard);
     }
     let end = HEADER_BYTES + body_bytes as usize;
-    if body_bytes as usize > FRAME_BODY_BYTES_MAX || end > bytes.len() {
+    if body_bytes as usize > BODY_BYTES_MAX || end > bytes.len() {
         return Err(FrameFault::Length);
     }
     let crc = u32_at(head, CRC_AT);

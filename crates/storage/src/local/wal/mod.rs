@@ -34,8 +34,8 @@ mod tests;
 
 use crate::disk::Disk;
 use bytes::Bytes;
+use frame::BODY_BYTES_MAX;
 use frame::{HEADER_BYTES, Life, PAGE};
-use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::storage::{LentSlot, StorageError, Wal, WalDone, WalOp};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
@@ -400,9 +400,9 @@ impl<D: Disk> LocalWal<D> {
             self.done.push_back(WalDone::Failed(error.clone()));
             return;
         }
-        if lsn != self.appended.next() || body.len() > FRAME_BODY_BYTES_MAX {
+        if lsn != self.appended.next() || body.len() > BODY_BYTES_MAX {
             let why = format!(
-                "got frame {lsn} of {} bytes, expected frame {} of at most {FRAME_BODY_BYTES_MAX}",
+                "got frame {lsn} of {} bytes, expected frame {} of at most {BODY_BYTES_MAX}",
                 body.len(),
                 self.appended.next()
             );
