@@ -176,7 +176,7 @@ fn small_batches_per_s(address: SocketAddr) -> Outcome<f64> {
     Ok(f64::from(count) / began.elapsed().as_secs_f64())
 }
 
-fn receive(kafka: &mut KafkaConnection) -> Outcome<()> {
+pub fn receive(kafka: &mut KafkaConnection) -> Outcome<()> {
     let mut answers = Vec::new();
     kafka.receive_produce(&mut answers)?;
     match answers.iter().find(|answer| answer.error != Code::NONE) {
@@ -193,7 +193,7 @@ fn median_ms(work: impl Fn() -> Outcome<()>) -> Outcome<f64> {
     Ok(median((0..ROUNDS).map(timed).collect::<Outcome<_>>()?))
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
+pub fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
 }

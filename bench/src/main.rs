@@ -9,7 +9,7 @@
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
 //!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace), `events` (HTTP, SQS,
-//!   triggers and webhooks).
+//!   triggers and webhooks), `encryption` (its price).
 //! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
 //! The crate `rig` has the clients and starts the broker.
@@ -23,6 +23,7 @@ mod chart;
 mod comparison;
 mod console;
 mod cost;
+mod encryption;
 mod events;
 mod fairness;
 mod floors;
@@ -125,6 +126,8 @@ enum Command {
     },
     /// Measure lists among 100,000 objects, searches among 10 million records, and the price of the trace
     Console,
+    /// Compare the throughput of synced produce with and without encryption at rest
+    Encryption,
     /// Measure messages over HTTP, SQS, triggers, webhooks, and the memory of waiting receivers
     Events,
     /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
@@ -192,6 +195,9 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
         Command::Bucket(options) => bucket::SUITE.run(&options, &root, &program),
         Command::Console => {
             console::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string())
+        }
+        Command::Encryption => {
+            encryption::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string())
         }
         Command::Events => events::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string()),
         Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),

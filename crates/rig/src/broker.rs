@@ -25,6 +25,9 @@ pub const SMALL_SETTINGS: &[(&str, &str)] = &[
     ("POLYLOG_RETENTION_CHECK_MS", "50ms"),
 ];
 
+/// Encrypts the data with a key that protects nothing.
+pub const KEY_SETTING: (&str, &str) = ("POLYLOG_ENCRYPTION_KEY_COMMAND", "printf %064d 7");
+
 /// The broker's command line and environment.
 #[derive(Clone, Debug)]
 pub struct BrokerPlan {

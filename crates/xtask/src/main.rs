@@ -56,6 +56,7 @@ cargo xtask COMMAND [--install]
                                       stop the store, kill owners and restart a cluster under load
   bench bucket [--only PART] [--percent N]
                                       measure tiered storage, the log in a bucket, the cluster and its costs
+  bench encryption                    compare synced produce with and without encryption at rest
   bench events                        measure messages over HTTP, SQS, triggers and webhooks
   bench console                       measure lists among 100,000 objects, searches, and the price of the trace
   bench cost [--only PATH] [--record REASON]

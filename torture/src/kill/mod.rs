@@ -33,7 +33,7 @@ use checker::rng::Rng;
 use checker::value;
 use keep::channel;
 use model::batch::{self, NewRecord, Numbering};
-use rig::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
+use rig::broker::{Broker, BrokerPlan, KEY_SETTING, SMALL_SETTINGS};
 use rig::kafka::{self, Code, Connection, WireError};
 use rig::now_ms;
 use rig::process;
@@ -71,12 +71,15 @@ struct Group {
     environment: &'static [(&'static str, &'static str)],
 }
 
-const GROUPS: [Group; 4] = [
+const GROUPS: [Group; 5] = [
     Group { name: "default settings", arguments: &[], environment: &[] },
+    Group { name: "encrypted, two shards, small tail", arguments: &["--shards", "2"], environment: ENCRYPTED },
     Group { name: "small tail", arguments: &[], environment: SMALL_SETTINGS },
     Group { name: "two shards", arguments: &["--shards", "2"], environment: &[] },
     Group { name: "two shards, small tail", arguments: &["--shards", "2"], environment: SMALL_SETTINGS },
 ];
+
+const ENCRYPTED: &[(&str, &str)] = &[SMALL_SETTINGS[0], SMALL_SETTINGS[1], SMALL_SETTINGS[2], KEY_SETTING];
 
 /// The combined result of all groups.
 #[derive(Default)]

@@ -5,6 +5,7 @@
 export PATH=/bin
 export POLYLOG_INSECURE_ALLOW_REMOTE_GUEST=true
 /bin/busybox --install -s /bin
+printf %064d 7 >/test.key
 mount -t devtmpfs dev /dev
 mount -t proc proc /proc
 for module in /modules/*.ko; do insmod "$module"; done

@@ -79,12 +79,17 @@ struct Machine {
     shards: &'static str,
 }
 
-const MACHINES: [Machine; 4] = [
+const MACHINES: [Machine; 5] = [
     Machine { name: "default settings", settings: &[], shards: "1" },
     Machine { name: "small tail", settings: SMALL_SETTINGS, shards: "1" },
     Machine { name: "two shards", settings: &[], shards: "2" },
     Machine { name: "two shards, small tail", settings: SMALL_SETTINGS, shards: "2" },
+    Machine { name: "encrypted, small tail", settings: ENCRYPTED, shards: "1" },
 ];
+
+/// `init.sh` writes the key file.
+const ENCRYPTED: &Settings =
+    &[SMALL_SETTINGS[0], SMALL_SETTINGS[1], SMALL_SETTINGS[2], ("POLYLOG_ENCRYPTION_KEY_FILE", "/test.key")];
 
 /// Totals over all cuts.
 #[derive(Default)]

@@ -86,7 +86,7 @@ proptest! {
     #[test]
     fn any_steps_give_back_any_range(
         steps in proptest::collection::vec(prop_oneof![0..40usize, Just(4096), 4000..9000usize], 1..6),
-        (from, to): (prop::sample::Index, prop::sample::Index),
+        (from, to) in any::<(prop::sample::Index, prop::sample::Index)>(),
     ) {
         let (disk, cipher, name) = (TestDisk::new(), seeded_cipher(3), segment(1));
         let mut blobs = EncryptedBlobs::new(LocalBlobs::new(disk.clone()), &cipher);

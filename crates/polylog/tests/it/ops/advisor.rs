@@ -178,6 +178,7 @@ fn all_findings(name: &str) -> Vec<Finding> {
         departed(name, Manner::Displaced { client_id: name.into() }, 999),
         exposure::guest(true),
         exposure::no_backup(&open),
+        exposure::old_key(0, 0, 366 * 86_400_000),
         exposure::plaintext_listeners(&open).next(),
     ];
     let every = json!({ "acks": 0, "batches": 50_000, "records": 50_000, "polls": 999, "unlimited_consumers": 1 });
@@ -199,7 +200,7 @@ fn a_shell_and_the_command_line_read_every_command_and_every_hostile_name_back()
     let for_shells = "it's $(echo no) `echo no`; * \"<b>\" \\";
     for name in ["plain", "--yes", "-", for_shells, "a\nb\u{1b}[2J\u{202e}'主题", "a\0b"] {
         let findings = all_findings(name);
-        assert_eq!(findings.iter().map(|finding| finding.code).collect::<BTreeSet<_>>().len(), 18);
+        assert_eq!(findings.iter().map(|finding| finding.code).collect::<BTreeSet<_>>().len(), 19);
         let read = arguments(&findings.iter().map(|finding| finding.command.as_str()).collect::<Vec<_>>());
         assert_eq!(read.len(), findings.len());
         for (finding, words) in findings.iter().zip(read) {

@@ -3,6 +3,7 @@
 
 mod across;
 mod damage;
+mod encryption;
 pub mod formats;
 mod golden;
 mod life;
