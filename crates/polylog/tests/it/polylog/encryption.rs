@@ -7,7 +7,7 @@ use crate::support::amqp_client::AmqpClient;
 use crate::support::kafka_client::Client;
 use crate::support::process::{Node, TestDir, polylog, serve, until};
 use crate::support::s3::memory::{MemoryBucket, URL};
-use head_amqp::wire::QueueDeclare;
+use head_amqp::wire::methods::QueueDeclare;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};

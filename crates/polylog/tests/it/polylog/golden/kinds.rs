@@ -51,6 +51,14 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Events 2",
     "logged note DelayCounts 0",
     "checkpointed note DelayCounts 0",
+    "logged note Sites 128",
+    "checkpointed note Sites 128",
+    "logged note Sites 129",
+    "checkpointed note Sites 129",
+    "logged note CopyPositions 0",
+    "checkpointed note CopyPositions 0",
+    "logged note Links 0",
+    "checkpointed note Links 0",
     "logged note Sqs 0",
     "checkpointed note Sqs 0",
     "entry 26",
@@ -80,10 +88,10 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 15] = {
+pub const COORDINATORS: [CoordinatorNumber; 18] = {
     use CoordinatorNumber::{
-        Access, DelayCounts, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, MqttSessions, Outbox, Recalls,
-        RocketMq, Schemas, SqlJobs, Sqs, Writers,
+        Access, CopyPositions, DelayCounts, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, Links, MqttSessions,
+        Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Writers,
     };
     [
         KafkaGroups,
@@ -101,6 +109,9 @@ pub const COORDINATORS: [CoordinatorNumber; 15] = {
         Sqs,
         Events,
         DelayCounts,
+        Sites,
+        CopyPositions,
+        Links,
     ]
 };
 
@@ -115,10 +126,13 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas => Some(&[0, 1, 2, 3]),
         CoordinatorNumber::Sqs => Some(&[0]),
+        CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox | CoordinatorNumber::Events => Some(&[0, 1, 2]),
         CoordinatorNumber::KafkaConfigs
         | CoordinatorNumber::Recalls
+        | CoordinatorNumber::CopyPositions
+        | CoordinatorNumber::Links
         | CoordinatorNumber::DelayCounts
         | CoordinatorNumber::Holdings => None,
     }
