@@ -484,6 +484,13 @@ impl Default for Compaction {
     }
 }
 
+impl TopicSettings {
+    /// See [`crate::catalog::Topic::is_mirror`].
+    pub fn is_mirror(&self) -> bool {
+        self.stored.iter().any(|(name, _)| **name == *crate::mirror::logs::MIRROR_SETTING)
+    }
+}
+
 impl Default for TopicSettings {
     /// Seven days, any size, batches up to 1 MiB and 12 bytes: Kafka's defaults, which its users expect.
     fn default() -> TopicSettings {

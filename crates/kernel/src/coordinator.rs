@@ -73,6 +73,11 @@ pub trait Coordinator: Any + Send {
     fn is_query(&self, _input: &Bytes) -> bool {
         false
     }
+    /// True if the coordinator also serves a namespace that is not at home here. Any coordinator serves its queries.
+    fn serves_mirrors(&self) -> bool {
+        false
+    }
+
     /// False for a request that travels as [`Command::PublishVia`] only to keep its place behind records.
     fn brings_records(&self, _input: &Bytes) -> bool {
         true

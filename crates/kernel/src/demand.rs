@@ -46,6 +46,7 @@ impl Reply {
                 got.iter().flat_map(|got| &got.records).map(|one| record_price(one.delivery.record.len())).sum()
             }
             Reply::Coordinated(answer) => answer.as_ref().map_or(0, |answer| unless_free(answer.len())),
+            Reply::Mirror(Ok(answer)) if answer.is_receipt() => 0,
             Reply::Described(_)
             | Reply::Ledgers(_)
             | Reply::Surveyed(_)

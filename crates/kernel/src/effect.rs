@@ -5,6 +5,7 @@ use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
 use crate::check::Deferral;
 use crate::log::read::BlockRead;
+use crate::mirror::table::{History, Order, Scope};
 use crate::outbox::Stage;
 use crate::payer::Payer;
 use crate::queue::{Delivery, Notice};
@@ -82,6 +83,10 @@ pub enum ShardMessage {
     JoinRefused { producer: Identity, partition: PartitionId, error: TransactionError },
     /// To every sibling: the sender's declared bytes for each namespace and each owner that has such a quota.
     Declared { sums: Vec<(model::NamespaceId, Option<Arc<str>>, u64)> },
+    /// Cell to every sibling: the latest order about a role. A `question` asks for `Obeyed`.
+    Obey { epoch: ShardEpoch, scope: Scope, order: Order, question: Option<u64> },
+    /// Owner to cell: the owner has done its part of the order, durably. `asked` repeats the question with its epoch.
+    Obeyed { scope: Scope, asked: (ShardEpoch, u64), histories: Vec<(PartitionId, History)> },
 }
 
 impl ShardMessage {
@@ -89,7 +94,10 @@ impl ShardMessage {
     /// `Unplace` needs no epoch, because a deleted partition never returns.
     pub(crate) fn home_epoch(&self) -> Option<ShardEpoch> {
         match self {
-            Self::Reconcile { epoch, .. } | Self::Place { epoch, .. } | Self::Cells { epoch, .. } => Some(*epoch),
+            Self::Reconcile { epoch, .. }
+            | Self::Place { epoch, .. }
+            | Self::Cells { epoch, .. }
+            | Self::Obey { epoch, .. } => Some(*epoch),
             Self::Unplace { .. }
             | Self::Placed { .. }
             | Self::Epoch { .. }
@@ -98,6 +106,7 @@ impl ShardMessage {
             | Self::Confirm { .. }
             | Self::Join { .. }
             | Self::JoinRefused { .. }
+            | Self::Obeyed { .. }
             | Self::Declared { .. }
             | Self::Stored { .. } => None,
         }

@@ -299,13 +299,16 @@ pub(crate) mod flaw {
     pub const NAME_CONTROL: &str = "a topic name has no control characters";
     pub const BATCH_LARGE: &str = "the batch size limit must not exceed 16 MiB";
     pub const SETTINGS_LARGE: &str = "the topic's settings exceed 64 KiB";
+    pub const MIRROR: &str =
+        "only an import makes or changes a mirror topic; end the import with `polylog link switch`";
     pub const POOL_DENIED: &str = "only an administrator may set, change or remove placement.pool";
     pub const POOL_UNKNOWN: &str =
         "no shard belongs to the pool in placement.pool. Run `polylog shard add N --pool NAME` first";
     pub const POOL_OF_STREAM: &str = "a stream stays beside the queues of its vhost, and cannot use another pool";
     pub const POOL_FORMAT: &str =
         "placement.pool needs format 4. Upgrade every node, and then run `polylog upgrade finalize`";
-    const ALL: [&str; 11] = [
+    const ALL: [&str; 12] = [
+        MIRROR,
         ID_ZERO,
         NAME_EMPTY,
         NAME_DOTS,

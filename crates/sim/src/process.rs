@@ -637,6 +637,8 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Declared { .. } => "declared",
         ShardMessage::Join { .. } => "join",
         ShardMessage::JoinRefused { .. } => "join refused",
+        ShardMessage::Obey { .. } => "obey",
+        ShardMessage::Obeyed { .. } => "obeyed",
     }
 }
 

@@ -6,10 +6,10 @@
 
 use crate::auth::{Access, Action, Resource};
 use crate::catalog::choice::{self, Choice, Counts};
-use crate::catalog::{Catalog, Topic};
+use crate::catalog::{Catalog, Placement, Topic};
 use crate::check::Check;
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
-use crate::error::{AlterError, DeclareError, DeleteError, flaw};
+use crate::error::{AlterError, DeclareError, DeleteError, Full, flaw};
 use crate::footprint::{Footprint, Tally};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, NamespaceId, PartitionId, ShardId, TopicId};
@@ -139,6 +139,9 @@ pub(crate) fn decide_declare(
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&declare.settings).map_err(DeclareError::Setting)?;
+    if declare.settings.is_mirror() {
+        return Err(DeclareError::Setting(flaw::MIRROR));
+    }
     choice.check_pool(ctx, None, &declare.settings).map_err(DeclareError::Setting)?;
     if topics.partitions + u64::from(declare.partition_count) > PARTITIONS_MAX {
         refuse_partitions(ctx, &declare.name, "partitions of a shard", PARTITIONS_MAX);
@@ -179,6 +182,9 @@ pub(crate) fn decide_alter(
         return Err(AlterError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
     check_settings(&alter.settings).map_err(AlterError::Setting)?;
+    if topic.is_mirror() || alter.settings.is_mirror() {
+        return Err(AlterError::Setting(flaw::MIRROR));
+    }
     choice.check_pool(ctx, Some(&topic.settings), &alter.settings).map_err(AlterError::Setting)?;
     if topics.partitions + u64::from(more) > PARTITIONS_MAX {
         refuse_partitions(ctx, &topic.name, "partitions of a shard", PARTITIONS_MAX);
@@ -189,6 +195,34 @@ pub(crate) fn decide_alter(
     }
     let partitions = choice.extended(&topic.partitions, more, &alter.settings, &topics.on_shards).into();
     Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
+}
+
+/// Checks a link's topic, and returns the topic with these `present` partitions and with new ones.
+///
+/// A pool that this site lacks is no error, so that a small site can mirror a large one.
+pub(crate) fn decide_mirrored(
+    topics: &Topics,
+    choice: &Choice<'_>,
+    ctx: &Ctx,
+    present: &[Placement],
+    wanted: &DeclareTopic,
+) -> Result<Topic, DeclareError> {
+    let DeclareTopic { topic: id, name, partition_count, settings, .. } = wanted.clone();
+    check_name(&name).map_err(DeclareError::Name)?;
+    check_settings(&settings).map_err(DeclareError::Setting)?;
+    if id == TopicId::NONE {
+        return Err(DeclareError::Setting(flaw::ID_ZERO));
+    }
+    if !(1..=PARTITIONS_PER_TOPIC_MAX).contains(&partition_count) {
+        return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
+    }
+    let more = partition_count.saturating_sub(present.len() as u32);
+    if topics.partitions + u64::from(more) > PARTITIONS_MAX {
+        refuse_partitions(ctx, &name, "partitions of a shard", PARTITIONS_MAX);
+        return Err(DeclareError::Full(Full::Limit));
+    }
+    let partitions = choice.extended(present, more, &settings, &topics.on_shards).into();
+    Ok(Topic { id, namespace: ctx.namespace, name, partitions, settings, owner: None })
 }
 
 fn refuse_partitions(ctx: &Ctx, topic: &str, limit: &'static str, count_max: u64) {

@@ -27,6 +27,8 @@ pub(crate) struct Choice<'a> {
     pub prefers_cell: bool,
     /// The stored format allows pools.
     pub has_pools: bool,
+    /// See [`Placement::epoch_base`].
+    pub epoch_base: i32,
 }
 
 impl Choice<'_> {
@@ -70,7 +72,7 @@ impl Choice<'_> {
         let own_position = shards.binary_search(&self.cell).unwrap_or(self.cell.0 as usize) as u64;
         let turn = self.partition_next - PartitionId::first_of(self.cell).0 + own_position;
         let new = pools::emptiest(&shards, turn, fill).zip(self.partition_next..).take(count as usize);
-        let new = new.map(|(shard, id)| Placement { partition: PartitionId(id), shard, epoch_base: 0 });
+        let new = new.map(|(shard, id)| Placement { partition: PartitionId(id), shard, epoch_base: self.epoch_base });
         present.iter().copied().chain(new).collect()
     }
 

@@ -16,8 +16,7 @@ pub mod update;
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
 use crate::coordinator::Note;
-use crate::mirror::logs::MIRROR_SETTING;
-use crate::mirror::table::SiteTable;
+use crate::mirror::table::{Scope, SiteTable, visible};
 use crate::mirror::{SiteRole, Standing};
 use crate::system;
 use crate::trail::Trail;
@@ -91,7 +90,7 @@ pub struct Placement {
 impl Topic {
     /// True if an import fills this topic, which then refuses clients' records. See [`Catalog::site_role`] too.
     pub fn is_mirror(&self) -> bool {
-        self.settings.stored.iter().any(|(name, _)| **name == *MIRROR_SETTING)
+        self.settings.is_mirror()
     }
 
     /// True if every partition is on the same shard as the namespace's queues.
@@ -176,7 +175,7 @@ impl Catalog {
 
     /// Looks up a topic by id, if the caller may describe it.
     pub fn by_id(&self, ctx: &Ctx, id: TopicId) -> Option<&Arc<Topic>> {
-        let topic = self.part(ctx.namespace).by_id.get(&id)?;
+        let topic = self.part(ctx.namespace).by_id.get(&id).filter(|topic| !topic.namespace.is_hidden())?;
         describable(ctx, topic).then_some(topic)
     }
 
@@ -234,14 +233,40 @@ impl Catalog {
     /// The cell, and every other shard with a partition of the namespace's topics. No other shard knows the namespace.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = ShardId> {
         let cell = self.cell(namespace);
-        let owners = self.part(namespace).on_shards.range((namespace, ShardId(0))..=(namespace, ShardId(u32::MAX)));
-        [cell].into_iter().chain(owners.map(|((_, shard), _)| *shard).filter(move |shard| *shard != cell))
+        [cell].into_iter().chain(self.part(namespace).hosts_of(namespace).filter(move |shard| *shard != cell))
     }
 
-    /// The namespace's role at this site. A promotion shows here only once every shard obeys it.
+    /// The shards with a partition of the namespace, in a cell's own catalog. Kept topics count too.
+    pub(crate) fn hosts_of(&self, namespace: NamespaceId) -> impl Iterator<Item = ShardId> {
+        self.on_shards.range((namespace, ShardId(0))..=(namespace, ShardId(u32::MAX))).map(|((_, shard), _)| *shard)
+    }
+
+    /// A namespace's topics in a cell's own catalog, sorted by name, without a permission check.
+    pub(crate) fn all_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Topic>> {
+        let topics = self.by_name.range((namespace, Arc::from(""))..).map(|(_, topic)| topic);
+        topics.take_while(move |topic| topic.namespace == namespace)
+    }
+
+    /// The namespace's role at this site. The role is `Stopped` while a change is under way.
     #[inline]
     pub fn site_role(&self, namespace: NamespaceId) -> SiteRole {
         self.part(namespace).sites.role(namespace)
+    }
+
+    /// The reason why a client cannot stay, once every shard has stopped serving the namespace.
+    ///
+    /// Until then, a client may still get answers to records that a shard has accepted.
+    pub fn site_refusal(&self, namespace: NamespaceId) -> Option<&'static str> {
+        self.part(namespace).sites.order(Scope::of(namespace)).filter(|order| order.is_settled)?.standing.role.refusal()
+    }
+
+    /// The namespaces for which [`Catalog::site_refusal`] begins when a cell's new `part` joins this view.
+    pub fn namespaces_left_in(&self, part: &Catalog) -> Vec<NamespaceId> {
+        let before =
+            if part.shard == ShardId::META { Some(self) } else { self.other_cells.get(&part.shard).map(|it| &**it) };
+        let mut left = before.map_or_else(Vec::new, |before| part.sites.left_since(&before.sites));
+        left.retain(|namespace| self.cell(*namespace) == part.shard);
+        left
     }
 
     /// The namespace's standing, with the role of [`Catalog::site_role`].
@@ -257,9 +282,7 @@ impl Catalog {
 
     /// The number of offsets in `from..to`, without the gaps of forced promotions. A reader's lag is such a number.
     pub fn offsets_between(&self, namespace: NamespaceId, partition: PartitionId, from: Offset, to: Offset) -> u64 {
-        let gaps = self.part(namespace).sites.gaps(partition).iter();
-        let skipped: u64 = gaps.map(|gap| gap.to.min(to).0.saturating_sub(gap.from.max(from).0)).sum();
-        to.0.saturating_sub(from.0).saturating_sub(skipped)
+        self.part(namespace).sites.offsets_between(partition, from, to)
     }
 
     #[inline]
@@ -354,7 +377,7 @@ impl Catalog {
     }
 
     fn count_on_shards(&mut self, topic: &Topic, change: i64) {
-        for key in choice::counts(&topic.partitions).into_keys().map(|shard| (topic.namespace, shard)) {
+        for key in choice::counts(&topic.partitions).into_keys().map(|shard| (visible(topic.namespace), shard)) {
             match self.on_shards.get(&key).copied().unwrap_or(0).saturating_add_signed(change) {
                 0 => drop(self.on_shards.remove_mut(&key)),
                 count => self.on_shards.insert_mut(key, count),

@@ -65,6 +65,9 @@ impl Catalog {
             self.sites = Default::default();
         }
         // Deletions come first, because a new topic may take a deleted topic's name.
+        // A mirror also changes the name of a topic, when it sets the topic aside.
+        let is_renamed = |new: &&Arc<Topic>| self.get(new.id).is_some_and(|old| old.name != new.name);
+        deleted.extend(update.topics.iter().filter(is_renamed).map(|topic| topic.id));
         deleted.into_iter().for_each(|id| drop(self.remove(id)));
         update.topics.iter().for_each(|topic| self.insert(topic.clone()));
         self.set_shard_epochs(update.shard_epochs.clone());

@@ -93,7 +93,8 @@ impl Journal {
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.values());
             let committed = slowest.get(&(partition.hosted.topic, partition.index)).copied();
-            let unread = committed.map(|position| removed.end.0.saturating_sub(position.max(removed.start.0)));
+            let unread_from = committed.map(|position| Offset(position).max(removed.start));
+            let unread = unread_from.map(|from| self.state.sites().offsets_between(*id, from, removed.end));
             let unsettled = ledgers.map(|hosted| hosted.ledger.unsettled_within(removed.start.0..removed.end.0));
             let owed = partition.owed_from().map(|from| removed.end.0.saturating_sub(from.0));
             if let Some(count) = unsettled.chain(unread).chain(owed).max() {

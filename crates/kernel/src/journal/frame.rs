@@ -161,6 +161,9 @@ impl Journal {
     /// The traffic of a partition's topic. `None` for the partition of a queue, because a queue counts its own traffic.
     fn topic_traffic(&mut self, id: PartitionId) -> Option<&mut crate::traffic::Row> {
         let hosted = &self.state.partitions.get(id).filter(|partition| partition.queue.is_none())?.hosted;
+        if hosted.namespace.is_hidden() {
+            return None;
+        }
         self.traffic.topic(hosted.topic, hosted.namespace, &hosted.name)
     }
 

@@ -80,6 +80,8 @@ impl Journal {
             Err(TrimError::LogFailed)
         } else if !append::allowed(ctx, &partition.hosted, Action::Delete) {
             Err(TrimError::Denied)
+        } else if partition.hosted.is_mirror {
+            Err(TrimError::NotOwner)
         } else {
             trim::decide(partition, trim.before)
         };

@@ -13,10 +13,11 @@ use crate::format::v1::entry::Entry;
 use crate::journal::Journal;
 use crate::log::partition::Partition;
 use crate::log::trim::{self, Removal};
+use crate::mirror::SiteRole;
 use model::planted::{Bug, planted};
 use model::storage::WalOp;
 use model::time::JumpGuard;
-use model::{Now, PartitionId};
+use model::{Now, Offset, PartitionId};
 
 /// Partitions checked per retention slice.
 const PARTITIONS_A_SLICE: usize = 2_000;
@@ -101,7 +102,7 @@ impl Journal {
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             // Retention waits for the bound queues, unless only retention can free the disk.
             let owed_from = partition.owed_from().filter(|_| !self.is_storage_full() && !planted(Bug::OwedExpired));
-            let kept_from = owed_from.map_or(partition.high, |from| from.min(partition.high));
+            let kept_from = owed_from.into_iter().chain(self.spared_from(partition)).fold(partition.high, Offset::min);
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, kept_from, &mut pieces);
             // This check repeats a failed read of owed records.
             self.state.transactions.due.extend(partition.owed_from().map(|_| *id));
@@ -133,6 +134,18 @@ impl Journal {
         let more = more_producers || self.upkeep.retention_from.is_some();
         let wait_ms = if more { 1 } else { self.config.retention_check_ms.max(1) };
         self.timers.set(now.mono_us_after_ms(wait_ms), Timer::Retention);
+    }
+
+    /// The first offset that retention spares for a mirror's sake. A mirror follows the trims of its source instead.
+    ///
+    /// On a full disk, retention spares only the topics that are set aside, because nothing else could free the disk.
+    fn spared_from(&self, partition: &Partition) -> Option<Offset> {
+        let (sites, namespace) = (self.state.sites(), partition.hosted.namespace);
+        if sites.has_no_orders() || (self.is_storage_full() && !namespace.is_hidden()) {
+            return None;
+        }
+        let is_resting = namespace.is_hidden() || sites.role(namespace) != SiteRole::Home;
+        if is_resting { Some(Offset(0)) } else { sites.orphans_from(partition.id) }
     }
 
     /// Requests a checkpoint to free dead segments and a merge check. An idle shard has no other trigger for them.

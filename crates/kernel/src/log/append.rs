@@ -10,6 +10,7 @@ use crate::error::{EpochMismatch, PublishError};
 use crate::log::hosted::Hosted;
 use crate::log::partition::Partition;
 use crate::log::producers;
+use crate::mirror::logs::MIRROR_SETTING;
 use model::{LeaderEpoch, Offset, ShardEpoch, TopicId};
 
 /// The verdict on a publish.
@@ -26,6 +27,9 @@ pub enum Decision {
 pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish: &Publish) -> Decision {
     if !allowed(ctx, &partition.hosted, Action::Write) {
         return Decision::Refuse(PublishError::Denied);
+    }
+    if partition.hosted.is_mirror {
+        return refuse_mirror(ctx, &partition.hosted);
     }
     let leader_epoch = partition.leader_epoch(shard_epoch);
     if let Err(mismatch) = check_epoch(leader_epoch, publish.leader_epoch) {
@@ -56,6 +60,14 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
     }
 }
 
+/// Clients retry the error, so a producer that moves early waits for the end of the import.
+#[cold]
+fn refuse_mirror(ctx: &Ctx, hosted: &Hosted) -> Decision {
+    let outcome = "refused: an import fills the topic; end the import with `polylog link switch`";
+    ctx.refused(format_args!("topic {}", hosted.name), MIRROR_SETTING, outcome);
+    Decision::Refuse(PublishError::NotOwner)
+}
+
 /// A transactional batch needs its writer's open transaction, and no other batch may use an open producer id.
 fn check_transaction(partition: &Partition, publish: &Publish) -> Result<(), PublishError> {
     let header = publish.batch.header();
@@ -77,8 +89,18 @@ pub(crate) fn allowed(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
     if hosted.topic == TopicId::NONE {
         return false;
     }
+    if hosted.namespace.is_hidden() {
+        return may_read_kept(ctx, hosted, action);
+    }
     let resource = Resource::Topic { namespace: hosted.namespace, name: &hosted.name };
     ctx.may(resource, action)
+}
+
+/// Only an administrator or a mirror's user reads a topic that a mirror has set aside.
+#[cold]
+fn may_read_kept(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
+    let reads = ctx.namespace.0 == !hosted.namespace.0 && matches!(action, Action::Read | Action::Describe);
+    reads && (ctx.principal.has_every_right() || ctx.may(Resource::Node, Action::Read))
 }
 
 /// Checks the client's expected leader epoch against the current one.

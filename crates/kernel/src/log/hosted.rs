@@ -16,6 +16,8 @@ pub struct Hosted {
     pub retention_bytes: Option<u64>,
     pub batch_bytes_max: u32,
     pub is_indexed: bool,
+    /// See [`crate::catalog::Topic::is_mirror`].
+    pub is_mirror: bool,
     /// Boxed to save memory: every queue has this struct, and no queue is compacted.
     pub compaction: Option<Box<Compaction>>,
     pub check: Option<Arc<Check>>,

@@ -69,7 +69,8 @@ pub fn epoch_end(partition: &Partition, current: LeaderEpoch, epoch: LeaderEpoch
         let offset = Some(end.min(partition.high));
         Located { offset, timestamp_ms: None, leader_epoch }
     };
-    if epoch > current {
+    // A mirror holds the epochs of its source, which may exceed its own.
+    if epoch > current && partition.epochs.last().is_none_or(|(last, _)| epoch > *last) {
         return Located { offset: None, timestamp_ms: None, leader_epoch: current };
     }
     let after = partition.epochs.partition_point(|(of, _)| *of <= epoch);

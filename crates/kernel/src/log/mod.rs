@@ -10,6 +10,7 @@
 pub mod append;
 pub mod block_read;
 pub mod hosted;
+pub(crate) mod lineage;
 pub mod locate;
 pub mod partition;
 pub mod partition_producers;

@@ -322,6 +322,7 @@ mod tests {
             batch_bytes_max: 0,
             compaction: None,
             is_indexed: false,
+            is_mirror: false,
             check: None,
         };
         let row = crate::log::hosted::HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 };

@@ -33,6 +33,8 @@ pub enum Change {
     Fed { before: Offset },
     /// A compaction has removed the batches of all aborted transactions that ended before this offset.
     Compacted { before: Offset },
+    /// A mirror forgets an open transaction, because its source has removed the batches and perhaps the marker.
+    Closed { producer: ProducerId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,6 +145,7 @@ impl Transactions {
             },
             Change::Fed { before } => self.owe_nothing_before(*before),
             Change::Compacted { before } => self.forget_aborted_before(*before),
+            Change::Closed { producer } => drop(self.remove_open(*producer)),
         }
     }
 

@@ -19,16 +19,17 @@ use crate::command::{Origin, Owner, TopicSettings};
 use crate::error::{AlterError, DeclareError};
 use crate::format::v1::history;
 use crate::log::read::Walk;
-use crate::mirror::Standing;
+use crate::mirror::{SiteId, Standing};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, BatchError, Header};
-use model::{Lsn, Offset, PartitionId, ProducerId, ShardEpoch, TopicId};
+use model::{LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, ShardEpoch, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
 
-/// The stored setting that makes one topic of a home namespace a mirror. Only [`Request::PutTopic`] writes it.
+/// The stored setting that makes one topic of a home namespace a mirror. Only [`Request::PutTopic`] writes it,
+/// and keeps a value that the request brings.
 pub const MIRROR_SETTING: &str = "polylog.mirror";
 /// A topic that its source has deleted stays this long.
 pub const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
@@ -93,7 +94,7 @@ pub enum Answer {
     Done,
     Standing {
         standing: Standing,
-        /// False while a promotion is under way. The namespace refuses clients until then.
+        /// False while a change is under way. The namespace takes records from nobody until then.
         is_settled: bool,
         /// The random part of this site's producer ids. Two linked sites must differ in this number.
         producer_prefix: u16,
@@ -137,6 +138,8 @@ pub struct Lineage {
     pub compacted: Offset,
     /// Ascending. A partition remembers its latest gaps.
     pub gaps: Vec<Gap>,
+    /// The latest leader epochs with their first offsets, ascending.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl Lineage {
@@ -156,11 +159,20 @@ impl Lineage {
 pub struct Gap {
     /// The term that the promotion began, or 0 for the promotion of a single topic.
     pub term: u64,
+    /// The promoted site.
+    pub site: SiteId,
     pub from: Offset,
     pub to: Offset,
     /// The transactions that the promotion has aborted, each with its first offset. The old home may have committed
     /// them.
     pub aborted: Vec<(ProducerId, Offset)>,
+}
+
+impl Gap {
+    /// Two sites that are promoted into one term can skip the same offsets, and still differ behind them.
+    pub(crate) fn is_same(&self, other: &Gap) -> bool {
+        (self.term, self.site, self.from) == (other.term, other.site, other.from)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -271,7 +283,7 @@ impl BorshDeserialize for Batches {
 /// Records of one partition that a former home has accepted, and that the new home lacks.
 ///
 /// An administrator reads `offsets` with [`crate::Command::Read`] at [`crate::command::Isolation::Committed`], and
-/// keeps the batches that [`Orphans::holds`]. Retention spares orphans until they are released, unless the disk is full.
+/// keeps the records that [`Orphans::holds`]. Retention spares orphans until their release, unless the disk is full.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Orphans {
     /// On the shard that has answered.
@@ -290,6 +302,8 @@ impl Orphans {
         self.stretch.first()..self.stretch.to
     }
 
+    /// True if the record at `header.base_offset` is an orphan. A spill can pack orphans and other records into one
+    /// batch, so ask for each record with that record's offset.
     pub fn holds(&self, header: &Header) -> bool {
         let Stretch { from, to, aborted } = &self.stretch;
         let began = |(producer, first): &(ProducerId, Offset)| {
@@ -354,7 +368,7 @@ pub enum Error {
     Behind {
         next: Offset,
     },
-    /// A batch overlaps the mirror's end, so the logs differ.
+    /// A producer's batch overlaps the mirror's end, so the logs differ.
     Overlap {
         next: Offset,
     },
@@ -388,6 +402,12 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl Answer {
+    pub(crate) fn reply(self) -> crate::Reply {
+        crate::Reply::Mirror(Ok(Box::new(super::Answer::Logs(Ok(self)))))
+    }
+}
 
 impl Request {
     /// Wraps the request for a shard.

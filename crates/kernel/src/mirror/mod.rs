@@ -5,6 +5,7 @@
 //! Source: `docs/internals/mirrors.md`.
 
 pub mod copies;
+pub(crate) mod kept;
 pub mod logs;
 pub mod standing;
 pub mod state;
@@ -16,6 +17,9 @@ use crate::command::Owner;
 use crate::error::Full;
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
+
+/// The protocol name of a link's sessions. A change of the role closes all other connections of the namespace.
+pub const PROTOCOL_NAME: &str = "links";
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
@@ -32,6 +36,13 @@ pub enum Answer {
     State(Result<state::Answer, state::Error>),
 }
 
+impl Answer {
+    /// True for an answer that is no larger than its request, and so needs no fetch memory.
+    pub(crate) fn is_receipt(&self) -> bool {
+        matches!(self, Answer::Logs(Ok(logs::Answer::Aligned(_) | logs::Answer::Appended(_))))
+    }
+}
+
 impl Request {
     pub(crate) fn owner(&self) -> Owner {
         match self {
@@ -39,6 +50,11 @@ impl Request {
             Request::Logs(request) => request.owner(),
             Request::State(request) => request.owner(),
         }
+    }
+
+    /// False for a request that only the home site serves, like a client's command.
+    pub(crate) fn is_served_away(&self) -> bool {
+        !matches!(self, Request::Copy(_))
     }
 
     /// The size of the records that the request stores. Such a request waits for room like a publish.

@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! key (big-endian)                      value (little-endian)
-//! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | home site 16 B | number u64 | is settled u8
-//!                                       | promotion u8: 0 none, 1 planned, 2 forced | gap offsets u32
+//! 0x80 | namespace u64 | topic id 16 B  role u8 | term u64 | home site 16 B | cell u32 | number u64
+//!                                       | is settled u8 | promotion u8: 0 none, 1 planned, 2 forced | gap offsets u32
 //! 0x81 | partition u64                  topic id 16 B | index u32 | heard ms u64 | list of gaps | list of stretches
 //! ```
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
@@ -20,7 +20,7 @@ use crate::mirror::logs::{Gap, Stretch};
 use crate::mirror::{SiteId, SiteRole, Standing};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{NamespaceId, Now, Offset, PartitionId, Ticket, TopicId, varint};
+use model::{NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId, varint};
 use rpds::RedBlackTreeMapSync;
 
 /// The coordinator number of the table, as stored.
@@ -43,11 +43,12 @@ pub struct Scope {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Order {
     pub standing: Standing,
+    pub cell: ShardId,
     /// Counts the scope's orders, so that a shard ignores a repeat.
     pub number: u64,
     /// Set if the order makes a mirror the home.
     pub promotion: Option<Promotion>,
-    /// False until this shard has done its part of a promotion. A cell also waits for the other shards.
+    /// False until every shard has done its part of the change (`shard/mirrors/roles.rs`).
     pub is_settled: bool,
 }
 
@@ -96,7 +97,7 @@ impl Scope {
 }
 
 impl Order {
-    /// A promotion takes effect only once it is settled.
+    /// A change takes effect only once it is settled.
     fn role(&self) -> SiteRole {
         if self.is_settled { self.standing.role } else { SiteRole::Stopped }
     }
@@ -110,21 +111,23 @@ impl Order {
         let Standing { role, term, home } = self.standing;
         let (term, number, flags) =
             (term.to_le_bytes(), self.number.to_le_bytes(), [self.is_settled.into(), promotion]);
-        [&[role as u8][..], &term, &home.0, &number, &flags, &gap_offsets.to_le_bytes()].concat().into()
+        [&[role as u8][..], &term, &home.0, &self.cell.0.to_le_bytes(), &number, &flags, &gap_offsets.to_le_bytes()]
+            .concat()
+            .into()
     }
 
     fn decode(value: &[u8]) -> Option<Order> {
         let mut fields = Fields::of(value);
         let role = *[SiteRole::Home, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
         let standing = Standing { role, term: fields.u64(), home: SiteId(fields.id()) };
-        let (number, is_settled) = (fields.u64(), fields.u8() == 1);
+        let (cell, number, is_settled) = (ShardId(fields.u32()), fields.u64(), fields.u8() == 1);
         let promotion = match (fields.u8(), fields.u32()) {
             (0, _) => None,
             (1, _) => Some(Promotion::Planned),
             (2, gap_offsets) => Some(Promotion::Forced { gap_offsets }),
             _ => return None,
         };
-        fields.end().ok().map(|()| Order { standing, number, promotion, is_settled })
+        fields.end().ok().map(|()| Order { standing, cell, number, promotion, is_settled })
     }
 }
 
@@ -204,6 +207,23 @@ impl SiteTable {
 
     pub fn gaps(&self, partition: PartitionId) -> &[Gap] {
         self.history(partition).map_or(&[], |history| &history.gaps)
+    }
+
+    /// The number of offsets in `from..to` that lie in no gap.
+    pub fn offsets_between(&self, partition: PartitionId, from: Offset, to: Offset) -> u64 {
+        let skipped = self.gaps(partition).iter().map(|gap| gap.to.min(to).0.saturating_sub(gap.from.max(from).0));
+        to.0.saturating_sub(from.0).saturating_sub(skipped.sum())
+    }
+
+    /// The namespaces that this site has given up since an earlier table, on every shard.
+    pub(crate) fn left_since(&self, before: &SiteTable) -> Vec<NamespaceId> {
+        let has_left = |order: &Order| order.is_settled && order.standing.role != SiteRole::Home;
+        let is_new = |scope: &Scope| !before.orders.get(scope).is_some_and(has_left);
+        let changed = changed(&self.orders, &before.orders);
+        changed
+            .filter(|(scope, order)| order.is_some_and(has_left) && is_new(scope))
+            .map(|(it, _)| it.namespace)
+            .collect()
     }
 
     /// The first offset that retention and compaction must spare.

@@ -13,6 +13,7 @@ use crate::error::CoordinatorError;
 use crate::format::v1::entry::{self, Entry};
 use crate::holdings::{Holdings, Life, has_payers};
 use crate::journal::Journal;
+use crate::mirror::SiteRole;
 use crate::payer::Payer;
 use crate::queue::QueueError;
 use crate::reply::Reply;
@@ -240,8 +241,11 @@ impl CoordinatorOps<'_> {
             chain.owners.extend(self.journal.subscribers(&topic));
         }
         let room_bytes = self.journal.frame_room_bytes();
+        let is_away =
+            self.journal.state().site_role(ctx.namespace) != SiteRole::Home && !matches!(command, Command::Survey(_));
         let (reply, lsn) = match Reply::not_owner(&command) {
-            Some(reply) if !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
+            None if is_away => (Reply::Done(Err(QueueError::NotOwner)), Lsn(0)),
+            Some(reply) if is_away || !self.placements.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
             _ => self.queues.with(self.journal).act(now, &ctx, command, quota),
         };
         match reply {

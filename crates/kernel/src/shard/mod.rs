@@ -85,6 +85,7 @@ pub struct Shard {
     inbox: Inbox,
     transactions: Transactions,
     joins: Joins,
+    mirrors: mirrors::Mirrors,
     /// A hand-over has begun, so the shard starts no work of its own.
     is_quiescing: bool,
     moving: Moving,
@@ -114,6 +115,7 @@ impl Shard {
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
+            mirrors: mirrors::Mirrors::new(&journal),
             is_quiescing: false,
             moving: Moving::default(),
             log_room: LogRoom::Ample,
@@ -266,7 +268,7 @@ impl Shard {
 
     /// Carries out or refuses a command by its verdicts. Returns a command that must wait for them.
     fn check(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) -> Option<Command> {
-        if batch_bytes(&command).is_none() {
+        if batch_bytes(&command).is_none() || self.is_turned_away(ctx, &command) {
             self.execute(now, ctx, ticket, command);
             return None;
         }
@@ -342,6 +344,9 @@ impl Shard {
 
     /// Dispatches a checked command. A part can still refuse records, which later records must not overtake.
     fn execute(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        if self.is_turned_away(ctx, &command) {
+            return self.turn_away(ctx, ticket, &command);
+        }
         let stream = Stream::of(&command);
         let coordinator = if let Command::PublishVia { which, .. } = command { Some(which) } else { None };
         // A coordinator's timer may have met a refusal, which concerns no client.
@@ -605,6 +610,12 @@ impl Shard {
                 }
                 return;
             }
+            ShardMessage::Obey { epoch, scope, order, question } => {
+                return self.handle_order(now, (*scope, *order), question.map(|number| (*epoch, number)));
+            }
+            ShardMessage::Obeyed { scope, asked, histories } => {
+                return self.handle_obeyed(from, (*scope, *asked), histories);
+            }
             ShardMessage::Stored { sums } => return self.journal.note_stored_elsewhere(from, sums),
             ShardMessage::Declared { sums } => return self.journal.note_declared_elsewhere(from, sums),
             _ => {}
@@ -622,6 +633,7 @@ impl Shard {
             self.waiting_room.wake_all();
             self.call_waiting(now);
             self.unpark(now);
+            self.abandon_role_changes();
             self.placements().fail_pending();
             self.leases(now).serve();
             self.journal.release_held();
@@ -674,6 +686,9 @@ impl Shard {
         }
         self.coordinators().handle_timeout(now);
         self.transactions(now).handle_timeout();
+        if !self.journal.state().sites().has_no_orders() {
+            self.sweep_mirrors(now);
+        }
         for waiting in self.joins.take_overdue(now.mono_us) {
             self.refuse(&waiting.ctx, waiting.ticket, &Command::Publish(waiting.publish), Refusal::Stalled);
         }
@@ -708,6 +723,9 @@ impl Shard {
             }
             self.journal.forget_surplus();
             self.queues().feed_owed(now);
+            if !self.mirrors.roles.is_idle() {
+                self.tend_roles(now);
+            }
             self.leases(now).serve();
             self.queues().dispatch(now);
         }
@@ -725,6 +743,7 @@ impl Shard {
     /// Ends a drain during a hand-over: completes the commands that have begun, and sends the others back.
     fn wind_down(&mut self, now: Now) {
         self.end_fanouts(now);
+        self.abandon_role_changes();
         self.turn_transactions_away(now, (PublishError::NotOwner, TransactionError::Unconfirmed));
         self.waiting_room.wake_all();
         while let Some((ctx, ticket, command)) = self.waiting_room.pop() {
@@ -776,6 +795,7 @@ impl Shard {
             .chain(turns)
             .chain(self.transactions.poll_timeout(&self.journal))
             .chain(self.joins.poll_timeout())
+            .chain(self.mirrors.poll_timeout(&self.journal))
             .chain(self.leases.poll_timeout(&self.journal))
             .min()
     }

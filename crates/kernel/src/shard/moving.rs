@@ -187,6 +187,7 @@ impl Shard {
     /// Completes the commands that have begun, and begins nothing. Returns true once every decision is durable.
     fn finish_decisions(&mut self, now: Now) -> bool {
         self.end_fanouts(now);
+        self.abandon_role_changes();
         self.journal.release_held();
         self.transactions(now).release_held(None);
         if let Step::Finishing { siblings_until_us, .. } = &mut self.moving.step {
@@ -216,6 +217,8 @@ impl Shard {
             // The siblings repeat their placements and transfers for the next owner.
             placements: _,
             inbox: _,
+            // The next owner continues from the stored orders.
+            mirrors: _,
             is_quiescing: _,
             moving: _,
             log_room: _,

@@ -115,6 +115,13 @@ impl ProducerOps<'_> {
         // A rejection may depend on settings, which are logged with the placement.
         let last_lsn = partition.last_lsn.max(self.journal.state().placement_lsn);
         let mut decision = append::decide(partition, self.journal.epoch(), ctx, publish);
+        if matches!(decision, append::Decision::Refuse(PublishError::OutOfSequence { .. }))
+            && let Some(producer) = producer_before_gap(self.journal.state(), partition, publish)
+        {
+            // An unknown producer may start at any sequence, so this recursion ends after one step.
+            self.journal.log(Entry::ProducerForget { partition: publish.partition, producer });
+            return self.publish(now, ctx, ticket, publish);
+        }
         if matches!(decision, append::Decision::Append(..))
             && let Some(expected) = self.producers.gaps.expected(partition, publish.batch.header())
         {
@@ -245,6 +252,16 @@ impl ProducerOps<'_> {
         self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
         None
     }
+}
+
+/// The batch's producer, if the partition has heard nothing from that producer since a forced promotion.
+///
+/// The old home may have acknowledged further batches, which are orphans now. The producer cannot send those again.
+#[cold]
+fn producer_before_gap(state: &State, partition: &Partition, publish: &Publish) -> Option<ProducerId> {
+    let (id, gap) = (publish.batch.header().producer_id, state.sites().gaps(partition.id).last()?);
+    let newest = partition.producers.get(id)?.sequenced().last();
+    newest.is_some_and(|newest| newest.base_offset < gap.from).then_some(id)
 }
 
 fn is_first_of_transaction(partition: &Partition, publish: &Publish) -> bool {

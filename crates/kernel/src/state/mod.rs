@@ -420,6 +420,7 @@ impl State {
     }
 
     fn host(&mut self, hosted: &Arc<Hosted>, rows: &[HostedRow], lsn: Lsn) {
+        rows.iter().for_each(|row| self.leave_other_topic(row.partition, hosted.topic));
         self.changes.hosted(hosted.topic);
         self.has_hosted_checks |= hosted.check.is_some();
         let topic = self
@@ -452,6 +453,24 @@ impl State {
         }
     }
 
+    /// Takes a partition out of its topic, if a mirror sets the partition aside into the topic `to`.
+    fn leave_other_topic(&mut self, id: PartitionId, to: TopicId) {
+        if let Some(from) = self.partitions.get(id).map(|partition| partition.hosted.topic).filter(|from| *from != to) {
+            self.leave_topic(id, from);
+        }
+    }
+
+    fn leave_topic(&mut self, id: PartitionId, topic: TopicId) {
+        if let Some(hosted) = self.hosted.get_mut(&topic) {
+            hosted.partitions.remove(&id);
+            if hosted.partitions.is_empty() {
+                self.changes.hosted(topic);
+                self.hosted.remove(&topic);
+                self.forget_copy_positions(topic);
+            }
+        }
+    }
+
     fn drop_partition(&mut self, id: PartitionId) {
         let Some(mut partition) = self.partitions.remove(id) else { return };
         self.changes.dropped(&mut partition);
@@ -462,15 +481,7 @@ impl State {
         for (producer, known) in partition.producers.iter() {
             self.producers_idle.remove(&(known.indexed_ms, id, producer));
         }
-        let topic = partition.hosted.topic;
-        if let Some(hosted) = self.hosted.get_mut(&topic) {
-            hosted.partitions.remove(&id);
-            if hosted.partitions.is_empty() {
-                self.changes.hosted(topic);
-                self.hosted.remove(&topic);
-                self.forget_copy_positions(topic);
-            }
-        }
+        self.leave_topic(id, partition.hosted.topic);
         self.dropped.push(*partition);
     }
 

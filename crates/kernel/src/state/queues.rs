@@ -108,6 +108,7 @@ pub(super) fn no_topic() -> Arc<Hosted> {
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
         is_indexed: false,
+        is_mirror: false,
         check: None,
     })
 }

@@ -8,6 +8,7 @@ use crate::footprint::Tally;
 use crate::format::v1::transactions::TransactionsObject;
 use crate::log::partition::Partition;
 use crate::log::transactions::{Aborted, Change, Transactions};
+use crate::mirror::table::visible;
 use crate::payer::Payer;
 use crate::state::State;
 use model::{Lsn, NamespaceId, Offset, PartitionId};
@@ -37,7 +38,7 @@ impl TransactionIndex {
         self.bytes = self.bytes + bytes - std::mem::replace(&mut transactions.counted_bytes, bytes);
         let lasting_bytes = transactions.lasting_bytes();
         let before_bytes = std::mem::replace(&mut transactions.charged_bytes, lasting_bytes);
-        self.resize(partition.hosted.namespace, transactions, before_bytes, lasting_bytes);
+        self.resize(visible(partition.hosted.namespace), transactions, before_bytes, lasting_bytes);
         if is_over {
             partition.transactions = None;
         } else if !transactions.owed.is_empty() {
@@ -62,7 +63,7 @@ impl TransactionIndex {
     pub(super) fn forget(&mut self, partition: &Partition) {
         if let Some(transactions) = &partition.transactions {
             self.bytes -= transactions.counted_bytes;
-            self.resize(partition.hosted.namespace, transactions, transactions.charged_bytes, 0);
+            self.resize(visible(partition.hosted.namespace), transactions, transactions.charged_bytes, 0);
         }
         self.due.remove(&partition.id);
     }
@@ -98,9 +99,9 @@ impl State {
     pub(crate) fn charge_transactions(&mut self, id: PartitionId, user: &Arc<str>) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         if let Some(lists) = partition.transactions.as_mut().filter(|lists| lists.user.as_ref() != Some(user)) {
-            self.transactions.resize(partition.hosted.namespace, lists, lists.charged_bytes, 0);
+            self.transactions.resize(visible(partition.hosted.namespace), lists, lists.charged_bytes, 0);
             lists.user = Some(user.clone());
-            self.transactions.resize(partition.hosted.namespace, lists, 0, lists.charged_bytes);
+            self.transactions.resize(visible(partition.hosted.namespace), lists, 0, lists.charged_bytes);
         }
     }
 

@@ -122,6 +122,7 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
         batch_bytes_max: 1000,
         compaction: None,
         is_indexed: false,
+        is_mirror: false,
         check: None,
     };
     let rows = vec![HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 }];

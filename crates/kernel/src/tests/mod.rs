@@ -22,6 +22,7 @@ mod leases;
 mod leftovers;
 mod lending;
 mod merges;
+mod mirrors;
 mod model_check;
 mod origins;
 mod outbox;

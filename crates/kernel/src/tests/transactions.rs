@@ -27,7 +27,7 @@ const TIMEOUT_MS: u32 = 60_000;
 const TOPIC: TopicId = TopicId([b't'; 16]);
 
 /// A writer's client. Without `bumps`, the client joins explicitly.
-struct Client {
+pub(super) struct Client {
     name: &'static str,
     holder: u64,
     producer: Identity,
@@ -48,7 +48,7 @@ fn begin(name: &str, seen: Option<Identity>) -> Request {
 }
 
 impl Client {
-    fn begin(system: &mut System, name: &'static str, bumps: bool) -> Client {
+    pub(super) fn begin(system: &mut System, name: &'static str, bumps: bool) -> Client {
         let producer = request(system, 1, begin(name, None)).unwrap();
         Client { name, holder: 1, producer, bumps, sequences: BTreeMap::new() }
     }
@@ -67,7 +67,7 @@ impl Client {
         Request::Join { name: self.name.into(), producer: self.producer, partitions: vec![(TOPIC, index as u32)] }
     }
 
-    fn write(&mut self, system: &mut System, index: usize, text: &str) {
+    pub(super) fn write(&mut self, system: &mut System, index: usize, text: &str) {
         if !self.bumps {
             request(system, self.holder, self.join(index)).unwrap();
         }
@@ -80,7 +80,7 @@ impl Client {
         Request::End { name: self.name.into(), producer: self.producer, marker, bumps: self.bumps }
     }
 
-    fn end(&mut self, system: &mut System, marker: Marker) {
+    pub(super) fn end(&mut self, system: &mut System, marker: Marker) {
         let ended = match request(system, self.holder, self.ending(marker)) {
             Err(TransactionError::Writer(WriterError::Challenged)) => request(system, self.holder, self.ending(marker)),
             ended => ended,
@@ -90,7 +90,7 @@ impl Client {
         }
     }
 
-    fn run(&mut self, system: &mut System, text: &str, marker: Marker) {
+    pub(super) fn run(&mut self, system: &mut System, text: &str, marker: Marker) {
         self.write(system, 0, text);
         self.end(system, marker);
     }
@@ -107,13 +107,13 @@ fn publish(to: Placement, batch: model::batch::Batch) -> Publish {
     Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None }
 }
 
-fn write_plain(system: &mut System, index: usize, text: &str) {
+pub(super) fn write_plain(system: &mut System, index: usize, text: &str) {
     let to = system.placement("t", index);
     let reply = ask(system, to.shard, Command::Publish(publish(to, build(&[record(text)], Numbering::NONE))));
     assert!(matches!(reply, Reply::Published(Ok(_))), "{reply:?}");
 }
 
-fn read(system: &mut System, index: usize, from: Offset, isolation: Isolation, bytes_max: u32) -> ReadReply {
+pub(super) fn read(system: &mut System, index: usize, from: Offset, isolation: Isolation, bytes_max: u32) -> ReadReply {
     let Placement { partition, shard, .. } = system.placement("t", index);
     let read = Read { partition, from, bytes_max, isolation, leader_epoch: None, watch: None };
     let Reply::Read(Ok(reply)) = ask(system, shard, Command::Read(read)) else { panic!("no read") };
@@ -121,7 +121,13 @@ fn read(system: &mut System, index: usize, from: Offset, isolation: Isolation, b
 }
 
 /// The values from an offset on. At `Stable`, the reader applies the aborted list as Kafka's clients do.
-fn values(system: &mut System, index: usize, mut from: Offset, isolation: Isolation, bytes_max: u32) -> Vec<String> {
+pub(super) fn values(
+    system: &mut System,
+    index: usize,
+    mut from: Offset,
+    isolation: Isolation,
+    bytes_max: u32,
+) -> Vec<String> {
     let mut values = Vec::new();
     loop {
         let reply = read(system, index, from, isolation, bytes_max);
@@ -146,7 +152,7 @@ fn values(system: &mut System, index: usize, mut from: Offset, isolation: Isolat
 }
 
 /// The committed values, on which both isolation levels must agree for large and for small reads.
-fn committed(system: &mut System, index: usize) -> Vec<String> {
+pub(super) fn committed(system: &mut System, index: usize) -> Vec<String> {
     let all = values(system, index, Offset(0), Isolation::Committed, 1 << 20);
     for (isolation, bytes_max) in [(Isolation::Committed, 1), (Isolation::Stable, 1), (Isolation::Stable, 1 << 20)] {
         assert_eq!(values(system, index, Offset(0), isolation, bytes_max), all, "{isolation:?}, {bytes_max} bytes");

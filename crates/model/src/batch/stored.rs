@@ -2,9 +2,9 @@
 //! The batches that only a broker writes: empty batches that cover offsets, and batches from another site's log.
 
 use super::{Batch, BatchError, CRC_START, HEADER_BYTES, Header, LENGTH_END, Marker, Records};
-use crate::compression::Compression;
+use crate::compression::{self, Compression};
 use crate::limits::FRAME_BODY_BYTES_MAX;
-use crate::{Offset, crc};
+use crate::{Offset, crc, varint};
 use bytes::Bytes;
 
 /// The most offsets that one empty batch covers.
@@ -32,6 +32,44 @@ impl Batch {
         out[17..21].copy_from_slice(&crc.to_be_bytes());
         let header = Header::read(&out).expect("a whole header was just written");
         Batch { bytes: out.into(), header }
+    }
+
+    /// The rest of a stored batch from an offset inside the batch on. Every record keeps its offset and its bytes.
+    ///
+    /// `None` if the records are malformed, or if the batch belongs to a producer, whose sequences a cut would break.
+    pub fn without_offsets_before(&self, from: Offset) -> Option<Batch> {
+        let header = Some(&self.header).filter(|header| !header.idempotent() && from < header.next_offset())?;
+        let skipped_count = i32::try_from(from.0.checked_sub(header.base_offset.0)?).ok()?;
+        let inner = super::inflate(&self.bytes, header).ok()?;
+        let (mut records, mut head, mut count) = (Vec::with_capacity(inner.len()), Vec::new(), 0i32);
+        for record in Records::of(&inner, header) {
+            let record = record.ok()?;
+            if record.offset_delta >= skipped_count {
+                head.clear();
+                head.push(0);
+                varint::write_i64(&mut head, record.timestamp_ms.wrapping_sub(header.base_timestamp_ms));
+                varint::write_i64(&mut head, i64::from(record.offset_delta - skipped_count));
+                varint::write_i64(&mut records, (head.len() + record.fields.len()) as i64);
+                records.extend_from_slice(&head);
+                records.extend_from_slice(record.fields);
+                count += 1;
+            }
+        }
+        let mut out = self.bytes[..HEADER_BYTES].to_vec();
+        match header.compression()? {
+            // Some readers fail on a compressed batch without records.
+            _ if count == 0 => out[22] &= !7,
+            Compression::None => out.extend_from_slice(&records),
+            codec => out.extend_from_slice(&compression::compress(codec, &records).ok()?),
+        }
+        let length = i32::try_from(out.len() - LENGTH_END).ok()?;
+        out[0..8].copy_from_slice(&from.0.to_be_bytes());
+        out[8..12].copy_from_slice(&length.to_be_bytes());
+        out[23..27].copy_from_slice(&(header.last_offset_delta - skipped_count).to_be_bytes());
+        out[57..61].copy_from_slice(&count.to_be_bytes());
+        let crc = crc::crc32c(&out[CRC_START..]);
+        out[17..21].copy_from_slice(&crc.to_be_bytes());
+        Batch::check_stored(out.into()).ok()
     }
 
     /// Validates exactly one batch from a log. Unlike [`Batch::check`], admits markers, and offsets without a record.

@@ -1012,6 +1012,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
         is_indexed: false,
+        is_mirror: false,
         check: None,
     }
 }

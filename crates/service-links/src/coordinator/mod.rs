@@ -251,6 +251,10 @@ impl Coordinator for Links {
         LINKS
     }
 
+    fn serves_mirrors(&self) -> bool {
+        true
+    }
+
     /// `decide` asks, because a runner's right depends on the link.
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true

@@ -29,6 +29,7 @@
 //! 27 Owed            partition    first offset       none
 //! 28 Fed             partition    end offset         none
 //! 29 Compacted       partition    end offset         none
+//! 30 Closed          partition    producer id        none
 //! 32 Note            coordinator  key length         key, then value; flag 1: has a value
 //! 40 QueuePut        queue        0                  a queue (queue.rs)
 //! 41 QueueDelete     queue        0                  none
@@ -91,6 +92,7 @@ const OPEN: u8 = 26;
 const OWED: u8 = 27;
 const FED: u8 = 28;
 const COMPACTED: u8 = 29;
+const CLOSED: u8 = 30;
 const NOTE: u8 = 32;
 const QUEUE_PUT: u8 = 40;
 const QUEUE_DELETE: u8 = 41;
@@ -363,6 +365,7 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
                 Change::Owed { from } => (OWED, from.0),
                 Change::Fed { before } => (FED, before.0),
                 Change::Compacted { before } => (COMPACTED, before.0),
+                Change::Closed { producer } => (CLOSED, producer.0 as u64),
             };
         }
         Entry::Note { which, note } => {
@@ -515,6 +518,7 @@ impl<'a> Entries<'a> {
             OWED => transactions(Change::Owed { from: Offset(aux) }),
             FED => transactions(Change::Fed { before: Offset(aux) }),
             COMPACTED => transactions(Change::Compacted { before: Offset(aux) }),
+            CLOSED => transactions(Change::Closed { producer: ProducerId(aux as i64) }),
             OPEN => {
                 let mut fields = Fields::of(payload);
                 let (epoch, name) = (ProducerEpoch(fields.i16()), fields.text());
@@ -703,6 +707,7 @@ mod tests {
             },
             Entry::Transactions { partition: PartitionId(4), change: Change::Owed { from: Offset(1) } },
             Entry::Transactions { partition: PartitionId(4), change: Change::Fed { before: Offset(2) } },
+            Entry::Transactions { partition: PartitionId(4), change: Change::Closed { producer: ProducerId(7) } },
             Entry::Transactions { partition: PartitionId(4), change: Change::Compacted { before: Offset(3) } },
             Entry::Note { which: 2, note: Note { key: "key".into(), value: Some("value".into()) } },
             Entry::Note { which: 2, note: Note { key: "key".into(), value: None } },

@@ -3,21 +3,24 @@
 //!
 //! Layout (every number is a varint; list = count, then the items):
 //! ```text
-//! lineage:  version = 1 | start | end | compacted | list of gaps
-//! gap:      term | stretch
+//! lineage:  version = 1 | start | end | compacted | list of gaps | list of { leader epoch, first offset }
+//! gap:      term | site 16 B | stretch
 //! stretch:  from | to | list of { producer id, first offset }
 //! ```
 
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
-use crate::mirror::logs::{Gap, Lineage, Stretch};
+use crate::mirror::SiteId;
+use crate::mirror::logs::{GAP_OFFSETS, Gap, Lineage, Stretch};
 use bytes::Bytes;
 use model::varint::write_u64;
-use model::{Offset, ProducerId};
+use model::{LeaderEpoch, Offset, ProducerId};
 
 const VERSION: u64 = 1;
 /// A partition remembers this many gaps. A site that has missed more forced promotions copies the partition afresh.
 pub(crate) const GAPS_MAX: usize = 8;
+/// A lineage lists this many leader epochs. For an older mirror, the oldest of them still bounds the common prefix.
+pub(crate) const EPOCHS_MAX: usize = 16;
 /// A gap names this many aborted transactions, the oldest first.
 pub(crate) const ABORTED_MAX: usize = 4_096;
 
@@ -25,6 +28,11 @@ pub(crate) fn encode_lineage(lineage: &Lineage) -> Bytes {
     let mut out = Vec::new();
     [VERSION, lineage.start.0, lineage.end.0, lineage.compacted.0].into_iter().for_each(|n| write_u64(&mut out, n));
     put_gaps(&mut out, &lineage.gaps);
+    write_u64(&mut out, lineage.epochs.len() as u64);
+    for (epoch, first) in &lineage.epochs {
+        write_u64(&mut out, u64::from(epoch.0 as u32));
+        write_u64(&mut out, first.0);
+    }
     out.into()
 }
 
@@ -33,14 +41,19 @@ pub(crate) fn decode_lineage(bytes: &[u8]) -> Option<Lineage> {
     let version = fields.varint();
     let [start, end, compacted] = [(); 3].map(|()| read_offset(&mut fields));
     let gaps = read_gaps(&mut fields);
-    fields.require(version == VERSION && start <= end);
-    fields.end().ok().map(|()| Lineage { start, end, compacted, gaps })
+    let count = fields.count(2);
+    fields.require(version == VERSION && start <= end && count <= EPOCHS_MAX);
+    fields.require(gaps.last().is_none_or(|last| last.to.0 <= OFFSET_MAX / 2));
+    let epochs = (0..count.min(EPOCHS_MAX)).map(|_| (LeaderEpoch(fields.varint() as i32), read_offset(&mut fields)));
+    let epochs = epochs.collect();
+    fields.end().ok().map(|()| Lineage { start, end, compacted, gaps, epochs })
 }
 
 pub(crate) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {
     write_u64(out, gaps.len() as u64);
     for gap in gaps {
         write_u64(out, gap.term);
+        out.extend_from_slice(&gap.site.0);
         put_stretch(out, (gap.from, gap.to), &gap.aborted);
     }
 }
@@ -50,9 +63,11 @@ pub(crate) fn read_gaps(fields: &mut Fields<'_>) -> Vec<Gap> {
     fields.require(count <= GAPS_MAX);
     let mut gaps: Vec<Gap> = Vec::new();
     for _ in 0..count.min(GAPS_MAX) {
-        let (term, Stretch { from, to, aborted }) = (fields.varint(), read_stretch(fields));
+        let (term, site) = (fields.varint(), SiteId(fields.id()));
+        let Stretch { from, to, aborted } = read_stretch(fields);
+        fields.require(to.0.saturating_sub(from.0) <= GAP_OFFSETS.end.into());
         fields.require(gaps.last().is_none_or(|last| last.to <= from));
-        gaps.push(Gap { term, from, to, aborted });
+        gaps.push(Gap { term, site, from, to, aborted });
     }
     gaps
 }

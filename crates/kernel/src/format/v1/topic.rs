@@ -13,11 +13,20 @@ pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
     out.extend_from_slice(&hosted.topic.0);
     out.extend_from_slice(&hosted.namespace.0.to_le_bytes());
     put_text(out, &hosted.name);
-    let Hosted { retention_ms, retention_bytes, batch_bytes_max, is_indexed, ref compaction, .. } = *hosted;
+    let Hosted { retention_ms, retention_bytes, batch_bytes_max, is_indexed, is_mirror, ref compaction, .. } = *hosted;
     let (compaction, is_queue, has_check) = (compaction.as_deref().copied(), false, hosted.check.is_some());
     put_limits(
         out,
-        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check },
+        &Limits {
+            retention_ms,
+            retention_bytes,
+            batch_bytes_max,
+            is_indexed,
+            compaction,
+            is_queue,
+            has_check,
+            is_mirror,
+        },
     );
     hosted.check.iter().for_each(|check| put_check(out, check));
 }
@@ -46,11 +55,20 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
     put_text(out, &topic.name);
     let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, .. } =
         *settings;
-    // A topic's check follows from the stored pairs.
-    let has_check = false;
+    // Both follow from a topic's stored pairs.
+    let (has_check, is_mirror) = (false, false);
     put_limits(
         out,
-        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check },
+        &Limits {
+            retention_ms,
+            retention_bytes,
+            batch_bytes_max,
+            is_indexed,
+            compaction,
+            is_queue,
+            has_check,
+            is_mirror,
+        },
     );
     varint::write_u64(out, settings.stored.len() as u64);
     for (name, value) in settings.stored.iter() {
@@ -68,19 +86,38 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
 
 pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
     let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, has_check, .. } =
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, has_check, is_mirror, .. } =
         read_limits(fields);
     let (compaction, check) = (compaction.map(Box::new), has_check.then(|| read_check(fields)));
-    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, check }
+    Hosted {
+        topic,
+        namespace,
+        name,
+        retention_ms,
+        retention_bytes,
+        batch_bytes_max,
+        is_indexed,
+        is_mirror,
+        compaction,
+        check,
+    }
 }
 
 pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
     let id = TopicId(fields.id());
     let namespace = NamespaceId(fields.u64());
     let name = fields.text();
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check } =
-        read_limits(fields);
-    fields.require(!has_check);
+    let Limits {
+        retention_ms,
+        retention_bytes,
+        batch_bytes_max,
+        is_indexed,
+        compaction,
+        is_queue,
+        has_check,
+        is_mirror,
+    } = read_limits(fields);
+    fields.require(!has_check && !is_mirror);
     let mut stored = Vec::new();
     for _ in 0..fields.count(2) {
         stored.push((fields.text(), fields.text()));
@@ -108,6 +145,7 @@ const IS_QUEUE: u8 = 4;
 const IS_INDEXED: u8 = 8;
 
 const HAS_CHECK: u8 = 16;
+const IS_MIRROR: u8 = 32;
 
 /// The fields that a topic and a hosted topic share.
 struct Limits {
@@ -118,6 +156,7 @@ struct Limits {
     is_queue: bool,
     is_indexed: bool,
     has_check: bool,
+    is_mirror: bool,
 }
 
 fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
@@ -125,7 +164,8 @@ fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
     let compaction = if limits.compaction.is_some() { GIVEN_COMPACTION } else { 0 };
     let indexed = if limits.is_indexed { IS_INDEXED } else { 0 };
     let check = if limits.has_check { HAS_CHECK } else { 0 };
-    out.push(retention | compaction | indexed | check | if limits.is_queue { IS_QUEUE } else { 0 });
+    let mirror = if limits.is_mirror { IS_MIRROR } else { 0 };
+    out.push(retention | compaction | indexed | check | mirror | if limits.is_queue { IS_QUEUE } else { 0 });
     if let Some(retention_ms) = limits.retention_ms {
         out.extend_from_slice(&retention_ms.to_le_bytes());
     }
@@ -141,7 +181,8 @@ fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
 
 fn read_limits(fields: &mut Fields<'_>) -> Limits {
     let given = fields.u8();
-    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE | IS_INDEXED | HAS_CHECK) == 0);
+    fields
+        .require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE | IS_INDEXED | HAS_CHECK | IS_MIRROR) == 0);
     let is_indexed = given & IS_INDEXED != 0;
     let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
     let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
@@ -152,6 +193,7 @@ fn read_limits(fields: &mut Fields<'_>) -> Limits {
         tombstone_ms: fields.u64(),
         dirty_permille_min: fields.u32(),
     });
+    let is_mirror = given & IS_MIRROR != 0;
     let (is_queue, has_check) = (given & IS_QUEUE != 0, given & HAS_CHECK != 0);
-    Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check }
+    Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, has_check, is_mirror }
 }

@@ -183,6 +183,10 @@ impl Journal {
         self.forget_compacted_aborts(id);
         let Some(partition) = self.state.partitions.get(id) else { return };
         let Some(settings) = partition.hosted.compaction.as_deref().copied() else { return };
+        // Orphans, and the topics that a mirror has set aside, must stay as they are.
+        if partition.hosted.namespace.is_hidden() || self.state.sites().orphans_from(id).is_some() {
+            return;
+        }
         let appended_ms = partition.tail.front().and_then(|entry| self.tail.appended_ms(entry));
         let age_ms = settings.tail_ms_max.min(settings.lag_ms_max);
         if appended_ms.is_some_and(|appended_ms| appended_ms.saturating_add(age_ms) <= now.wall_ms)
@@ -198,6 +202,11 @@ impl Journal {
         {
             self.compaction.due.push_back(id);
         }
+    }
+
+    /// The offset below which a compaction may have removed records of the partition.
+    pub(crate) fn compacted_below(&self, id: PartitionId) -> Offset {
+        self.compaction.rows.get(&id).map_or(Offset(0), |row| row.clean)
     }
 
     /// Forgets the aborted transactions whose batches a compaction has removed, once no read can return those batches.

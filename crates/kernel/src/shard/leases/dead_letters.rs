@@ -150,7 +150,10 @@ impl LeaseOps<'_> {
         can_feed
             && self.partition(to.partition).is_some_and(|partition| {
                 let fits = partition.hosted.compaction.is_none() || batch::first_key(batch).is_some();
-                partition.queue.is_none() && partition.hosted.namespace == namespace && fits
+                partition.queue.is_none()
+                    && partition.hosted.namespace == namespace
+                    && !partition.hosted.is_mirror
+                    && fits
             })
     }
 

@@ -141,6 +141,20 @@ impl LeaseOps<'_> {
         }
     }
 
+    /// Answers the waiting commands of a namespace that is no longer at home here.
+    pub(super) fn turn_away(&mut self, namespace: NamespaceId) {
+        let is_inside = |id| self.partition(id).is_some_and(|partition| owner(partition).0 == namespace);
+        let numbers = self.leases.waiting.numbers_where(|job| match &job.task {
+            Task::Acquire(_, ids) => ids.iter().copied().any(is_inside),
+            Task::Resolve(resolve, _) => resolve.partitions().any(is_inside),
+        });
+        for number in numbers {
+            if let Some(job) = self.leases.waiting.take(number) {
+                self.give_up(job, Some(LeaseError::NotOwner));
+            }
+        }
+    }
+
     /// Resumes the readers at once, before another read can evict their records.
     fn handle_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) {
         let id = range.partition;

@@ -125,6 +125,10 @@ impl Waiting {
         self.parked.values().map(|parked| &parked.job)
     }
 
+    pub(super) fn numbers_where(&self, matches: impl Fn(&Job) -> bool) -> Vec<u64> {
+        self.parked.iter().filter(|(_, parked)| matches(&parked.job)).map(|(number, _)| *number).collect()
+    }
+
     pub(super) fn has_room_for(&self, job: &Job) -> bool {
         let own = self.holder_bytes.get(&job.holder).copied().unwrap_or(0);
         self.bytes + job.bytes() <= self.bytes_max && own + job.bytes() <= self.bytes_max / 8

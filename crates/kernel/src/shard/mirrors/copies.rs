@@ -72,7 +72,7 @@ fn target<'a>(journal: &'a Journal, ctx: &Ctx, id: PartitionId) -> Result<&'a Pa
         return Err(Error::Refused(PublishError::Denied));
     }
     // A mirror's positions lag behind, so a mirror does not tell them either.
-    if journal.state().site_role(partition.hosted.namespace) != SiteRole::Home {
+    if journal.state().site_role(partition.hosted.namespace) != SiteRole::Home || partition.hosted.is_mirror {
         return Err(Error::Refused(PublishError::NotOwner));
     }
     Ok(partition)

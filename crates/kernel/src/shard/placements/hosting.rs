@@ -10,6 +10,8 @@ use crate::catalog::Topic;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
+use crate::mirror::table::{Scope, visible};
+use crate::refusal::Requester;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::planted::{Bug, planted};
 use model::{PartitionId, ShardEpoch, ShardId};
@@ -64,10 +66,18 @@ impl PlacementOps<'_> {
     /// Creates a topic's missing local partitions and updates the settings of the existing ones.
     pub(super) fn place(&mut self, from: ShardId, topic: &Topic) {
         let placed_below = self.placements.homes.get_mut(&from).and_then(|home| home.placed_below.as_mut());
-        if let (Some(below), Some(last)) = (placed_below, topic.partitions.last())
-            && last.partition.issuer() == from
+        if let (Some(below), Some(last)) = (placed_below, topic.partitions.iter().map(|at| at.partition).max())
+            && last.issuer() == from
         {
-            *below = (*below).max(last.partition.0 + 1);
+            *below = (*below).max(last.0 + 1);
+        }
+        // A link chooses the id of its topic, and must not get the partitions of another namespace's topic.
+        let state = self.journal.state();
+        let is_linked = topic.is_mirror() || state.sites().order(Scope::of(visible(topic.namespace))).is_some();
+        let here = state.hosted.get(&topic.id).filter(|_| is_linked);
+        if here.is_some_and(|here| visible(here.hosted.namespace) != visible(topic.namespace)) {
+            let outcome = "not created: a topic of another vhost has the same id";
+            return Requester::default().refused(format_args!("topic {}", topic.name), "topic id", outcome);
         }
         let hosted = hosted_of(topic);
         let rows = self.missing_rows(topic);

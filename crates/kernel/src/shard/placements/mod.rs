@@ -15,6 +15,8 @@
 //! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
 
 mod hosting;
+mod mirrored;
+mod orders;
 mod siblings;
 
 use crate::auth::cells::Cells;
@@ -30,6 +32,9 @@ use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
 use crate::lease::Source;
 use crate::log::hosted::{Hosted, HostedRow};
+use crate::log::lineage;
+use crate::mirror::SiteRole;
+use crate::mirror::table::Scope;
 use crate::pools::ShardTable;
 use crate::refusal::Values;
 use crate::reply::{Altered, Declared, Reply, log_failed};
@@ -58,6 +63,9 @@ pub(super) struct Placements {
     /// The end of this drain must publish the catalog, followed by the replies in `after_catalog`.
     catalog_changed: bool,
     after_catalog: Vec<(HolderId, Ticket, Reply)>,
+    /// The replies that wait for every pending topic of their namespace.
+    until_shown: Vec<(NamespaceId, (HolderId, Ticket, Reply))>,
+    questions: BTreeMap<Scope, orders::Question>,
 }
 
 #[derive(Debug)]
@@ -87,6 +95,8 @@ impl Placements {
             pending: BTreeMap::new(),
             catalog_changed: false,
             after_catalog: Vec::new(),
+            until_shown: Vec::new(),
+            questions: BTreeMap::new(),
         }
     }
 
@@ -168,7 +178,11 @@ impl PlacementOps<'_> {
         // An own topic skips a whole round of ids, so its moment does not change the shards of later partitions.
         let is_own = system::owns(ctx.namespace, &declare.name);
         let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
-        let choice = self.choice(next, self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings));
+        let choice = self.choice(
+            ctx.namespace,
+            next,
+            self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings),
+        );
         let topic = Arc::new(cell::decide_declare(topics, &choice, ctx, declare)?);
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), Footprint::of_topic(&topic))
@@ -187,12 +201,14 @@ impl PlacementOps<'_> {
         }
         ctx.audit_values(format_args!("topic {}", topic.name), "created", &Values::between(None, shown(&topic)));
         let rows = rows_of(&topic, self.journal.config().shard);
-        self.put_topic(None, topic, rows, (ctx.holder, ticket, reply));
+        self.put_topic(None, topic, rows, Some((ctx.holder, ticket, reply)));
         Ok(())
     }
 
-    fn choice(&self, partition_next: u64, prefers_cell: bool) -> Choice<'_> {
+    fn choice(&self, namespace: NamespaceId, partition_next: u64, prefers_cell: bool) -> Choice<'_> {
+        let standing = self.journal.state().sites().standing(namespace);
         Choice {
+            epoch_base: if standing.role == SiteRole::Home { lineage::epoch_base(standing.term) } else { 0 },
             shards: &self.placements.shards,
             cell: self.journal.config().shard,
             partition_next,
@@ -228,7 +244,7 @@ impl PlacementOps<'_> {
             topic.is_beside_queues(self.journal.config().shard)
                 && self.belongs_beside_queues(topic.namespace, &topic.name, &topic.settings)
         });
-        let topic = cell::decide_alter(topics, &self.choice(next, prefers_cell), ctx, alter)?;
+        let topic = cell::decide_alter(topics, &self.choice(ctx.namespace, next, prefers_cell), ctx, alter)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
         self.journal
             .check_room(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more)
@@ -251,7 +267,7 @@ impl PlacementOps<'_> {
             ctx.audit_values(format_args!("topic {}", topic.name), change, &values);
         }
         let rows = self.missing_rows(&topic);
-        self.put_topic(before, topic, rows, (ctx.holder, ticket, reply));
+        self.put_topic(before, topic, rows, Some((ctx.holder, ticket, reply)));
         Ok(())
     }
 
@@ -262,7 +278,7 @@ impl PlacementOps<'_> {
         before: Option<Arc<Topic>>,
         topic: Arc<Topic>,
         rows: Vec<HostedRow>,
-        reply: (HolderId, Ticket, Reply),
+        reply: Option<(HolderId, Ticket, Reply)>,
     ) {
         let others = topic.owners_beside(self.journal.config().shard);
         self.subscribe_new_owners(before.as_deref(), &topic, &others);
@@ -284,12 +300,12 @@ impl PlacementOps<'_> {
         }
         // With no sibling to wait for, publish at the end of this drain.
         if others.is_empty() {
-            return self.catalog_changed(vec![reply]);
+            return self.catalog_changed(Vec::from_iter(reply));
         }
         let pending = self.placements.pending.entry(topic.id);
         let pending =
             pending.or_insert_with(|| Pending { visible: before, unconfirmed: BTreeMap::new(), replies: Vec::new() });
-        pending.replies.push(reply);
+        pending.replies.extend(reply);
         for shard in others {
             pending.unconfirmed.insert(shard, number);
         }
@@ -320,10 +336,14 @@ impl PlacementOps<'_> {
         self.journal.state().hosted.get(&hosted.topic).is_some_and(|here| *here.hosted != *hosted)
     }
 
-    /// The topic's partitions that are placed on this shard but do not exist yet.
+    /// The topic's partitions that are placed on this shard but do not exist yet, or that a mirror has changed.
     fn missing_rows(&self, topic: &Topic) -> Vec<HostedRow> {
         let mut rows = rows_of(topic, self.journal.config().shard);
-        rows.retain(|row| self.journal.state().partitions.get(row.partition).is_none());
+        rows.retain(|row| {
+            self.journal.state().partitions.get(row.partition).is_none_or(|here| {
+                here.epoch_base < row.epoch_base || (topic.namespace.is_hidden() && here.hosted.topic != topic.id)
+            })
+        });
         rows
     }
 
@@ -341,6 +361,12 @@ impl PlacementOps<'_> {
             }
         };
         ctx.audit(format_args!("topic {}", topic.name), "deleted");
+        self.remove_topic(id, Some((ctx.holder, ticket, Reply::Deleted(Ok(())))));
+    }
+
+    /// Deletes a topic with its partitions on all shards. The reply follows the catalog.
+    pub(super) fn remove_topic(&mut self, id: TopicId, reply: Option<(HolderId, Ticket, Reply)>) {
+        let Some(topic) = self.journal.state().topics.get(id).cloned() else { return };
         let mut entries = vec![Entry::TopicDelete(id)];
         let mut by_shard: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         for placement in topic.partitions.iter() {
@@ -358,7 +384,7 @@ impl PlacementOps<'_> {
             self.journal.emit_after(lsn, Effect::Send { shard, message: ShardMessage::Unplace { partitions } });
         }
         let mut replies = self.placements.pending.remove(&id).map_or(Vec::new(), |pending| pending.replies);
-        replies.push((ctx.holder, ticket, Reply::Deleted(Ok(()))));
+        replies.extend(reply);
         self.catalog_changed(replies);
     }
 
@@ -376,6 +402,7 @@ impl PlacementOps<'_> {
         if !std::mem::take(&mut self.placements.catalog_changed) {
             return;
         }
+        self.release_shown();
         self.announce_cells();
         let after = self.journal.state().topics.last_lsn;
         let mut catalog: Catalog = self.journal.state().topics.catalog.clone();
@@ -432,6 +459,8 @@ impl PlacementOps<'_> {
             | ShardMessage::Confirm { .. }
             | ShardMessage::Join { .. }
             | ShardMessage::JoinRefused { .. }
+            | ShardMessage::Obey { .. }
+            | ShardMessage::Obeyed { .. }
             | ShardMessage::Declared { .. }
             | ShardMessage::Stored { .. } => {}
             ShardMessage::Epoch { epoch } => {
@@ -461,6 +490,7 @@ impl PlacementOps<'_> {
     pub(super) fn fail_pending(&mut self) {
         let pending = std::mem::take(&mut self.placements.pending);
         let replies = pending.into_values().flat_map(|pending| pending.replies);
+        let replies = replies.chain(self.placements.until_shown.drain(..).map(|(_, reply)| reply));
         let replies: Vec<_> = replies.chain(std::mem::take(&mut self.placements.after_catalog)).collect();
         for (holder, ticket, reply) in replies {
             self.journal.reply_now(holder, ticket, log_failed(&reply));

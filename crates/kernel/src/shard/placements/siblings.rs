@@ -149,6 +149,7 @@ impl PlacementOps<'_> {
     }
 
     fn send_placements(&mut self, shard: ShardId, topics: Vec<Arc<Topic>>) {
+        self.repeat_orders(shard);
         let (state, epoch) = (self.journal.state(), self.journal.epoch());
         let mut messages = vec![ShardMessage::Reconcile { epoch, partition_next: state.partition_next, topics }];
         let pending = self.placements.pending.iter().filter(|_| !planted(Bug::PendingPlaceForgotten));
@@ -159,5 +160,6 @@ impl PlacementOps<'_> {
         // Queues draw from the same ids as partitions.
         let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
         messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
+        self.repeat_questions(shard);
     }
 }

@@ -103,7 +103,7 @@ impl QueueOps<'_> {
     fn left(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.queue_for_change(id).filter(|live| live.ledger.consumer_count() == 0) else { return };
         live.used_us = now.mono_us;
-        if live.queue.settings.auto_delete {
+        if live.queue.settings.auto_delete && !self.is_resting(id) {
             self.remove_queue(id);
         }
     }

@@ -19,6 +19,7 @@ use crate::format::v1::entry::Entry;
 use crate::journal::{Alarm, QueueIo, QueueRead, Taking};
 use crate::live_queue::LiveQueue;
 use crate::log::read::{BlockRange, COLD_READ_BYTES_MAX, VerifiedBlocks};
+use crate::mirror::SiteRole;
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::queue_ledger::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::reply::Reply;
@@ -54,6 +55,13 @@ pub(super) enum Discards {
 impl QueueOps<'_> {
     pub(super) fn can_deliver(&self) -> bool {
         super::can_deliver(self.journal)
+    }
+
+    /// True if the queue's namespace is not at home here. Such a queue delivers, expires and deletes nothing.
+    #[inline]
+    pub(super) fn is_resting(&self, id: PartitionId) -> bool {
+        let sites = self.journal.state().sites();
+        !sites.has_no_orders() && self.queue(id).is_some_and(|live| sites.role(live.namespace) != SiteRole::Home)
     }
 
     /// Runs the scheduled turns at the end of a drain: logs outcomes and dispatches records.
@@ -142,6 +150,10 @@ impl QueueOps<'_> {
     /// Runs one turn of a queue, and deducts the records that moved from `records_left`.
     /// Returns true if more work may remain.
     pub(super) fn turn(&mut self, now: Now, id: PartitionId, records_left: &mut usize) -> bool {
+        if self.is_resting(id) {
+            self.log_decided(id);
+            return false;
+        }
         let mut granted = std::mem::take(&mut self.queues.granted);
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*records_left);
@@ -251,6 +263,9 @@ impl QueueOps<'_> {
     pub(super) fn take_one(&mut self, now: Now, taker: Taker) {
         let Taker { queue: id, holder, ticket, how } = taker;
         let no_ack = match how {
+            Taking::Head { .. } if self.is_resting(id) => {
+                return self.journal.reply_now(holder, ticket, how.refusal(QueueError::NotOwner));
+            }
             Taking::Head { no_ack } => no_ack,
             Taking::Browse { from, records_max } => return self.browse_from(now, taker, from, records_max),
             Taking::Peek { state, after } => return self.peek_one(now, taker, state, after),

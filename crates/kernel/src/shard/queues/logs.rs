@@ -89,9 +89,9 @@ impl QueueOps<'_> {
         self.log_id(namespace, name)
     }
 
-    /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.
+    /// Appends records to a topic. `None` if the topic is gone or a mirror, or if it is compacted and a record has no key.
     pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
-        let topic = self.journal.state().topics.of_log(first)?.clone();
+        let topic = self.journal.state().topics.of_log(first).filter(|topic| !topic.is_mirror())?.clone();
         let count = topic.partitions.len();
         let batch = record_meta::strip_all(incoming.batch);
         let batch = if topic.settings.is_queue { stamped_at_arrival(now, batch) } else { batch };

@@ -78,6 +78,13 @@ impl Joins {
         batches
     }
 
+    /// Removes the lines of a namespace.
+    pub(in crate::shard) fn take_of(&mut self, namespace: model::NamespaceId) -> Vec<Waiting> {
+        let lines = self.lines.iter().filter(|(_, line)| line.batches.iter().any(|it| it.ctx.namespace == namespace));
+        let keys: Vec<_> = lines.map(|(key, _)| *key).collect();
+        keys.into_iter().flat_map(|(partition, producer)| self.take(partition, producer)).collect()
+    }
+
     /// Removes the lines whose time ends by `now_us`.
     pub(in crate::shard) fn take_overdue(&mut self, now_us: u64) -> Vec<Waiting> {
         if self.check_us.is_none_or(|check_us| check_us > now_us) {

@@ -136,6 +136,10 @@ impl TransactionOps<'_> {
         writers(self.coordinators.journal)
     }
 
+    fn is_at_home(&self, name: &WriterName) -> bool {
+        self.coordinators.journal.state().site_role(name.namespace) == crate::mirror::SiteRole::Home
+    }
+
     /// The last frame that changed a writer. Every reply reflects such a change, even a refusal.
     fn last_lsn(&mut self) -> Lsn {
         self.journal().coordinator_depends_on(WRITERS, Lsn(0))
@@ -332,9 +336,16 @@ impl TransactionOps<'_> {
         partitions: &[(TopicId, u32)],
         (payer, room): (&Payer, &Room),
     ) -> Result<Vec<ShardId>, TransactionError> {
+        if !self.is_at_home(name) {
+            return Err(TransactionError::NotOwner);
+        }
         let writer = self.current(name, producer)?;
         let (journal, mut new, mut others) = (&*self.coordinators.journal, BTreeMap::new(), BTreeSet::new());
         for (topic, index) in partitions.iter().copied() {
+            // A marker would take an offset of the import. The client retries until the import ends.
+            if journal.state().topics.get(topic).is_some_and(|found| found.is_mirror()) {
+                return Err(TransactionError::Overloaded);
+            }
             let placement = journal.state().topics.get(topic).and_then(|found| found.partitions.get(index as usize));
             let placement = placement.ok_or(TransactionError::NoPartition)?;
             if !self.writers().has_joined(producer.id, placement.partition) {

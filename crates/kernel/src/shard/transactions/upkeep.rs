@@ -18,7 +18,7 @@ use crate::refusal::Requester;
 use crate::transaction::{Answer, Marker, Selection, Status, TransactionError, WriterRow};
 use crate::writers::{Key, WRITERS, Writer, WriterName};
 use model::planted::{Bug, planted};
-use model::{Now, ProducerId};
+use model::{NamespaceId, Now, ProducerId};
 
 const SLICE_MAX: usize = 256;
 const SWEEP_MS: u64 = 60_000;
@@ -96,7 +96,7 @@ impl TransactionOps<'_> {
     }
 
     fn time_out(&mut self, producer: ProducerId) {
-        let Some((name, writer)) = self.writers().with_id(producer) else {
+        let Some((name, writer)) = self.writers().with_id(producer).filter(|(name, _)| self.is_at_home(name)) else {
             self.transactions.forget(producer);
             return;
         };
@@ -110,6 +110,19 @@ impl TransactionOps<'_> {
         self.conclude(&name, &writer, Marker::Abort, true);
     }
 
+    /// Aborts a slice of the namespace's open transactions, as their timeouts would. Returns true if none is left.
+    pub(in crate::shard) fn abort_all(&mut self, namespace: NamespaceId) -> bool {
+        let open = self.writers().open().iter().filter_map(|(_, producer)| self.writers().with_id(*producer));
+        let open: Vec<_> = open.filter(|(name, _)| name.namespace == namespace).take(SLICE_MAX + 1).collect();
+        for (count, (name, writer)) in open.iter().enumerate() {
+            if count == SLICE_MAX || !self.journal().has_room_for_consumers() {
+                return false;
+            }
+            self.conclude(name, writer, Marker::Abort, true);
+        }
+        true
+    }
+
     fn payer_of(&self, name: &WriterName) -> Option<&Payer> {
         self.coordinators.journal.state().holdings()?.payer(WRITERS, &Key::Writer(name.clone()).note(None).key)
     }
@@ -117,8 +130,9 @@ impl TransactionOps<'_> {
     /// Forgets the longest idle writer if that writer has expired, and otherwise ends the sweep.
     fn forget_expired(&mut self) {
         let oldest_kept_ms = self.now.wall_ms.saturating_sub(self.journal().config().writer_expiry_ms);
-        let expired = self.writers().idle().first().filter(|(since_ms, _)| *since_ms < oldest_kept_ms);
-        match expired.and_then(|(_, producer)| self.writers().with_id(*producer)) {
+        let expired = self.writers().idle().iter().take_while(|(since_ms, _)| *since_ms < oldest_kept_ms);
+        let first = expired.filter_map(|(_, id)| self.writers().with_id(*id)).find(|(name, _)| self.is_at_home(name));
+        match first {
             Some((name, writer)) => self.forget_writer(name, &writer),
             None => self.transactions.sweep_us = self.now.mono_us_after_ms(SWEEP_MS),
         }

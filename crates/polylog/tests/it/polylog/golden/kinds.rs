@@ -27,6 +27,7 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Holdings 0",
     "logged note MqttSessions 8",
     "checkpointed note MqttSessions 8",
+    "entry 30",
     "logged note Jobs 0",
     "checkpointed note Jobs 0",
     "logged note Jobs 1",

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Decides how far a mirror's partition agrees with its source.
+//!
+//! Owns: the comparison, as a pure function. Must not know: how a mirror acts on the result.
+//!
+//! ```text
+//! new home   shared records | gap ..................... | new records
+//! old home   shared records | orphans | shortened gap   | new records
+//! ```
+//! Two witnesses can show a divergence. A gap that only one site knows marks a forced promotion. A later leader epoch
+//! that begins before the mirror's end marks everything else, such as a source that was restored from a backup.
+
+use crate::format::v1::history::{EPOCHS_MAX, GAPS_MAX};
+use crate::log::partition::Partition;
+use crate::mirror::logs::{Gap, Lineage};
+use model::{LeaderEpoch, Offset, ProducerId};
+
+/// Each term has this many leader epochs, one for each start or move of a shard.
+const EPOCHS_A_TERM: i32 = 100_000;
+
+/// The base of a term's leader epochs. Clients ignore a broker whose leader epoch is lower than one that they know.
+pub(crate) fn epoch_base(term: u64) -> i32 {
+    term.min((i32::MAX / EPOCHS_A_TERM - 1) as u64) as i32 * EPOCHS_A_TERM
+}
+
+/// Describes a partition for its mirrors.
+pub(crate) fn of(partition: &Partition, gaps: &[Gap], compacted: Offset) -> Lineage {
+    let epochs = partition.epochs[partition.epochs.len().saturating_sub(EPOCHS_MAX)..].to_vec();
+    Lineage { start: partition.start, end: partition.next, compacted, gaps: gaps.to_vec(), epochs }
+}
+
+/// The place at which a mirror has left its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fork {
+    /// The source has none of the mirror's records from this offset on.
+    pub from: Offset,
+    /// See [`Gap::aborted`].
+    pub aborted: Vec<(ProducerId, Offset)>,
+    /// The end of the source's gap, if that gap is the only difference.
+    pub gap_end: Option<Offset>,
+}
+
+/// Compares a mirror with its source. `None` if the mirror is a prefix of the source.
+pub(crate) fn fork(own: &Lineage, source: &Lineage) -> Option<Fork> {
+    // The promotion of a single topic has no old home that could return.
+    let is_reached = |gap: &&Gap| gap.term > 0 && gap.from < own.end;
+    let is_in = |gap: &Gap, gaps: &[Gap]| gaps.iter().any(|known| known.is_same(gap));
+    let is_forgotten = |gap: &Gap| source.gaps.len() == GAPS_MAX && gap.from < source.gaps[0].from;
+    let own_gap = own.gaps.iter().filter(is_reached).find(|gap| !is_in(gap, &source.gaps) && !is_forgotten(gap));
+
+    let epoch = own.epochs.last().map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
+    // A mirror of a mirror can get a term's records before it hears of the term's gap.
+    let has_followed = |gap: &Gap| own_gap.is_none() && epoch.0 >= epoch_base(gap.term);
+    let missed = source.gaps.iter().filter(is_reached).find(|gap| !is_in(gap, &own.gaps) && !has_followed(gap));
+
+    let later = source.epochs.iter().find(|(other, _)| *other > epoch && own.start < own.end);
+    let epoch_end = later.map_or(source.end, |(_, first)| *first);
+    match (own_gap, missed) {
+        (Some(own_gap), missed) if missed.is_none_or(|missed| own_gap.from <= missed.from) => {
+            Some(Fork { from: own_gap.to, aborted: Vec::new(), gap_end: None })
+        }
+        (_, Some(gap)) if gap.from <= epoch_end => {
+            let gap_end = own_gap.is_none().then_some(gap.to);
+            Some(Fork { from: gap.from, aborted: gap.aborted.clone(), gap_end })
+        }
+        _ => (own.end > epoch_end).then(|| Fork { from: epoch_end, aborted: Vec::new(), gap_end: None }),
+    }
+}

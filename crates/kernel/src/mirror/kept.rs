@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The names of the topics that a mirror has set aside.
+//!
+//! Such a topic lives in the hidden twin of its namespace, where no head looks. Its name tells every hosting shard
+//! what the topic was: `reason/since ms/first index/topic id/former name`.
+
+use crate::mirror::logs::KeptFor;
+use model::TopicId;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Label<'a> {
+    pub why: KeptFor,
+    pub since_ms: u64,
+    pub first_index: u32,
+    pub name: &'a str,
+}
+
+const WORDS: [(KeptFor, &str); 3] =
+    [(KeptFor::Deletion, "deleted"), (KeptFor::Recopy, "replaced"), (KeptFor::Orphans, "orphans")];
+
+impl Label<'_> {
+    /// The id makes the name unique.
+    pub(crate) fn hidden_name(&self, id: TopicId) -> Arc<str> {
+        let Label { why, since_ms, first_index, name } = self;
+        let word = WORDS.iter().find(|(known, _)| known == why).map_or("", |(_, word)| word);
+        format!("{word}/{since_ms}/{first_index}/{id}/{name}").into()
+    }
+
+    pub(crate) fn of(hidden_name: &str) -> Option<Label<'_>> {
+        let mut parts = hidden_name.splitn(5, '/');
+        let word = parts.next()?;
+        let (why, _) = *WORDS.iter().find(|(_, known)| *known == word)?;
+        let (since_ms, first_index) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        Some(Label { why, since_ms, first_index, name: parts.nth(1)? })
+    }
+}
