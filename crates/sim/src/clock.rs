@@ -25,6 +25,7 @@ struct Inner {
     wall_jump_ms: Cell<i64>,
     hash: Cell<u64>,
     tracing: Cell<bool>,
+    site: Cell<Option<usize>>,
     lines: RefCell<Vec<String>>,
 }
 
@@ -50,6 +51,16 @@ impl Clock {
         self.inner.wall_jump_ms.set(self.inner.wall_jump_ms.get() + by);
     }
 
+    /// The sum of all steps of the wall clock.
+    pub fn wall_jump_ms(&self) -> i64 {
+        self.inner.wall_jump_ms.get()
+    }
+
+    /// Names the site of the following events in the text trace, in a run with several sites.
+    pub fn set_site(&self, site: Option<usize>) {
+        self.inner.site.set(site);
+    }
+
     /// Enables the text trace.
     pub fn trace_lines(&self) {
         self.inner.tracing.set(true);
@@ -63,7 +74,8 @@ impl Clock {
         }
         self.inner.hash.set(hash);
         if self.inner.tracing.get() {
-            self.inner.lines.borrow_mut().push(format!("{:>9} {text}", self.us()));
+            let site = self.inner.site.get().map(|site| format!("site {site}: ")).unwrap_or_default();
+            self.inner.lines.borrow_mut().push(format!("{:>9} {site}{text}", self.us()));
         }
     }
 

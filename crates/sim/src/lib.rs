@@ -25,6 +25,7 @@ pub mod records;
 pub mod scenarios;
 pub mod service;
 pub mod shrink;
+pub mod sites;
 pub mod sometimes;
 pub mod tiered;
 pub mod world;

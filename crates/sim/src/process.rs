@@ -45,6 +45,8 @@ pub struct Settings {
     pub slot_count_max: u32,
     pub retention_check_ms: u64,
     pub producers_max: u32,
+    /// Differs between the sites of a run.
+    pub producer_prefix: u16,
     /// Memory limit for volatile queues. The overflow may use 64 times as much disk.
     pub volatile_bytes_max: u64,
     /// The fetch memory that a shard may use in one drain without a reservation.
@@ -72,6 +74,7 @@ impl Settings {
             shared_bytes_min: self.shared_bytes_min,
             retention_check_ms: self.retention_check_ms,
             producers_max: self.producers_max,
+            producer_prefix: self.producer_prefix,
             volatile_bytes_max: self.volatile_bytes_max,
             scratch_bytes_max: 64 * self.volatile_bytes_max,
             is_tiered: self.tiering.is_some(),

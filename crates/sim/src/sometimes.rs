@@ -171,6 +171,12 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("command passed to the next owner", STORE),
     ("dedupe hit at another owner", STORE),
     ("store refused by the probe", &["bucket"]),
+    ("home switched", MIRRORS),
+    ("mirror promoted by force", MIRRORS),
+    ("two home sites in one term", MIRRORS),
+    ("orphans in a topic", MIRRORS),
+    ("orphans in a queue", MIRRORS),
+    ("publish repeated at another site", MIRRORS),
     ("log store wiped", &["bucket"]),
     ("command forwarded", CLUSTER),
     ("cluster backed up", CLUSTER),
@@ -189,6 +195,7 @@ const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queue
 const COMMANDS: &[&str] = &["kernel", "rot"];
 const KERNEL: &[&str] = &["kernel"];
 const EVENTS: &[&str] = &["events"];
+const MIRRORS: &[&str] = &["mirrors"];
 const SQS: &[&str] = &["sqs"];
 const LEASES: &[&str] = &["leases"];
 const LENDING: &[&str] = &["kernel", "queues"];

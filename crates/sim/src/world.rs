@@ -92,7 +92,11 @@ const WALL_OFF_MS_MAX: i64 = 1_800_000;
 impl World {
     /// An empty disk and no process.
     pub fn new(seed: u64, settings: Settings, knobs: Knobs) -> World {
-        let clock = Clock::default();
+        World::on_clock(Clock::default(), seed, settings, knobs)
+    }
+
+    /// Like [`World::new`], for one of several sites.
+    pub fn on_clock(clock: Clock, seed: u64, settings: Settings, knobs: Knobs) -> World {
         let disk = SimDisk::new(clock.clone(), Rng::of(seed, 100), knobs.clone());
         let shards = settings.shard_count as usize;
         World {

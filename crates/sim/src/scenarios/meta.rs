@@ -16,6 +16,7 @@ pub fn run(setup: &Setup) -> Outcome {
         super::groups::run,
         super::kafka::run,
         super::compaction::run,
+        super::mirrors::run,
         super::rot::run,
         super::tiered::run,
         super::nodes::bucket,

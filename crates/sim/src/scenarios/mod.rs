@@ -4,6 +4,7 @@
 pub mod amqp;
 pub mod balance;
 pub mod compaction;
+pub mod copies;
 pub mod crowd;
 pub mod drive;
 pub mod encrypted;
@@ -14,6 +15,7 @@ pub mod kernel;
 pub mod leases;
 pub mod line;
 pub mod meta;
+pub mod mirrors;
 pub mod moves;
 pub mod mqtt;
 pub mod nodes;
@@ -24,6 +26,7 @@ pub mod rot;
 mod run;
 pub mod shards;
 pub mod share;
+mod sites;
 pub mod sqs;
 pub mod streams;
 pub mod tiered;
@@ -59,6 +62,8 @@ pub const ALL: &[(&str, Run)] = &[
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),
     ("moves", moves::run),
+    ("mirrors", mirrors::run),
+    ("copies", copies::run),
     ("balance", balance::run),
     ("overload", streams::overload),
     ("cut", streams::cut),

@@ -124,6 +124,12 @@ fn clients_of_any_node_lose_nothing_and_the_cluster_comes_to_rest() {
 }
 
 #[test]
+fn a_mirror_loses_no_record_in_silence_and_a_copy_arrives_once() {
+    clean("mirrors", 1..3, 1);
+    clean("copies", 2..3, 1);
+}
+
+#[test]
 fn no_client_notices_a_planned_move() {
     clean("moves", 1..3, 1);
 }

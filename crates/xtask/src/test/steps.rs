@@ -214,7 +214,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "groups" => [120, 80],
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" | "share" => [40, 40],
-        "events" | "sqs" => [8, 8],
+        "events" | "sqs" | "mirrors" | "copies" => [8, 8],
         "tiered" => [60, 60],
         "encrypted" => [26, 13],
         "transactions" => [16, 8],

@@ -167,6 +167,7 @@ pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
         slot_count_max: slots as u32 + 8,
         retention_check_ms: rng.pick(&[20, 200, 2000]),
         producers_max: 1000,
+        producer_prefix: 0,
         volatile_bytes_max: 256 << 20,
         spare_bytes: if seed % 8 == 7 { seed / 8 % 3 * 600 } else { u64::MAX },
         groups: GroupSettings::default(),

@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One namespace at two or three fully linked sites, through switches, forced promotions, failbacks and crashes.
+//!
+//! ```text
+//! topic log --> queue fed        queue work -- rejected --> queue dead        topics table (compacted) and brief
+//! ```
+//! Owns: the course of a run, and the operator. Must not know: the clients (`work.rs`), the guarantees (`judge.rs`).
+//!
+//! After the faults, the sites must agree by themselves, except on a split. All sites then lose power, and no record
+//! may cross again. A last switch shows that the mirror can serve everything that the home site had.
+
+mod judge;
+mod plan;
+mod work;
+
+use super::drive::{Checked, Planned};
+use super::run::{Outcome, Setup};
+use super::sites;
+use crate::sites::client::{Client, Stage};
+use judge::Book;
+use kernel::command::TopicSettings;
+use kernel::mirror::{self, SiteRole, Standing, logs};
+use kernel::queue::{DeadLetter, QueueSettings};
+use kernel::{Command, Reply};
+use model::{ShardId, TopicId};
+use plan::{At, Crash, Options, Step};
+use service_links::definitions::{Direction, Kind, Mirroring, Order};
+use service_links::report::State;
+use service_links::requests::{Request, Verb};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+const LOG: TopicId = TopicId([1; 16]);
+/// An order lapses unless the home site stops within this time.
+const ORDER_MS: u64 = 3_000;
+
+#[derive(Clone)]
+struct Run {
+    stage: Stage,
+    options: Rc<Options>,
+    book: Rc<RefCell<Book>>,
+    /// Every mirror has been level with the first home site, and so has the namespace's objects.
+    is_linked: Rc<Cell<bool>>,
+}
+
+pub fn run(setup: &Setup) -> Outcome {
+    let (options, plan) = plan::draw(setup);
+    let shared = Rc::new(options.clone());
+    sites::play(setup, (&options.sites, &options), plan, async move |stage, plan| {
+        Run { stage, options: shared, book: Rc::default(), is_linked: Rc::default() }.whole(plan).await
+    })
+}
+
+async fn ask_mirror(client: &Client, shard: ShardId, request: mirror::Request) -> Option<mirror::Answer> {
+    let reply = client.ask(shard, Command::Mirror(Box::new(request))).await;
+    if let Some(Reply::Mirror(Ok(answer))) = reply { Some(*answer) } else { None }
+}
+
+async fn ask_standing(client: &Client, request: logs::Request) -> Option<Standing> {
+    let cell = client.catalog()?.cell(client.ctx.namespace);
+    match ask_mirror(client, cell, mirror::Request::Logs(request)).await? {
+        mirror::Answer::Logs(Ok(logs::Answer::Standing { standing, .. })) => Some(standing),
+        _ => None,
+    }
+}
+
+impl Run {
+    async fn whole(self, plan: Vec<(usize, Planned<Step>)>) -> Checked {
+        let stage = &self.stage;
+        let dead_letter = Some(DeadLetter { topic: "".into(), key: Some((*b"dead").into()) });
+        let mut commands = vec![
+            sites::topic(LOG, "log", self.options.partition_count, TopicSettings::default()),
+            sites::topic(TopicId([2; 16]), "table", 1, sites::compacted()),
+            sites::queue("work", QueueSettings { priority_max: 2, dead_letter, ..QueueSettings::default() }),
+            sites::queue("dead", QueueSettings::default()),
+            sites::queue("fed", QueueSettings::default()),
+        ];
+        commands.extend(sites::fan_out(TopicId([3; 16]), "log", &["fed"]));
+        sites::declare(stage, 0, commands).await?;
+        stage.spawn(self.clone().link());
+        sites::carry_out(stage, &plan, |step| stage.spawn(self.clone().step(step))).await?;
+        stage.sleep(ORDER_MS * 1000).await;
+        self.settle().await?;
+        // The last delays and the last transactions end at the home site.
+        stage.sleep(1000 << plan::DELAY_MS_BITS).await;
+        let home = stage.insist(async || self.judge().await).await?;
+        sites::crash_all(stage).await;
+        let carried_count =
+            stage.insist(async || sites::level_links(stage, home, stage.site_count() - 1).await).await?;
+        if carried_count > 0 && self.options.sites.cluster.is_none() {
+            return Err(format!("{carried_count} records cross again after a restart"));
+        }
+        stage
+            .insist(async || {
+                if self.settle().await? != home {
+                    return Ok(());
+                }
+                self.order_switch(home, 0).await;
+                stage.sleep(1_000_000).await;
+                Err("a switch does not move the home".to_owned())
+            })
+            .await?;
+        stage.insist(async || self.judge().await).await.map(drop)
+    }
+
+    async fn link(self) -> Checked {
+        let stage = &self.stage;
+        stage.sleep(self.options.unlinked_us).await;
+        let kind = |direction| Kind::Mirror(Mirroring { direction });
+        for site in 1..stage.site_count() {
+            let (direction, both) =
+                if self.options.mirrors_dial { (Direction::In, [site, 0]) } else { (Direction::Out, [0, site]) };
+            stage.create_link(&format!("mirror-{site}"), kind(direction), both).await?;
+        }
+        stage.insist(async || sites::level_links(stage, 0, stage.site_count() - 1).await).await?;
+        if stage.site_count() == 3 {
+            stage.create_link("between-mirrors", kind(Direction::Out), [1, 2]).await?;
+        }
+        self.is_linked.set(true);
+        Ok(())
+    }
+
+    /// The standing in a site's catalog. `None` while the site is down.
+    fn standing(&self, site: usize) -> Option<Standing> {
+        self.stage.with_site(site, |site| {
+            let namespace = site.namespace.1;
+            site.broker().map(|broker| broker.catalog().standing(namespace))
+        })
+    }
+
+    fn sites_with(&self, role: SiteRole) -> Vec<usize> {
+        let has_role = |site: &usize| self.standing(*site).is_some_and(|standing| standing.role == role);
+        (0..self.stage.site_count()).filter(has_role).collect()
+    }
+
+    /// Until the first contact, every site believes that it is the home of an empty namespace.
+    fn choose(&self, at: At) -> usize {
+        let homes = self.sites_with(SiteRole::Home);
+        match at {
+            _ if !self.is_linked.get() => 0,
+            At::Home(choice) if !homes.is_empty() => homes[choice % homes.len()],
+            At::Home(site) | At::Site(site) => site,
+        }
+    }
+
+    async fn step(self, step: Step) -> Checked {
+        let stage = &self.stage;
+        match step {
+            Step::Work(at, work) => return self.work(at, work).await,
+            Step::Mishap(mishap) => sites::strike(stage, mishap),
+            _ if !self.is_linked.get() => {}
+            Step::Switch { site, link, crash } => {
+                self.order_switch(site, link).await;
+                if let Some(crash) = crash {
+                    self.crash_in_switch(crash).await;
+                }
+            }
+            Step::Disaster { death, ms, after_ms, promotion_count } => {
+                let home = self.choose(At::Home(0));
+                stage.sites().isolate(home, ms * 1000);
+                stage.sleep(after_ms * 1000).await;
+                death.into_iter().for_each(|death| stage.sites().crash(home, death, 0, ms * 1000));
+                for site in (0..stage.site_count()).filter(|site| *site != home).take(promotion_count) {
+                    self.promote(site).await?;
+                }
+            }
+            Step::Promote { site } => self.promote(site).await?,
+        }
+        Ok(())
+    }
+
+    async fn order_switch(&self, site: usize, link: usize) {
+        let client = self.stage.connect(site);
+        let (Some(links), Some(standing)) = (client.links().await, self.standing(site)) else { return };
+        let Some(shown) = links.get(link % links.len().max(1)) else { return };
+        let order = Order::Switch { term: standing.term, until_ms: self.stage.now_ms() + ORDER_MS };
+        let steer = Request::Steer { name: shown.link.definition.name.clone(), verb: Verb::Order(Some(order)) };
+        client.ask_cell(steer.command()).await;
+    }
+
+    async fn crash_in_switch(&self, Crash { site, death, after_operations }: Crash) {
+        for _ in 0..ORDER_MS / 2 {
+            if !self.sites_with(SiteRole::Stopped).is_empty() {
+                return self.stage.sites().crash(site, death, after_operations, 0);
+            }
+            self.stage.sleep(2_000).await;
+        }
+    }
+
+    /// Takes the steps of `polylog link promote --force`. A step that fails ends the attempt.
+    async fn promote(&self, site: usize) -> Checked {
+        let client = self.stage.connect(site);
+        let Some(links) = client.links().await else { return Ok(()) };
+        for shown in links.iter().filter(|shown| shown.link.order.is_some()) {
+            let withdrawal = Request::Steer { name: shown.link.definition.name.clone(), verb: Verb::Order(None) };
+            client.ask_cell(withdrawal.command()).await;
+        }
+        let Some(seen) = ask_standing(&client, logs::Request::Standing).await else { return Ok(()) };
+        let reports = links.iter().map(|shown| &shown.status.report);
+        let terms = reports.clone().filter_map(|report| report.other_site.as_ref()?.term);
+        let (term, home) = (terms.fold(seen.term, u64::max) + 1, self.stage.with_site(site, |site| site.id));
+        let next = Standing { role: SiteRole::Home, term, home };
+        let (to, gap_offsets) = match seen.role {
+            SiteRole::Mirror => (next, Some(logs::gap_offsets(u64::MAX))),
+            SiteRole::Home if reports.clone().any(|report| report.state == State::Split) => (next, None),
+            SiteRole::Stopped => (Standing { role: SiteRole::Home, ..seen }, None),
+            SiteRole::Home => return Ok(()),
+        };
+        self.book.borrow_mut().promotion_count += 1;
+        if ask_standing(&client, logs::Request::SetStanding { seen, to, gap_offsets }).await.is_none() {
+            return Ok(());
+        }
+        self.stage.saw_if(gap_offsets.is_some(), "mirror promoted by force");
+        self.judge_promoted(site, to).await
+    }
+
+    /// Waits until all sites follow one home site, and returns that site. Only a split needs an operator.
+    async fn settle(&self) -> Result<usize, String> {
+        let stage = &self.stage;
+        let attempt = async || {
+            let standings: Vec<_> = (0..stage.site_count()).map(|site| self.standing(site)).collect();
+            let homes = self.sites_with(SiteRole::Home);
+            for site in homes.iter().copied().chain(0..stage.site_count()) {
+                let links = stage.connect(site).links().await.unwrap_or_default();
+                if self.options.has_promotions && links.iter().any(|shown| shown.status.report.state == State::Split) {
+                    stage.saw_if(true, "two home sites in one term");
+                    self.promote(site).await?;
+                    // The other sites' reports are a second old.
+                    stage.sleep(2_000_000).await;
+                    return Err("a split does not end".to_owned());
+                }
+            }
+            if let Some(site) = self.sites_with(SiteRole::Stopped).first().filter(|_| self.options.has_promotions) {
+                // A promotion that failed has withdrawn the order. Repeating the command finishes the switch.
+                self.order_switch(*site, 0).await;
+            }
+            let term = |standing: &Option<Standing>| standing.map(|standing| (standing.term, standing.home));
+            match homes[..] {
+                [home] if standings.iter().all(|standing| term(standing) == term(&standings[home])) => {
+                    sites::level_links(stage, home, stage.site_count() - 1).await.map(|_| home)
+                }
+                _ => Err(format!("the sites do not agree on a home: {standings:?}")),
+            }
+        };
+        let home = stage.insist(attempt).await?;
+        stage
+            .saw_if(!self.options.has_promotions && self.standing(home).is_some_and(|it| it.term > 2), "home switched");
+        Ok(home)
+    }
+}
