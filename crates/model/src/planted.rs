@@ -325,6 +325,8 @@ pub enum Bug {
     WeightLostInMove,
     /// The planner forgets past traffic, and so follows every swing.
     OscillationChased,
+    /// A node keeps the batches from another zone beyond their link, so the next link's numbers name the wrong batches.
+    KeptBatchesOutliveLink,
     /// An unconfirmed placement is not sent again to a shard's next owner.
     PendingPlaceForgotten,
     /// The producers' dedupe windows do not reach a shard's next owner.
@@ -333,7 +335,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 160] = [
+    pub const ALL: [Bug; 161] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -489,6 +491,7 @@ impl Bug {
         Bug::StrayShardKept,
         Bug::WeightLostInMove,
         Bug::OscillationChased,
+        Bug::KeptBatchesOutliveLink,
         Bug::CutWithoutHold,
         Bug::LapsedHoldCounted,
         Bug::PinnedBlobDeleted,
@@ -576,6 +579,7 @@ impl Bug {
             | Bug::StrayShardKept
             | Bug::WeightLostInMove
             | Bug::OscillationChased
+            | Bug::KeptBatchesOutliveLink
             | Bug::RetentionNeverDue
             | Bug::GrantForgotten
             | Bug::LeasedBeforeDurable

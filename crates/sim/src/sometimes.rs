@@ -179,6 +179,8 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("publish repeated at another site", MIRRORS),
     ("log store wiped", &["bucket"]),
     ("command forwarded", CLUSTER),
+    ("batch kept for a zone", CLUSTER),
+    ("format allowed", CLUSTER),
     ("cluster backed up", CLUSTER),
     ("cluster restored", CLUSTER),
     ("shard moved by an operator", CLUSTER),

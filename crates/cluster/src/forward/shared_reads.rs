@@ -26,6 +26,7 @@ use kernel::reply::ReadReply;
 use kernel::{Command, Reply};
 use model::batch::{HEADER_BYTES, Header};
 use model::nodes::NodeTable;
+use model::planted::{Bug, planted};
 use model::{HolderId, NodeId, Offset, PartitionId, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -130,7 +131,9 @@ impl SharedReads {
 
     pub(super) fn link_down(&mut self, peer: NodeId, figures: &mut Figures) {
         self.sent.remove(&peer);
-        if let Some(mut kept) = self.kept.remove(&peer) {
+        if !planted(Bug::KeptBatchesOutliveLink)
+            && let Some(mut kept) = self.kept.remove(&peer)
+        {
             kept.forget_below(u64::MAX, figures);
         }
     }

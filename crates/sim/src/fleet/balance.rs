@@ -31,6 +31,8 @@ impl Options {
             log_store_count: 0,
             link_bits: rng.pick(&[8, 13]),
             tests_balance: true,
+            zone_cache_bytes: 0,
+            upgrades_after: None,
             ..Options::draw(rng, super::Layout::Cluster)
         }
     }

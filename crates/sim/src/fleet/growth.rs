@@ -10,6 +10,7 @@ use super::{Fleet, Surroundings};
 use crate::bucket::Port;
 use crate::rng::Rng;
 use cluster::layout::{self, Change};
+use model::format::Format;
 use model::layout::Layout as Shards;
 use model::{Now, ShardId};
 use storage::bucket::retry::FOREVER;
@@ -32,7 +33,8 @@ impl Fleet {
         if !is_due || self.around.options.layout != Layout::Cluster || self.around.options.mishaps.is_empty() {
             return;
         }
-        for node in self.slots.iter_mut().rev().filter_map(|slot| slot.node.as_mut()).take(2) {
+        let nodes = self.slots.iter_mut().rev().filter_map(|slot| slot.node.as_mut());
+        for node in nodes.filter(|node| node.format.allows(Format::V4)).take(2) {
             let add = |layout: &Shards| {
                 let mut grown = layout.clone();
                 grown.shards.push(Default::default());

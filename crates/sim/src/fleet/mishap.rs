@@ -83,6 +83,7 @@ impl Fleet {
 
     /// Lets a mishap follow some operations. Dropping an operation from the plan also drops its mishap.
     pub fn strike_after(&mut self, operation: usize) {
+        self.upgrade_after(operation);
         self.grow_after(operation);
         let (options, rng) = (&self.around.options, &mut Rng::of(self.seed, STRIKES + operation as u64));
         if options.mishaps.is_empty() || !rng.percent(options.mishap_percent) {
@@ -106,6 +107,7 @@ impl Fleet {
 
     /// Makes planned moves the only mishap, and a frequent one.
     pub fn only_hand_over(&mut self) {
+        self.upgrade_at_once();
         (self.around.options.mishaps, self.around.options.mishap_percent) = (vec![Kind::HandOver], 10);
     }
 

@@ -17,6 +17,7 @@ mod mishap;
 mod node;
 mod options;
 mod role;
+mod upgrade;
 
 pub use balance::SHARD_COUNT as BALANCE_SHARD_COUNT;
 pub use cell::QUIESCE_US_MAX;
@@ -72,6 +73,8 @@ struct Surroundings {
     audits: Vec<Audit>,
     /// The numbers that additions of shards have reported as their own.
     added_layouts: std::collections::BTreeSet<u64>,
+    /// The time at which an operator has allowed the newest format.
+    upgraded_us: Option<u64>,
     /// Skip the checks of internal state.
     clients_alone: bool,
     outputs: Vec<Output>,
@@ -96,6 +99,7 @@ impl Fleet {
             links: Links::new(clock.clone(), Rng::of(seed, 112), slots.len(), options.link_bits),
             audits: (0..settings.shard_count).map(ShardId).map(Audit::new).collect(),
             added_layouts: Default::default(),
+            upgraded_us: options.upgrades_after.is_none().then_some(0),
             backups: Default::default(),
             outputs: Vec::new(),
             sightings: Sightings::default(),

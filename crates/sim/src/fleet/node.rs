@@ -14,6 +14,7 @@ use crate::process::{Output, TURNS_MAX};
 use cluster::forward::{self, Config, Event, Message, Router};
 use cluster::members::{Action, Closed, Members};
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::format::{Format, FormatGate};
 use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ pub struct Node {
     pub is_stopping: bool,
     pub addition: Option<super::growth::Addition>,
     pub layout: Arc<model::layout::Layout>,
+    pub format: FormatGate,
     /// A process goes on accepting clients while the catalog of a new shard is missing.
     was_ready: bool,
     role: Role,
@@ -64,6 +66,7 @@ impl Node {
     /// Only a node's first process probes the store, which saves time.
     pub fn boot(around: &mut Surroundings, seat: Seat) -> Node {
         let (shard_count, percent) = (around.settings.shard_count, around.options.clock_percents[seat.node]);
+        let format = FormatGate::new(around.stored_format());
         let mut node = Node {
             seat,
             time: Timepiece { clock: around.clock.clone(), origin_us: around.rng.magnitude(32), percent },
@@ -79,7 +82,8 @@ impl Node {
                 Config::new(NodeId(seat.node as u32), shard_count),
                 &around.settings.all_coordinators(),
             ),
-            catalog: Catalog::new((0..shard_count).map(|_| ShardEpoch(0)).collect()),
+            catalog: Catalog::new((0..shard_count).map(|_| ShardEpoch(0)).collect()).with_format(format.clone()),
+            format,
             links: BTreeMap::new(),
             due_us: 0,
         };
@@ -152,6 +156,7 @@ impl Node {
     pub fn pump(&mut self, around: &mut Surroundings) -> Result<(), Exit> {
         let now = self.time.now();
         self.was_ready = self.is_ready();
+        self.follow_format(around);
         self.pump_addition(now, around);
         self.route(around);
         while let Some((peer, packet)) = around.links.arrived(self.seat.node) {
@@ -172,6 +177,10 @@ impl Node {
             self.route(around);
             self.catalog = self.catalog.with_nodes(Arc::new(table));
         }
+        if self.format.allows(Format::V4) && around.options.zone_cache_bytes > 0 {
+            self.router.keep_distant_reads(self.catalog.nodes(), around.options.zone_cache_bytes);
+            self.route(around);
+        }
         let own = [self.time.earliest([self.role.poll_timeout(), self.router.poll_timeout()]), self.port.next_due_us()];
         let cells = self.cells.values().map(|cell| cell.next_due_us(&self.time));
         let addition = self.addition.as_ref().and_then(|addition| addition.next_due_us(self));
@@ -185,6 +194,10 @@ impl Node {
         if matches!((&role, around.settings.shard_count), (Role::Member(_), _) | (Role::Rival(_), 2..)) {
             around.links.set_listener(self.seat.node, Listener::Open);
         }
+        let role = match role {
+            Role::Member(members) => Role::Member(Box::new(members.with_format(self.format.clone()))),
+            other => other,
+        };
         (self.role, self.port) = (role, around.bucket.port(self.seat.node));
     }
 
@@ -221,7 +234,9 @@ impl Node {
             match action {
                 Action::Send { to, message } => around.links.send_beat(self.seat.node, to.0 as usize, message),
                 Action::Take { shard, after } => {
-                    let earlier = self.cells.insert(shard, Cell::claim(around, self.seat.node, shard, after));
+                    let mut cell = Cell::claim(around, self.seat.node, shard, after);
+                    cell.config.format = self.format.clone();
+                    let earlier = self.cells.insert(shard, cell);
                     if let Some(cell) = self.cells.get_mut(&shard).filter(|_| self.layout.number > 0) {
                         cell.config.shard_count = self.layout.shard_count();
                         cell.mailbox.push_back(Mail::Layout(self.layout.clone()));
@@ -324,6 +339,7 @@ impl Node {
                 forward::Output::Send(peer, _) | forward::Output::Disconnect(peer, _)
                     if !self.reaches(around, peer) => {}
                 forward::Output::Send(peer, message) => {
+                    around.check_version(&message);
                     around.links.send_frame(node, peer.0 as usize, message.encode())
                 }
                 forward::Output::Disconnect(peer, _) => around.links.sever(node, peer.0 as usize, false),
@@ -343,6 +359,7 @@ impl Node {
         around.sightings.saw_if(figures.sent > 0, "command forwarded");
         around.sightings.saw_if(figures.returned > 0, "command passed to the next owner");
         around.sightings.saw_if(figures.in_doubt > 0, "command in doubt");
+        around.sightings.saw_if(figures.saved_bytes > 0, "batch kept for a zone");
     }
 }
 

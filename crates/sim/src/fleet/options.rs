@@ -32,6 +32,10 @@ pub struct Options {
     pub link_bits: u64,
     /// The nodes have a pool and a short window for weights.
     pub tests_balance: bool,
+    /// Each node is a zone, and keeps this many bytes of its reads from other nodes. 0 stands for no zones.
+    pub zone_cache_bytes: u64,
+    /// The cluster begins with the previous format, and an operator allows the newest after this operation.
+    pub upgrades_after: Option<usize>,
     pub mishaps: Vec<Kind>,
     /// The share of a plan's operations that a mishap follows.
     pub mishap_percent: u64,
@@ -59,6 +63,8 @@ impl Options {
             has_leases: layout != Layout::Rivals || rng.percent(50),
             link_bits: rng.pick(&[8, 13, 16]),
             tests_balance: false,
+            zone_cache_bytes: 0,
+            upgrades_after: None,
             mishaps: Kind::swarm(rng, layout),
             mishap_percent: rng.pick(&[4, 8]),
         };
@@ -79,6 +85,10 @@ impl Options {
         }
         if options.log_store_count > 0 {
             options.mishaps.extend([Kind::LogStoreAway, Kind::LogStoreWiped, Kind::KillAndWipe]);
+        }
+        if layout == Layout::Cluster {
+            options.zone_cache_bytes = rng.pick(&[0, 2 << 10, 1 << 20]);
+            options.upgrades_after = (options.log_store_count == 0 && rng.percent(40)).then(|| rng.below(40) as usize);
         }
         if !options.has_leases {
             (options.tuning.lease_us, options.tuning.successor_wait_us) = (ENDLESS_LEASE_US, 0);

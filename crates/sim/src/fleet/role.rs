@@ -64,6 +64,7 @@ impl Role {
             // A process without its predecessor's lock must wait until the id is vacant.
             lock: if around.rng.percent(90) { home.clone() } else { String::new() },
             pool: if around.options.tests_balance && node == POOL_NODE { POOL.into() } else { String::new() },
+            zone: if around.options.zone_cache_bytes > 0 { home.clone() } else { String::new() },
             home,
             ..Profile::default()
         };

@@ -198,7 +198,7 @@ pub fn suited(bug: Bug) -> &'static str {
         Bug::CutWithoutHold | Bug::LapsedHoldCounted | Bug::PinnedBlobDeleted => "cluster",
         Bug::PinIgnored | Bug::StrayShardKept | Bug::WeightLostInMove | Bug::OscillationChased => "balance",
         Bug::EvictedBeforeCopied | Bug::CheckpointCopiedBeforeSegments | Bug::EpochOfCloneAccepted => "tiered",
-        Bug::PendingPlaceForgotten | Bug::DedupeLostInHandOver => "cluster",
+        Bug::PendingPlaceForgotten | Bug::DedupeLostInHandOver | Bug::KeptBatchesOutliveLink => "cluster",
         _ => "kernel",
     }
 }
