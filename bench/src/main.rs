@@ -9,7 +9,7 @@
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
 //!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace), `events` (HTTP, SQS,
-//!   triggers and webhooks), `encryption` (its price).
+//!   triggers and webhooks), `encryption` (its price), `sites` (a mirror).
 //! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
 //! The crate `rig` has the clients and starts the broker.
@@ -38,6 +38,7 @@ mod relay;
 mod results;
 mod rocketmq;
 mod scale;
+mod sites;
 
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -130,6 +131,12 @@ enum Command {
     Encryption,
     /// Measure messages over HTTP, SQS, triggers, webhooks, and the memory of waiting receivers
     Events,
+    /// Measure a mirror behind 80 ms of round trip: the lag at 50 MB/s, and the switch of 10,000 partitions
+    Sites {
+        /// Duration of the load
+        #[arg(long, default_value_t = 20)]
+        seconds: u64,
+    },
     /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
     Cost(cost::Options),
     /// Measure the machine's limits: loopback, disk and memory
@@ -200,6 +207,10 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
             encryption::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string())
         }
         Command::Events => events::run(&program, &root.join("target").join("bench")).map_err(|error| error.to_string()),
+        Command::Sites { seconds } => {
+            sites::run(&program, &root.join("target").join("bench"), std::time::Duration::from_secs(seconds))
+                .map_err(|error| error.to_string())
+        }
         Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),
         Command::Floors => {
             let folder = root.join("target").join("bench");

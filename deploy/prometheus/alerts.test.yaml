@@ -23,6 +23,14 @@ tests:
       - { series: 'polylog_webhook_state{name="a",state="stopped"}', values: 1+0x30 }
       - { series: 'polylog_webhook_state{name="b",state="running"}', values: 1+0x30 }
       - { series: 'polylog_webhook_state{name="c",state="failing"}', values: 1+0x30 }
+      - { series: 'polylog_site_link_lag_seconds{name="a"}', values: 61+0x30 }
+      - { series: 'polylog_site_link_lag_seconds{name="b"}', values: 1+0x30 }
+      - { series: 'polylog_site_link_state{name="a",state="broken"}', values: 1+0x30 }
+      - { series: 'polylog_site_link_state{name="b",state="split"}', values: 1+0x30 }
+      - { series: 'polylog_site_link_missed_records_total{name="a"}', values: 0+1x30 }
+      - { series: 'polylog_site_link_missed_records_total{name="b"}', values: 5+0x30 }
+      - { series: 'polylog_site_orphans{vhost="a"}', values: 2+0x30 }
+      - { series: 'polylog_site_orphans{vhost="b"}', values: 0+0x30 }
       - { series: 'polylog_cluster_shards{job="a",served="nowhere"}', values: 1+0x30 }
       - { series: 'polylog_cluster_shards{job="b",served="here"}', values: 1+0x30 }
       - { series: 'polylog_cluster_nodes{job="a",state="dead"}', values: 1+0x30 }
@@ -103,6 +111,31 @@ tests:
         exp_alerts:
           - exp_labels: { rule: webhook-failing, severity: warning, name: c, state: failing }
             exp_annotations: { summary: "The endpoint of the webhook c fails" }
+      - alertname: PolylogLinkLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: link-lagging, severity: warning, name: a }
+            exp_annotations: { summary: "The link a is more than a minute behind" }
+      - alertname: PolylogLinkBroken
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: link-broken, severity: warning, name: a, state: broken }
+            exp_annotations: { summary: "The link a does not work" }
+      - alertname: PolylogLinkOvertaken
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: link-overtaken, severity: critical, name: a }
+            exp_annotations: { summary: "The link a lost records to retention" }
+      - alertname: PolylogLinkSplit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: link-split, severity: critical, name: b, state: split }
+            exp_annotations: { summary: "Both sites of the link b are home" }
+      - alertname: PolylogSiteOrphans
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: site-orphans, severity: warning, vhost: a }
+            exp_annotations: { summary: "The vhost a has records that its home site lacks" }
       - alertname: PolylogShardUnserved
         eval_time: 20m
         exp_alerts:

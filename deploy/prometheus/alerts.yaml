@@ -70,6 +70,36 @@ groups:
         labels: { rule: webhook-failing, severity: warning }
         annotations:
           summary: "The endpoint of the webhook {{ $labels.name }} fails"
+      - alert: PolylogLinkLagging
+        expr: polylog_site_link_lag_seconds > 60
+        for: 60s
+        labels: { rule: link-lagging, severity: warning }
+        annotations:
+          summary: "The link {{ $labels.name }} is more than a minute behind"
+      - alert: PolylogLinkBroken
+        expr: polylog_site_link_state{state="broken"} > 0
+        for: 60s
+        labels: { rule: link-broken, severity: warning }
+        annotations:
+          summary: "The link {{ $labels.name }} does not work"
+      - alert: PolylogLinkOvertaken
+        expr: rate(polylog_site_link_missed_records_total[1h]) > 0
+        for: 0s
+        labels: { rule: link-overtaken, severity: critical }
+        annotations:
+          summary: "The link {{ $labels.name }} lost records to retention"
+      - alert: PolylogLinkSplit
+        expr: polylog_site_link_state{state="split"} > 0
+        for: 0s
+        labels: { rule: link-split, severity: critical }
+        annotations:
+          summary: "Both sites of the link {{ $labels.name }} are home"
+      - alert: PolylogSiteOrphans
+        expr: polylog_site_orphans > 0
+        for: 0s
+        labels: { rule: site-orphans, severity: warning }
+        annotations:
+          summary: "The vhost {{ $labels.vhost }} has records that its home site lacks"
       - alert: PolylogShardUnserved
         expr: min by (job) (polylog_cluster_shards{served="nowhere"}) > 0
         for: 30s

@@ -8,8 +8,15 @@ use axum::response::{IntoResponse, Response};
 use node::settings::StorageMode;
 use ops::health::Phase;
 
-pub fn readyz(pages: &Pages) -> Response {
+/// With a `namespace`, only that namespace's home site is ready. A missing namespace gets the answer of a mirror.
+pub fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
     let phase = pages.health.phase();
+    if let (Phase::Ready, Some(name), Some(node)) = (&phase, namespace, pages.node.get()) {
+        let catalog = node.catalog.load();
+        if catalog.access.namespace(name).is_none_or(|found| catalog.site_role(found.id).refusal().is_some()) {
+            return (StatusCode::SERVICE_UNAVAILABLE, "elsewhere: the vhost is not at home here\n").into_response();
+        }
+    }
     if phase == Phase::Ready && about::is_disk_full(pages) {
         // The status stays 200, because a load balancer must still send the consumers that free the disk.
         return format!("degraded: {}\n", about::DISK_FULL).into_response();

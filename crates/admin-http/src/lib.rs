@@ -35,6 +35,7 @@ mod health;
 mod host;
 mod https;
 mod iceberg;
+mod links;
 mod listener;
 mod login;
 mod metrics;

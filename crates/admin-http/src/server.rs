@@ -56,6 +56,7 @@ impl Server {
         let mut exporters: Vec<_> = plugs.iter().filter_map(|plug| plug.exporter).map(|make| make(values)).collect();
         exporters.push(Box::<crate::sql_jobs::JobExporter>::default());
         exporters.push(Box::<crate::events::EventExporter>::default());
+        exporters.push(Box::<crate::links::LinkExporter>::default());
         let pages = Arc::new(Pages::new(health, metrics, about, operations, exporters));
         let own = v1::router(endpoints.clone()).merge(console::router(endpoints));
         let paths = ["", "/", "/{*rest}"].map(|rest| format!("{}{rest}", registry::ROOT));

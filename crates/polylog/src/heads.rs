@@ -19,6 +19,7 @@ pub const TABLE: &[Row] = &[
     row::<WithGrpc<head_rocketmq::RocketMq>>(rocketmq::PLUG),
     row::<head_mqtt::Mqtt>(mqtt::PLUG),
     row::<head_http::Web>(web::PLUG),
+    Row { serve: node::links::serve, ..row::<node::links::Sites>(Plug::NONE) },
     #[cfg(debug_assertions)]
     row::<head_line::Line>(Plug::NONE),
 ];
@@ -104,7 +105,8 @@ mod tests {
         let containerfile = include_str!("../../../deploy/Containerfile");
         let container = deployed(containerfile);
         let unit = deployed(include_str!("../../../deploy/systemd/polylog.service"));
-        for Protocol { name, .. } in HEADS.protocols().filter(|protocol| !protocol.is_example) {
+        let is_on = |protocol: &&Protocol| protocol.setting("bind").is_some_and(|bind| bind.default != "off");
+        for Protocol { name, .. } in HEADS.protocols().filter(is_on) {
             assert!(unit.listeners_of(name).next().is_some(), "the systemd unit does not serve {name}");
             assert!(container.listeners_of(name).next().is_some(), "the container does not serve {name}");
         }

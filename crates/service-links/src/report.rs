@@ -92,6 +92,8 @@ pub struct Status {
     pub state_ms: u64,
     /// The latest error, even if the link has recovered, with its wall-clock time in milliseconds.
     pub last_error: Option<(String, u64)>,
+    /// The wall-clock time at which `missed_records` last grew.
+    pub missed_ms: Option<u64>,
 }
 
 impl State {

@@ -58,6 +58,7 @@ cargo xtask COMMAND [--install]
                                       measure tiered storage, the log in a bucket, the cluster and its costs
   bench encryption                    compare synced produce with and without encryption at rest
   bench events                        measure messages over HTTP, SQS, triggers and webhooks
+  bench sites [--seconds N]           measure the lag and the switch of a mirror
   bench console                       measure lists among 100,000 objects, searches, and the price of the trace
   bench cost [--only PATH] [--record REASON]
                                       count instructions and allocations on the hot paths, and fail if they grew

@@ -42,6 +42,7 @@ fn full() -> String {
         kafka::metrics::tests::example(),
         crate::sql_jobs::tests::example(),
         crate::events::tests::example(),
+        crate::links::tests::example(),
         amqp::metrics::text(&metrics, &levels),
         mqtt::totals::text(Arc::new(vec![("/".into(), Default::default())])),
         rocketmq::census::text(Some(&rocketmq::census::tests::census(1))),
@@ -256,6 +257,7 @@ async fn families_do_not_depend_on_what_has_happened() {
     }
     fresh += &crate::sql_jobs::JobExporter::default().text(&scrape).await.unwrap();
     fresh += &crate::events::EventExporter::default().text(&scrape).await.unwrap();
+    fresh += &crate::links::LinkExporter::default().text(&scrape).await.unwrap();
     let fresh: Vec<String> = families(&fresh).into_keys().collect();
     assert_eq!(fresh, families(&full()).into_keys().collect::<Vec<_>>());
 }

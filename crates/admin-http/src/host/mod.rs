@@ -294,6 +294,10 @@ impl Host for NodeHost {
         self.jobs_are_due.notify_one();
     }
 
+    fn wake_links(&self) {
+        self.node.links_are_due.notify_one();
+    }
+
     fn departures(&self) -> &Departures {
         &self.node.metrics.departures
     }

@@ -48,6 +48,9 @@ type Group = &'static [Parameter];
 
 pub const NAMESPACE: Group = &[Parameter::of::<String>("namespace", "The namespace. The default is `/`.")];
 pub const ANY_NAMESPACE: Group = &[Parameter::of::<String>("namespace", "Only this namespace, instead of all.")];
+pub const AT_HOME: Group =
+    &[Parameter::of::<String>("namespace", "Answers 200 only at the home site of this namespace.")];
+pub const OFFSET: Group = &[Parameter::of::<u64>("offset", "The `next_offset` of the previous page.")];
 pub const LIST: Group = &[
     LIMIT,
     Parameter::of::<String>("after", "The `next_after` of the previous page."),
@@ -141,9 +144,16 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Returns the call of an operation that reads nothing from its request.
-    pub fn bare(pages: &'a Pages) -> Call<'a> {
-        Call { pages, admin: None, names: Vec::new(), parameters: Vec::new(), body: Bytes::new() }
+    /// Returns the call of an operation without a login. Probes add parameters of their own, which the call ignores.
+    pub fn bare(pages: &'a Pages, operation: &Operation, uri: &Uri) -> Result<Call<'a>> {
+        let mut parameters = Vec::new();
+        for pair in uri.query().unwrap_or_default().split('&') {
+            let name = pair.split_once('=').map_or(pair, |(name, _)| name);
+            if let Some(known) = operation.query_parameters().find(|parameter| parameter.name == name) {
+                parameters.extend(query::read(pair, &[known.name]).map_err(AdminError::invalid)?);
+            }
+        }
+        Ok(Call { pages, admin: None, names: Vec::new(), parameters, body: Bytes::new() })
     }
 
     pub fn new(pages: &'a Pages, admin: Admin, operation: &Operation, uri: &Uri, body: Bytes) -> Result<Call<'a>> {

@@ -27,6 +27,8 @@ use ops::admin::growth::{ShardAddition, ShardsAdded};
 use ops::admin::history::{Busiest, History};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
+use ops::admin::links::shapes::{Link, LinkDefinition, LinkSwitch, Promotion, Site, TopicRestoration};
+use ops::admin::links::{OrphanRecords, OrphanSet, OrphansPublished, PublishOrphans, ReleaseOrphans};
 use ops::admin::looks::{Appended, Matches, MessageAnswer, NewRecord, Search, Tail, Tailed};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
@@ -60,7 +62,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
     alive: GET "/healthz", Ignored, [] -> Text = Ok(Text("alive\n".into_response()));
     /// Answers 200 while the node serves clients, else 503 with the node's phase.
-    ready: GET "/readyz", Ignored, [] -> Text = Ok(Text(health::readyz(call.pages)));
+    ready: GET "/readyz", Ignored, [AT_HOME] -> Text = Ok(Text(health::readyz(call.pages, call.any_namespace())));
     /// Returns the metrics in the text format of Prometheus.
     metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call.pages).await));
     /// Returns this document.
@@ -129,6 +131,54 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Hands a shard to another node and pins the shard there. Answers when that node serves the shard.
     move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
+
+    /// Lists the links to other sites and brokers, with their lags.
+    links: GET "/v1/links", Administer, [ANY_NAMESPACE, LIST] -> Page<Link> =
+        call.admin()?.links(call.any_namespace(), &call.query()?).await;
+    /// Describes a link, without its secrets.
+    link: GET "/v1/links/{name}", Administer, [NAMESPACE] -> Link =
+        call.admin()?.link(call.namespace(), call.name()).await;
+    /// Creates a link, or changes the given parts of a link.
+    save_link: PUT "/v1/links/{name}", Administer, [NAMESPACE] (new: LinkDefinition) -> Saved =
+        call.admin()?.save_link(call.namespace(), call.name(), new).await;
+    /// Deletes a link. All records stay, and a mirror stays read-only.
+    delete_link: DELETE "/v1/links/{name}", Administer, [NAMESPACE] =
+        call.admin()?.delete_link(call.namespace(), call.name()).await;
+    /// Pauses a link, which keeps its position.
+    pause_link: POST "/v1/links/{name}/pause", Administer, [NAMESPACE] =
+        call.admin()?.pause_link(call.namespace(), call.name()).await;
+    /// Resumes a paused link.
+    resume_link: POST "/v1/links/{name}/resume", Administer, [NAMESPACE] =
+        call.admin()?.resume_link(call.namespace(), call.name()).await;
+    /// Orders a mirror's planned switch, or an import's cut-over. The link's `order` and `role` show the progress.
+    switch_link: POST "/v1/links/{name}/switch", Administer, [NAMESPACE] (switch: LinkSwitch) -> Link =
+        call.admin()?.switch_link(call.namespace(), call.name(), switch).await;
+    /// Promotes a mirror at once, or orders an import to finish without its source.
+    promote_link: POST "/v1/links/{name}/promote", Administer, [NAMESPACE] (promotion: Promotion) -> Link =
+        call.admin()?.promote_link(call.namespace(), call.name(), promotion).await;
+    /// Shows a namespace's role at this site, with its orphans and its kept topics.
+    site: GET "/v1/site", Administer, [NAMESPACE] -> Site = call.admin()?.site(call.namespace()).await;
+    /// Makes this site the home of a namespace, without a word from another site.
+    promote_site: POST "/v1/site/promote", Administer, [NAMESPACE] (promotion: Promotion) -> Site =
+        call.admin()?.promote_site(call.namespace(), promotion).await;
+    /// Brings back a topic that a mirror has set aside.
+    restore_topic: POST "/v1/kept-topics/{id}/restore", Administer, [NAMESPACE] (restoration: TopicRestoration) =
+        call.admin()?.restore_topic(call.namespace(), call.name(), restoration).await;
+    /// Deletes a topic that a mirror has set aside.
+    discard_topic: DELETE "/v1/kept-topics/{id}", Administer, [NAMESPACE] =
+        call.admin()?.discard_topic(call.namespace(), call.name()).await;
+    /// Lists the records that this site accepted as a former home, and that the new home lacks.
+    orphans: GET "/v1/orphans", Administer, [NAMESPACE, LIST] -> Page<OrphanSet> =
+        call.admin()?.orphans(call.namespace(), &call.query()?).await;
+    /// Exports a page of one set of orphans.
+    orphan_records: GET "/v1/orphans/{id}/records", Administer, [NAMESPACE, OFFSET] -> OrphanRecords =
+        call.admin()?.orphan_records(call.namespace(), call.name(), call.parsed("offset")?).await;
+    /// Publishes exported orphans at the home site.
+    publish_orphans: POST "/v1/orphans/publish", Administer, [NAMESPACE] (new: PublishOrphans) -> OrphansPublished =
+        call.admin()?.publish_orphans(call.namespace(), new).await;
+    /// Deletes orphans for good.
+    release_orphans: POST "/v1/orphans/release", Administer, [NAMESPACE] (release: ReleaseOrphans) =
+        call.admin()?.release_orphans(call.namespace(), release).await;
 
     /// Lists the firing alerts of all visible objects, the urgent ones first.
     alerts: GET "/v1/alerts", Manage, [LIST] -> Page<Alert> = call.admin()?.alerts(&call.query()?);

@@ -71,7 +71,7 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         pages.log_in(&head).await?.require(Right::Monitor)?;
     }
     let Login::Needs(right) = operation.login else {
-        return (endpoint.run)(&Call::bare(pages)).await;
+        return (endpoint.run)(&Call::bare(pages, operation, &head.uri)?).await;
     };
     let admin = pages.log_in(&head).await?;
     // The check precedes the body, so that a user without the right cannot fill memory.

@@ -17,6 +17,7 @@ mod events;
 mod exchange;
 mod flags;
 mod group;
+mod link;
 mod log_store;
 mod message;
 mod mosquitto_acl;
@@ -137,6 +138,9 @@ pub enum Command {
     /// Show and rotate the keys of encryption at rest
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
+    /// Mirror and copy between sites, and import from other brokers
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// Follow an upgrade, and allow its new stored format
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
@@ -170,6 +174,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain nodes, move and add shards, see stores"),
+    Row::new(Task::Operation, &["link"], "Mirror and copy between sites; import data"),
     Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];
@@ -210,6 +215,7 @@ impl Command {
             Command::Shard(command) => command.run(),
             Command::LogStore(command) => command.run(),
             Command::Encryption(command) => command.run(),
+            Command::Link(command) => command.run(),
             Command::Upgrade(command) => command.run(),
             Command::User(command) => command.run(),
             Command::Vhost(command) => command.run(),

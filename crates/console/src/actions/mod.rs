@@ -9,6 +9,7 @@ mod alerts;
 mod data;
 mod input;
 mod jobs;
+mod links;
 mod schemas;
 mod settings;
 mod sql_jobs;
@@ -146,6 +147,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .iter()
         .chain(access::ACTIONS)
         .chain(jobs::ACTIONS)
+        .chain(links::ACTIONS)
         .chain(sql_jobs::ACTIONS)
         .chain(alerts::ACTIONS)
         .chain(schemas::ACTIONS)
@@ -337,6 +339,7 @@ fn section_of(page: &str) -> &str {
         "subject" => "schemas",
         "trigger" => "triggers",
         "webhook" => "webhooks",
+        "link" => "links",
         "user" => "access",
         list => list,
     }

@@ -85,6 +85,8 @@ fn subject(view: &View, object: &Object) -> Markup {
         (ObjectKind::Topic, _) => view.link("topic", &[name]),
         (ObjectKind::Queue, _) => view.link("queue", &[name]),
         (ObjectKind::Group, _) => view.link("group", &[name, ("protocol", object.protocol.as_deref().unwrap_or(""))]),
+        (ObjectKind::Link, _) => view.link("link", &[name]),
+        (ObjectKind::Site, _) => view.link("links", &[]),
         (ObjectKind::Session, _) => view.link("session", &[name]),
         (ObjectKind::Client, Some(id)) => view.link("connection", &[("name", id)]),
         (ObjectKind::Client, None) => view.link("clients", &[("q", &object.name)]),
@@ -97,6 +99,8 @@ fn subject(view: &View, object: &Object) -> Markup {
         ObjectKind::Topic => ("Topic", "主题"),
         ObjectKind::Queue => ("Queue", "队列"),
         ObjectKind::Group => ("Group", "消费组"),
+        ObjectKind::Link => ("Link", "站点链接"),
+        ObjectKind::Site => ("Vhost", "虚拟主机"),
         ObjectKind::Session => ("Session", "会话"),
         ObjectKind::Client => ("Client", "客户端"),
     };
@@ -157,6 +161,11 @@ fn words(code: Code) -> (Words, &'static str) {
             ("Public listener without TLS", "对外监听器未启用 TLS"),
             "在配置文件中为监听器配置证书，或将其绑定到 127.0.0.1，然后重启。",
         ),
+        Code::LinkTrouble => (("Link in trouble", "站点链接异常"), "查看链接的状态，其中给出了错误原因和处理办法。"),
+        Code::Orphans => (("Orphans", "存在孤儿消息"), "导出孤儿消息并在主站点重新发布，或将其丢弃。"),
+        Code::PlaintextLink => {
+            (("Link without TLS", "站点链接未启用 TLS"), "为对端的监听器配置证书，并让链接使用 TLS。")
+        }
         Code::WeakLog => (
             ("The log has too few copies", "日志副本不足"),
             "恢复出故障的存储，或在 bucket.log_url 中配置三个可用的存储。空的存储会自动加入。",
@@ -222,6 +231,14 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
             format!("分区 {partition} 约有 {} 未读，而保留上限只有 {}。", size("unread_bytes"), size("retention_bytes"))
         }
         Code::PlaintextListener => "其他机器无需 TLS 即可连接，密码和消息以明文经过网络。".to_owned(),
+        Code::LinkTrouble if figure("homes") > 1 => "两个站点都认为自己是主站点，且都在接受写入。".to_owned(),
+        Code::LinkTrouble if figure("missed_records") > 0 => {
+            format!("{} 条消息在传输前已被删除。", n("missed_records"))
+        }
+        Code::LinkTrouble if figure("broken_s") > 0 => format!("链接已中断 {} 秒。", n("broken_s")),
+        Code::LinkTrouble => format!("目标端落后源端 {} 秒。", n("lag_s")),
+        Code::Orphans => format!("最多 {} 条消息只保存在本站点。", n("records")),
+        Code::PlaintextLink => "链接的密码和消息以明文经过网络。".to_owned(),
         Code::WeakLog if figure("failing") == 0 => "最新的消息只在一个日志存储中保存了一份。".to_owned(),
         Code::WeakLog => format!("{} 个日志存储中，本节点有 {} 个无法使用。", n("stores"), n("failing")),
         Code::GuestExists => "新服务器的默认用户仍然存在，本机的任何程序都能使用它。".to_owned(),

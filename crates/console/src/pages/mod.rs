@@ -12,6 +12,7 @@ mod dead_letters;
 mod encryption;
 mod finder;
 mod groups;
+mod links;
 mod log_stores;
 pub mod login;
 pub mod message;
@@ -82,6 +83,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "audit" => audit::list(view).await,
         "alerts" => alerts::show(view).await,
         "nodes" => nodes::show(view).await,
+        "links" => links::list(view).await,
+        "link" => links::one(view).await,
         "access" => access::list(view).await,
         "settings" => settings::show(view).await,
         "revision" => settings::revision(view).await,

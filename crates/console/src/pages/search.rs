@@ -11,13 +11,14 @@ use serde_json::Value;
 
 const ROWS_PER_KIND_MAX: usize = 6;
 /// The list's operation, the field that names a row, and the page, title and icon of a row.
-static KINDS: [(&str, &str, &str, Words, Icon); 8] = [
+static KINDS: [(&str, &str, &str, Words, Icon); 9] = [
     ("topics", "name", "topic", ("Topic", "主题"), lu::LuLayers),
     ("queues", "name", "queue", ("Queue", "队列"), lu::LuInbox),
     ("groups", "group_id", "group", ("Group", "消费组"), lu::LuUsers),
     ("exchanges", "name", "exchange", ("Exchange", "交换机"), lu::LuRoute),
     ("triggers", "name", "trigger", ("Trigger", "触发器"), lu::LuZap),
     ("webhooks", "name", "webhook", ("Webhook", "Webhook"), lu::LuWebhook),
+    ("links", "name", "link", ("Link", "站点链接"), lu::LuCable),
     ("mqtt_sessions", "client_id", "session", ("MQTT session", "MQTT 会话"), lu::LuPlug),
     ("users", "name", "user", ("User", "用户"), lu::LuUser),
 ];

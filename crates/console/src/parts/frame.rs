@@ -38,6 +38,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("trace", ("Traces", "消息轨迹"), lu::LuFootprints, "traces"),
             ("advisor", ("Advisor", "诊断"), lu::LuStethoscope, "advice"),
             ("nodes", ("Nodes", "节点"), lu::LuServer, "nodes"),
+            ("links", ("Links", "站点链接"), lu::LuCable, "links"),
         ],
     ),
     (

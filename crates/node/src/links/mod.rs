@@ -11,11 +11,14 @@
 //! Must not know: the protocol between sites, or another broker's protocol. The binary passes those as [`Import`]s.
 
 mod entrance;
+mod head;
 mod local;
 mod protocol;
 mod runner;
+mod site;
 mod supervisor;
 
+pub use head::{Sites, serve};
 pub use local::Local;
 pub use protocol::PROTOCOL;
 pub use runner::Runner;

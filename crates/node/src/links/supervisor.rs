@@ -4,8 +4,8 @@
 //! Must not know: what an attempt does.
 //! A link may still run for a moment on the cell's former owner. The kernel's terms and offsets make that harmless.
 
-use super::Import;
 use super::runner::{Runner, ask};
+use super::{Import, Start, site};
 use crate::net::accept::Shared;
 use crate::net::dial::Backoff;
 use crate::node::Node;
@@ -121,7 +121,8 @@ impl Post {
             Err(why) => return Some(failed(why)),
         };
         let kind = &runner.definition().kind;
-        let Some(start) = (self.import)(kind) else {
+        let start = if kind.joins_sites() { Some(site::dial as Start) } else { (self.import)(kind) };
+        let Some(start) = start else {
             return Some(failed(format!("this program has no link of the kind {}", kind.name())));
         };
         let runtime =

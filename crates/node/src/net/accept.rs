@@ -68,7 +68,7 @@ pub fn serve<H: Head>(values: &Values, listeners: Vec<Bound>, shared: &Arc<Share
 }
 
 /// Serves a head on each listener.
-pub(super) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
+pub(crate) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
     for listener in listeners {
         shared.node.runtime.spawn(run(listener, head.clone(), shared.clone()));
     }

@@ -243,6 +243,11 @@ impl<S: Stream> Connection<S> {
         has_said_all.then_some(self.stream)
     }
 
+    /// True if the session itself has ended the connection.
+    pub fn has_finished(&self) -> bool {
+        self.driver.session.poll_close().is_some()
+    }
+
     /// Runs until the connection ends or must migrate.
     pub async fn run(&mut self) -> Outcome {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));

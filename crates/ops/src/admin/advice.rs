@@ -7,6 +7,7 @@
 use super::cluster::NodeWord;
 use super::groups::{self, GroupAnswer, GroupName, GroupSummary};
 use super::habits::JudgeClients;
+use super::links::{count_orphans, links_of};
 use super::listing::Sort;
 use super::{Admin, AdminError, ErrorKind, Query, Result, Right, Scope, offsets, topics};
 use crate::advisor::clients::Departed;
@@ -14,7 +15,7 @@ use crate::advisor::exposure::{self, Setup};
 use crate::advisor::groups::{RETENTION_PERCENT_MAX, Unread, idle_members, lag_near_retention, repeated_rebalances};
 use crate::advisor::load::{self, NodeLoad};
 use crate::advisor::usage::{UNUSED_MS, Usage, unused};
-use crate::advisor::{Advice, Code, Gap, Object, ObjectKind, Report, clients, log_stores};
+use crate::advisor::{Advice, Code, Gap, Object, ObjectKind, Report, clients, links, log_stores};
 use crate::history::{Key, Kind, STEP_MS};
 use contract::users::GUEST;
 use kernel::catalog::Topic;
@@ -38,6 +39,7 @@ const TOPIC_CHECKS: &[Code] = &[Code::PartitionSkew, Code::OversizePartition, Co
 const GROUP_CHECKS: &[Code] = &[Code::LagNearRetention, Code::IdleMembers, Code::RepeatedRebalances, Code::UnusedGroup];
 const HABIT_CHECKS: &[Code] = &[Code::NoAcks, Code::TinyBatches, Code::UnlimitedPrefetch, Code::Polling];
 const DEPARTURE_CHECKS: &[Code] = &[Code::ConnectionPerMessage, Code::SharedClientId];
+const LINK_CHECKS: &[Code] = &[Code::LinkTrouble, Code::Orphans, Code::PlaintextLink];
 const UNUSED_CHECKS: &[Code] = &[Code::UnusedTopic, Code::UnusedQueue, Code::UnusedGroup];
 
 /// One run of all checks.
@@ -83,7 +85,11 @@ impl Admin {
         checkup.node(setup);
         let outcome = checkup.clients(namespace).await;
         checkup.settle(outcome, &[HABIT_CHECKS, DEPARTURE_CHECKS].concat());
-        // The groups come first, because only their findings can be serious.
+        for scope in &scopes {
+            let outcome = checkup.links(&scope.name).await;
+            checkup.settle(outcome, LINK_CHECKS);
+        }
+        // The groups precede the topics and queues, whose findings are never serious.
         let mut read_topics = Vec::new();
         for scope in &scopes {
             let mut read = BTreeSet::new();
@@ -152,6 +158,23 @@ impl Checkup<'_> {
                 pool.iter().map(|node| NodeLoad { id: node.id, shards: node.shards.iter().map(rate).collect() });
             report.add(load::node_skew(&loads.collect::<Vec<_>>()));
         }
+    }
+
+    async fn links(&mut self, namespace: &str) -> Result<()> {
+        if self.is_late(LINK_CHECKS) {
+            return Ok(());
+        }
+        // Unchecked: only an administrator gets the findings.
+        let scope = Scope::system(&self.admin.host, namespace)?;
+        let (all, orphan_count) = (links_of(&scope).await?, count_orphans(&scope).await?);
+        if self.admin.has(Right::Administer) {
+            self.report
+                .add(all.iter().filter_map(links::link_trouble).chain(all.iter().filter_map(links::plaintext_link)));
+            self.report.add(links::orphans(namespace, orphan_count));
+        } else if !all.is_empty() {
+            self.report.lacks(Gap::Right, LINK_CHECKS);
+        }
+        Ok(())
     }
 
     async fn clients(&mut self, namespace: Option<&str>) -> Result<()> {

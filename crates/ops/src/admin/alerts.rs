@@ -157,6 +157,7 @@ impl Admin {
                 // An administrator can grant any permission, and must not miss an alert for lack of one.
                 _ if is_administrator => true,
                 (ObjectKind::User | ObjectKind::Node | ObjectKind::Shard, _) => is_monitor,
+                (ObjectKind::Link | ObjectKind::Site, _) => is_monitor,
                 (_, None) => false,
                 _ if state.object.is_cut => false,
                 (ObjectKind::Trigger | ObjectKind::Webhook, Some(ctx)) => {

@@ -189,6 +189,9 @@ pub trait Host: Send + Sync {
     /// Makes the node look for running jobs now.
     fn wake_jobs(&self);
 
+    /// Makes the node look at the definitions of its links now.
+    fn wake_links(&self);
+
     /// The commands that make the heads' coordinators forget the namespace of the commands' context.
     fn purges(&self) -> Vec<Command>;
 

@@ -40,6 +40,7 @@ pub mod keys;
 pub mod labels;
 mod lag_cause;
 pub mod limits;
+pub mod links;
 pub mod listing;
 mod log_stores;
 pub mod logouts;

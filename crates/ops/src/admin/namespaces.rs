@@ -153,6 +153,11 @@ impl Admin {
         }
         let scope = Scope::system(&self.host, name)?;
         self.check_changeable(&scope)?;
+        if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
+            return Err(AdminError::conflict(
+                "the vhost is a mirror here: delete its link, run `polylog link promote --force`, and then delete it",
+            ));
+        }
         let close = super::connections::CloseNamespace(name.to_owned());
         self.ask_all(&close).await?;
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.

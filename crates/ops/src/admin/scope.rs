@@ -91,6 +91,12 @@ impl Scope {
         for chunk in commands.chunks(LINK_COMMANDS_MAX) {
             replies.extend(self.host.connect(&self.ctx).ask(chunk).await?);
         }
+        // A mirror turns changes away as if its shard had moved, and the caller would try again in vain.
+        if let Some(refusal) = self.catalog().site_role(self.ctx.namespace).refusal()
+            && commands.iter().zip(&replies).any(|((_, command), reply)| is_turned_away(command, reply))
+        {
+            return Err(AdminError::conflict(refusal));
+        }
         Ok(replies)
     }
 
@@ -127,6 +133,10 @@ impl Scope {
     pub(super) fn exchanges(&self) -> ExchangePieces<'_> {
         ExchangePieces { scope: self, behind: None }
     }
+}
+
+fn is_turned_away(command: &Command, reply: &Reply) -> bool {
+    !matches!(command, Command::Mirror(_)) && Reply::not_owner(command).as_ref() == Some(reply)
 }
 
 pub(super) fn surveyed(reply: Reply) -> Result<Surveyed> {

@@ -10,6 +10,7 @@
 //! | [`clients`] | the habits of clients |
 //! | [`exposure`] | the default user, listeners without TLS, a missing backup, an old key |
 //! | [`log_stores`] | a failing log store, and a log with one copy |
+//! | [`links`] | links in trouble or without TLS, and orphans |
 //!
 //! Owns: the thresholds, the shapes and the order of findings. Must not know: rights, shards, clocks.
 //! Invariant: a finding repeats only names from its facts, and its sentences hold no name at all.
@@ -19,6 +20,7 @@ mod command;
 pub mod exposure;
 pub mod groups;
 pub mod lag_cause;
+pub mod links;
 pub mod load;
 pub mod log_stores;
 pub mod usage;
@@ -73,6 +75,12 @@ pub enum Code {
     LagNearRetention,
     /// A listener on a public address serves without TLS.
     PlaintextListener,
+    /// A link is broken, far behind or overtaken by retention, or both of its sites are home.
+    LinkTrouble,
+    /// This site has records that the home site lacks.
+    Orphans,
+    /// A link leaves the machine without TLS.
+    PlaintextLink,
     /// A log store fails, or the log has only one store.
     WeakLog,
     /// The user `guest` exists.
@@ -164,6 +172,10 @@ pub enum ObjectKind {
     Client,
     /// A session that outlives its connections, named by its client id.
     Session,
+    /// A link to another site or broker.
+    Link,
+    /// A namespace at this site.
+    Site,
 }
 
 /// A check that did not cover everything.

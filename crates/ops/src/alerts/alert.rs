@@ -89,6 +89,7 @@ impl State {
         let (object, value) = (&self.object, (self.value * 10.0).round() / 10.0);
         let subject = match (object.kind, object.namespace.as_str(), self.duty) {
             (ObjectKind::Node | ObjectKind::Shard, ..) => format!("{} {}", object.kind.word(), object.name),
+            (ObjectKind::Site, ..) => format!("vhost {:?}", object.name),
             (kind, _, Duty::Node(node)) => format!("{} {:?} on node {node}", kind.word(), object.name),
             (kind, "/", _) => format!("{} {:?}", kind.word(), object.name),
             (kind, namespace, _) => format!("{} {:?} in {namespace:?}", kind.word(), object.name),
@@ -107,6 +108,11 @@ impl State {
             TriggerStopped | WebhookStopped => "has stopped".to_owned(),
             TriggerLost => format!("lost records to retention: {value}"),
             WebhookFailing => "gets no success from its endpoint".to_owned(),
+            LinkLag => format!("is {value} s behind its source"),
+            LinkBroken => "does not work".to_owned(),
+            LinkMissed => format!("lost records to the source's retention: {value}"),
+            LinkSplit => "joins two sites that both believe that they are home".to_owned(),
+            Orphans => format!("has records that its home site lacks: {value}"),
             ShardUnserved => "has no serving node".to_owned(),
             TakeOvers => format!("changed its owner {value} times in ten minutes"),
             NodeLost => "is lost".to_owned(),

@@ -155,6 +155,8 @@ fn page(state: &State) -> String {
         ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Table | ObjectKind::Trigger | ObjectKind::Webhook => {
             format!("{}&ns={namespace}", named())
         }
+        ObjectKind::Link => format!("{}&ns={namespace}", named()),
+        ObjectKind::Site => format!("/console/links?ns={namespace}"),
         ObjectKind::Job => format!("/console/sql-job?name={}&ns={namespace}", encoded(&object.name)),
         ObjectKind::User => "/console/quotas".to_owned(),
         ObjectKind::Node | ObjectKind::Shard => "/console/nodes".to_owned(),

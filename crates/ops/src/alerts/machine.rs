@@ -55,6 +55,10 @@ pub enum ObjectKind {
     Trigger,
     /// A webhook.
     Webhook,
+    /// A link to another site or broker.
+    Link,
+    /// A namespace at this site.
+    Site,
     /// A user.
     User,
     /// A node.
@@ -175,6 +179,8 @@ impl ObjectKind {
             ObjectKind::Table => "table",
             ObjectKind::Trigger => "trigger",
             ObjectKind::Webhook => "webhook",
+            ObjectKind::Link => "link",
+            ObjectKind::Site => "site",
             ObjectKind::User => "user",
             ObjectKind::Node => "node",
             ObjectKind::Shard => "shard",

@@ -51,7 +51,8 @@ impl Readings {
             ObjectKind::Topic | ObjectKind::Queue | ObjectKind::Job | ObjectKind::Table => {
                 vec![vhost, ("kind", object.kind.word().into()), ("name", name)]
             }
-            ObjectKind::Trigger | ObjectKind::Webhook => vec![vhost, ("name", name)],
+            ObjectKind::Trigger | ObjectKind::Webhook | ObjectKind::Link => vec![vhost, ("name", name)],
+            ObjectKind::Site => vec![vhost],
             ObjectKind::User | ObjectKind::Shard => vec![(object.kind.word(), name)],
             ObjectKind::Node => Vec::new(),
         };

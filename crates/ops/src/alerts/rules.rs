@@ -63,6 +63,16 @@ series! {
     WebhookStopped "webhook_stopped" false,
     /// 1 while a webhook's latest request has failed, and events wait.
     WebhookFailing "webhook_failing" false,
+    /// The seconds by which a link's target is behind its source.
+    LinkLag "link_lag_seconds" false,
+    /// 1 while a link does not work.
+    LinkBroken "link_broken" false,
+    /// The records that retention removed before a link had carried them, for an hour after the latest loss.
+    LinkMissed "link_missed_records" false,
+    /// 1 while both sites of a mirror believe that they are home.
+    LinkSplit "link_split" false,
+    /// The records of a namespace that only this site has, as a former home.
+    Orphans "orphans" false,
     /// 1 while no node serves a shard.
     ShardUnserved "shard_unserved" false,
     /// The changes of a shard's owner in ten minutes, except for drains and stops.
@@ -206,6 +216,11 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("trigger-overtaken", TriggerLost, 0.0, 0, Warning),
         ("webhook-stopped", WebhookStopped, 0.0, 0, Warning),
         ("webhook-failing", WebhookFailing, 0.0, 300, Warning),
+        ("link-lagging", LinkLag, 60.0, 60, Warning),
+        ("link-broken", LinkBroken, 0.0, 60, Warning),
+        ("link-overtaken", LinkMissed, 0.0, 0, Critical),
+        ("link-split", LinkSplit, 0.0, 0, Critical),
+        ("site-orphans", Orphans, 0.0, 0, Warning),
         ("shard-unserved", ShardUnserved, 0.0, 30, Critical),
         ("node-lost", NodeLost, 0.0, 30, Critical),
         ("shard-flapping", TakeOvers, 2.0, 0, Warning),

@@ -11,6 +11,8 @@ use crate::admin::events::Census;
 use crate::admin::events::shapes::DeliveryState;
 use crate::admin::groups::{count_lags, visible_groups};
 use crate::admin::host::Host;
+use crate::admin::links::shapes::LinkState;
+use crate::admin::links::{count_orphans, links_of};
 use crate::admin::sql_jobs::Cells;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
@@ -27,7 +29,7 @@ const SURGE_PER_S_MIN: f64 = 10.0;
 const DEAD_LETTER_QUEUES_MAX: usize = 256;
 /// An alert stores the names of its group's topics up to this size. Beyond, only administrators see the alert.
 const TOPICS_BYTES_MAX: usize = 1_000;
-/// A trigger's loss to retention is news for this long.
+/// A loss to retention is news for this long.
 const LOSS_MS: u64 = 3_600_000;
 /// A failure after this time was a timeout.
 const SILENCE_US: u64 = 2_000_000;
@@ -131,17 +133,18 @@ pub(super) async fn read_objects(
                 silent.insert(cell);
             }
             hidden.extend(
-                [ObjectKind::Queue, ObjectKind::Trigger, ObjectKind::Webhook].map(|kind| (kind, name.to_string())),
+                [ObjectKind::Queue, ObjectKind::Trigger, ObjectKind::Webhook, ObjectKind::Link]
+                    .map(|kind| (kind, name.to_string())),
             );
         }
         if is_whole && silent.is_empty() {
             read_topics(&scope, observe);
-            if read_groups(&scope, observe).await.is_ok() {
+            if read_orphans(&scope, observe).await.is_ok() && read_groups(&scope, observe).await.is_ok() {
                 continue;
             }
             is_whole = !has_waited();
         }
-        hidden.extend([ObjectKind::Topic, ObjectKind::Group].map(|kind| (kind, name.to_string())));
+        hidden.extend([ObjectKind::Topic, ObjectKind::Group, ObjectKind::Site].map(|kind| (kind, name.to_string())));
     }
     let (cells, mut lost) = (Cells::of(host), BTreeSet::new());
     for cell in cells.shards() {
@@ -158,6 +161,7 @@ pub(super) async fn read_objects(
 /// Reads the objects that a namespace's own shard holds.
 async fn read_cell(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     read_queues(scope, observe).await?;
+    read_links(scope, observe).await?;
     let Census { triggers, webhooks, .. } = Census::of(&scope.host, &scope.name).await?;
     let now_ms = scope.host.now().wall_ms;
     for trigger in triggers {
@@ -171,6 +175,24 @@ async fn read_cell(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         observe(Series::WebhookStopped, &object, flag(webhook.state == DeliveryState::Stopped));
         observe(Series::WebhookFailing, &object, flag(webhook.state == DeliveryState::Failing));
     }
+    Ok(())
+}
+
+async fn read_links(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+    for link in links_of(scope).await? {
+        let object = Object::new(ObjectKind::Link, &scope.name, &link.name);
+        observe(Series::LinkLag, &object, count(link.lag_ms.unwrap_or(0) / 1000));
+        observe(Series::LinkBroken, &object, flag(link.state == LinkState::Broken));
+        let is_news = link.missed_at_ms.is_some_and(|at_ms| scope.host.now().wall_ms < at_ms + LOSS_MS);
+        observe(Series::LinkMissed, &object, count(if is_news { link.missed_records } else { 0 }));
+        observe(Series::LinkSplit, &object, flag(link.state == LinkState::Split));
+    }
+    Ok(())
+}
+
+async fn read_orphans(scope: &Scope, observe: Observer<'_>) -> Result<()> {
+    let object = Object::new(ObjectKind::Site, &scope.name, &scope.name);
+    observe(Series::Orphans, &object, count(count_orphans(scope).await?));
     Ok(())
 }
 

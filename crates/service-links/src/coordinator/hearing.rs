@@ -25,6 +25,7 @@ pub(super) struct Hearing {
     /// The totals that each recent session has reported, the latest session last.
     sessions: Vec<(HolderId, Counts)>,
     last_error: Option<(String, u64)>,
+    missed_ms: Option<u64>,
 }
 
 impl Hearing {
@@ -38,6 +39,9 @@ impl Hearing {
         self.sessions.push((holder, report.counts));
         let mut counts = self.report.counts;
         counts.add_growth(&before, &report.counts);
+        if counts.missed_records > self.report.counts.missed_records {
+            self.missed_ms = Some(now.wall_ms);
+        }
         // Each new attempt would otherwise hide the error for a moment, and restart the clock of an alert.
         if report.state == State::Connecting && matches!(self.report.state, State::Broken | State::Split) {
             (self.report.counts, self.heard_us) = (counts, Some(now.mono_us));
@@ -84,6 +88,6 @@ impl Hearing {
         if !report.state.is_working() || report.lag_ms.is_none() {
             report.lag_ms = self.lag.map(|(lag_ms, at_us)| lag_ms.saturating_add(age_us(Some(at_us)) / 1000));
         }
-        Status { report, state_ms: state_us / 1000, last_error: self.last_error.clone() }
+        Status { report, state_ms: state_us / 1000, last_error: self.last_error.clone(), missed_ms: self.missed_ms }
     }
 }

@@ -153,6 +153,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     // These operations need a SQL worker, as in `node/sql_worker.rs`.
     let of_sql = ["start_sql_query", "fetch_sql_query", "cancel_sql_query", "renew_sql_token"];
     succeeded.extend(of_sql.map(|id| json!(id).to_string()));
+    // These operations need a second site, as in `node/sites.rs`.
+    succeeded.extend(["restore_topic", "discard_topic", "orphan_records"].map(|id| json!(id).to_string()));
     let mut binding = String::new();
     let mut device = None;
     for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {

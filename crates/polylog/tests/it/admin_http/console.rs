@@ -27,6 +27,7 @@ const LISTS: &[&str] = &[
     "advisor",
     "sql",
     "nodes",
+    "links",
     "settings",
     "access",
     "quotas",
@@ -376,6 +377,11 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         delete-trigger?name=g | confirm=g | triggers | No triggers yet
         delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
         delete-topic?name=t | confirm=t | topics | !name=t
+        create-copy | name=up&direction=out&topics=none&addresses=127.0.0.1:9&tls=false | link?name=up | >none<
+        change-link?name=up | user=edge&password=p | link?name=up | >edge<
+        pause-link?name=up | - | links | Paused
+        resume-link?name=up | - | links | !Paused
+        delete-link?name=up | confirm=up | links | No links yet
         create-queue | name=q&type=quorum&arguments=x-max-length%3D77 | queue?name=q&tab=settings | >77<
         create-exchange | name=e&type=topic | routing | name=e
         bind | name=e&destination=q&kind=queue&key=a.%23 | exchange?name=e | a.#

@@ -20,6 +20,7 @@ mod owners;
 mod quotas;
 pub mod rights;
 mod samples;
+mod sites;
 mod sql_worker;
 mod tiered;
 pub mod tls;

@@ -10,7 +10,7 @@ use super::body::{Body, missing};
 use super::overview::EXCHANGE_TYPES;
 use super::parameters::{self, OPERATOR_POLICY, VHOST_LIMITS};
 use super::request::{Answer, Request, done, merged, not_found};
-use super::{bindings, exchanges, limits, permissions, policies, queues, users, vhosts};
+use super::{bindings, exchanges, limits, links, permissions, policies, queues, users, vhosts};
 use crate::answer;
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
 use ops::admin::exchanges::Exchange;
@@ -80,6 +80,7 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         "policies": rows(&admin.policies(vhost, PolicyKind::Regular, all)?.rows, policies::row),
         "parameters": parameters::rows(admin, vhost)?,
     });
+    let objects = merged(objects, links::export(admin, vhost).await?);
     Ok(merged(merged(objects, access), export_heads(admin, vhost).await?))
 }
 
@@ -157,6 +158,7 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
     let mut import = Import { admin, vhost, origin, skipped: Vec::new(), absent: HashSet::new() };
     let mut order = if vhost.is_none() { [&BROKER_PARTS[..], &VHOST_PARTS].concat() } else { VHOST_PARTS.to_vec() };
     order.extend(admin.key_dialects().iter().flat_map(|head| head.definition_parts()));
+    order.push(links::PART);
     for (part, rows) in parts {
         if !order.contains(&part.as_str()) && rows.as_array().is_some_and(|rows| !rows.is_empty()) {
             import.skip(part.clone());
@@ -242,6 +244,10 @@ impl Import<'_> {
             ("vhosts", _) => {
                 admin.save_namespace(name.clone()?, &vhosts::read(row)).await?;
                 self.limits(Limited::Namespace(name?), row.child("limits")).await
+            }
+            (links::PART, _) => {
+                links::import(admin, vhost?, name?, row.0).await?.into_iter().for_each(|rest| self.skip(rest));
+                Ok(())
             }
             (permissions::RULES, _) => admin.add_rule(vhost?, &permissions::read_rule(row)?).await.map(drop),
             ("permissions", _) => {

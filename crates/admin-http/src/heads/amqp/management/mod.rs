@@ -14,6 +14,7 @@ pub mod definitions;
 mod exchanges;
 mod health;
 mod limits;
+mod links;
 mod listing;
 mod messages;
 mod nodes;

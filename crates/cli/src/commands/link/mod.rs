@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog link`: mirrors, copies and imports. This file holds the verbs that show and steer a link.
+//!
+//! JSON: each command prints the answer of `/v1`. A change without an answer prints `{"done": [name]}`.
+
+mod create;
+mod kept;
+mod moves;
+mod orphans;
+
+use super::flags::{InVhost, InVhosts};
+use crate::now_ms;
+use crate::outcome::{CommandError, NOT_FOUND};
+use crate::remote::api::{Shown, parse, table};
+use crate::terminal::output::{Column, Output, age, facts, plain};
+use crate::terminal::prompt::confirm;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use ops::admin::links::shapes::{Link, LinkState, Site, SiteRole};
+use ops::advisor::word;
+use ops::text::bytes;
+use serde_json::{Value, json};
+
+const COLUMNS: &[Shown] = &[
+    (Column::Text("VHOST"), "namespace"),
+    (Column::Text("NAME"), "name"),
+    (Column::Text("KIND"), "kind"),
+    (Column::Text("WAY"), "direction"),
+    (Column::Text("STATE"), "state"),
+    (Column::Number("LAG"), "lag"),
+    (Column::Number("RECORDS"), "lag_records"),
+    (Column::Text("OTHER SIDE"), "other_side"),
+];
+const PART_COLUMNS: &[Shown] = &[(Column::Text("TOPIC OR QUEUE"), "name"), (Column::Number("LAG"), "lag_records")];
+
+#[derive(Subcommand, Debug)]
+pub enum LinkCommand {
+    /// Create a mirror, a copy or an import, or change the given parts
+    Create(Box<create::Create>),
+    /// List the links with their states and lags
+    List(InVhosts),
+    /// Show a link's progress and errors; without a name, the vhost's role
+    Status(Status),
+    /// Wait until a link has caught up
+    Wait(moves::Wait),
+    /// Stop a link, which keeps its position
+    Pause(Named),
+    /// Continue a paused link
+    Resume(Named),
+    /// Make this site the home without a loss, or cut an import over
+    Switch(moves::Switch),
+    /// Make this site the home although the other side is gone
+    Promote(moves::Promote),
+    /// Export and republish the records that only a former home has
+    #[command(subcommand)]
+    Orphans(orphans::OrphansCommand),
+    /// Bring back the topics that a mirror has set aside
+    #[command(subcommand)]
+    Kept(kept::KeptCommand),
+    /// Delete a link; all records stay
+    Delete(Delete),
+}
+
+#[derive(Args, Debug)]
+pub struct Named {
+    /// The link's name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
+pub struct Status {
+    /// The link's name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+#[derive(Args, Debug)]
+pub struct Delete {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    it: Named,
+}
+
+impl LinkCommand {
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            LinkCommand::Create(create) => create.run(),
+            LinkCommand::List(place) => {
+                let links: Vec<Link> = place.api.rows("links", &place.parameter())?;
+                place.api.print(&json!({ "links": links }), &links.iter().map(row).collect::<Vec<_>>(), COLUMNS)
+            }
+            LinkCommand::Status(Status { name: Some(name), place }) => show(place, &fetch(place, name)?),
+            LinkCommand::Status(Status { name: None, place }) => show_site(place, &site(place)?),
+            LinkCommand::Wait(wait) => wait.run(),
+            LinkCommand::Pause(it) => it.call("POST", "/pause", Some(json!({}))).and_then(|_| it.say("paused")),
+            LinkCommand::Resume(it) => it.call("POST", "/resume", Some(json!({}))).and_then(|_| it.say("resumed")),
+            LinkCommand::Switch(switch) => switch.run(),
+            LinkCommand::Promote(promote) => promote.run(),
+            LinkCommand::Orphans(command) => command.run(),
+            LinkCommand::Kept(command) => command.run(),
+            LinkCommand::Delete(delete) => delete.run(),
+        }
+    }
+}
+
+impl Named {
+    fn call(&self, method: &str, rest: &str, body: Option<Value>) -> Result<Value, CommandError> {
+        call(&self.place, &self.name, (method, rest), body)
+    }
+
+    fn say(&self, verb: &str) -> Result<(), CommandError> {
+        self.place.api.say(verb, std::slice::from_ref(&self.name))
+    }
+}
+
+impl Delete {
+    fn run(&self) -> Result<(), CommandError> {
+        let link = fetch(&self.it.place, &self.it.name)?;
+        if !self.yes {
+            confirm(&format!("Delete the link {}?", plain(&link.name)))?;
+        }
+        self.it.call("DELETE", "", None)?;
+        self.it.say("deleted")?;
+        if link.accepted {
+            tell!("the link returns when the other site dials: delete the link there too, or delete its user here");
+        }
+        if link.role.is_some_and(|role| role != SiteRole::Home) {
+            tell!("the vhost stays read-only here until `polylog link promote --force`");
+        }
+        Ok(())
+    }
+}
+
+/// The error for a missing link suggests a similar name.
+fn call(place: &InVhost, name: &str, (method, rest): (&str, &str), body: Option<Value>) -> Result<Value, CommandError> {
+    match place.api.call(&format!("link {name:?}"), method, &place.path("link", name, rest), body.as_ref()) {
+        Err(error) if error.exit == NOT_FOUND && method != "PUT" => {
+            Err(place.fetch("link", name).err().unwrap_or(error))
+        }
+        answer => answer,
+    }
+}
+
+fn fetch(place: &InVhost, name: &str) -> Result<Link, CommandError> {
+    parse(place.fetch("link", name)?)
+}
+
+fn site(place: &InVhost) -> Result<Site, CommandError> {
+    parse(place.api.call("the vhost", "GET", &format!("site?{}", place.parameter()), None)?)
+}
+
+fn row(link: &Link) -> Value {
+    let mut row = json!(link);
+    (row["lag"], row["other_side"]) = (link.lag_ms.map(span).into(), other_side(link).into());
+    row
+}
+
+fn other_side(link: &Link) -> String {
+    link.definition.addresses.as_ref().map_or_else(|| "dials this site".to_owned(), |addresses| addresses.join(","))
+}
+
+/// A lag of less than ten seconds deserves its tenths.
+fn span(ms: u64) -> String {
+    if ms < 10_000 { format!("{:.1}s", ms as f64 / 1e3) } else { age(ms) }
+}
+
+fn lag_text(link: &Link) -> String {
+    let records = link.lag_records.map(|count| crate::terminal::output::counted(count, "record"));
+    link.lag_ms.map(span).into_iter().chain(records).collect::<Vec<_>>().join(", ")
+}
+
+fn role_text(role: Option<SiteRole>, term: Option<u64>) -> String {
+    role.zip(term).map(|(role, term)| format!("{} in term {term}", word(&role))).unwrap_or_default()
+}
+
+fn show(place: &InVhost, link: &Link) -> Result<(), CommandError> {
+    let (definition, other) = (&link.definition, link.other_site.as_ref());
+    let joined = |names: &Option<Vec<String>>| names.as_deref().unwrap_or_default().join(" ");
+    let flow = |records, size| if records == 0 { String::new() } else { format!("{records} ({})", bytes(size)) };
+    let past_error = link.last_error.as_ref().zip(link.last_error_ms).filter(|_| link.error.is_none());
+    let past_error =
+        past_error.map(|(why, at_ms)| format!("{why} ({} ago)", age((now_ms() as u64).saturating_sub(at_ms))));
+    let since = match link.state {
+        LinkState::Paused | LinkState::Finished => String::new(),
+        _ => format!(" for {}", age(link.state_ms)),
+    };
+    let lines = [
+        ("link", link.name.clone()),
+        ("kind", format!("{}, {}", word(&link.kind), word(&link.direction))),
+        ("state", format!("{}{since}", word(&link.state).replace('_', " "))),
+        ("error", link.error.clone().unwrap_or_default()),
+        ("warning", link.warning.clone().unwrap_or_default()),
+        ("under way", link.order.as_ref().map(word).unwrap_or_default()),
+        ("lag", lag_text(link)),
+        ("this site", role_text(link.role, link.term)),
+        ("other site", other.map(|other| role_text(other.role, other.term)).unwrap_or_default()),
+        ("other side", other_side(link) + if definition.tls == Some(false) { " (without TLS)" } else { "" }),
+        ("other version", other.map(|other| other.version.clone()).unwrap_or_default()),
+        ("remote vhost", definition.remote_namespace.clone().unwrap_or_default()),
+        ("remote user", definition.remote_user.clone().unwrap_or_default()),
+        ("local user", definition.local_user.clone().unwrap_or_else(|| "the operator, with every right".to_owned())),
+        ("topics", joined(&definition.topics)),
+        ("groups", joined(&definition.groups)),
+        ("queues", joined(&definition.queues)),
+        ("filters", joined(&definition.filters)),
+        ("records in", flow(link.records_in, link.bytes_in)),
+        ("records out", flow(link.records_out, link.bytes_out)),
+        ("lost to retention", if link.missed_records == 0 { String::new() } else { link.missed_records.to_string() }),
+        ("last error", past_error.unwrap_or_default()),
+    ];
+    let parts: Vec<Value> = link.parts.iter().filter(|part| part.lag_records > 0).map(|part| json!(part)).collect();
+    let texts = std::iter::once(facts(lines)).chain((!parts.is_empty()).then(|| table(&parts, PART_COLUMNS)));
+    Output::new(place.api.json).document_or_texts(link, texts)
+}
+
+fn show_site(place: &InVhost, site: &Site) -> Result<(), CommandError> {
+    let hint =
+        |count: u64, verb: &str| if count == 0 { String::new() } else { format!("{count} (polylog link {verb} list)") };
+    let lines = [
+        ("vhost", site.namespace.clone()),
+        ("role", word(&site.role)),
+        ("term", site.term.to_string()),
+        ("this site", site.site_id.clone()),
+        ("home site", site.home_site_id.clone().unwrap_or_default()),
+        ("orphans", hint(site.orphan_records, "orphans")),
+        ("kept topics", hint(site.kept_topics.len() as u64, "kept")),
+    ];
+    Output::new(place.api.json).document_or_texts(site, std::iter::once(facts(lines)))
+}

@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The verbs that wait for a link: `wait`, `switch` and `promote`. Ending the command ends no order.
+
+use super::{Named, call, fetch, lag_text, role_text, site};
+use crate::commands::flags::InVhost;
+use crate::outcome::CommandError;
+use crate::remote::api::parse;
+use crate::terminal::output::{Progress, plain};
+use crate::terminal::prompt::confirm;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use ops::admin::links::shapes::{Link, LinkState, Site, SiteRole};
+use ops::advisor::word;
+use ops::text::moment::read_duration_ms;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A link reports every second.
+const REPORT_AGE: Duration = Duration::from_millis(1_200);
+
+#[derive(Args, Debug)]
+pub struct Patience {
+    /// Fail after this time
+    #[arg(long = "within", value_name = "TIME", default_value = "2m", value_parser = read_duration_ms)]
+    within_ms: i64,
+}
+
+#[derive(Args, Debug)]
+pub struct Wait {
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    it: Named,
+}
+
+#[derive(Args, Debug)]
+pub struct Switch {
+    /// Make the other site the home, instead of this site
+    #[arg(long)]
+    away: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    it: Named,
+}
+
+#[derive(Args, Debug)]
+pub struct Promote {
+    /// The link's name; a mirror needs none
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Accept that the records which this site lacks stay behind
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    place: InVhost,
+}
+
+impl Wait {
+    pub fn run(&self) -> Result<(), CommandError> {
+        let (Named { name, place }, began) = (&self.it, Instant::now());
+        // A report is up to a second old, so a lag of 0 may not cover the records that preceded this command.
+        let mut level_since = None;
+        let link = self.patience.until(place, name, "has not caught up", |link| {
+            let works = matches!(link.state, LinkState::Running | LinkState::Idle | LinkState::Finished);
+            let is_level = works && link.lag_records.unwrap_or(0) == 0;
+            let has_passed =
+                works && link.lag_ms.is_some_and(|ms| began.elapsed() > REPORT_AGE + Duration::from_millis(ms));
+            level_since = is_level.then(|| level_since.unwrap_or_else(Instant::now));
+            Ok(has_passed || level_since.is_some_and(|since| since.elapsed() > REPORT_AGE))
+        })?;
+        place.api.report(&json!(link), std::iter::once(format!("caught up: {name}")))
+    }
+}
+
+impl Switch {
+    pub fn run(&self) -> Result<(), CommandError> {
+        let Named { name, place } = &self.it;
+        let (before, began) = (fetch(place, name)?, Instant::now());
+        let wanted = if self.away { SiteRole::Mirror } else { SiteRole::Home };
+        if !self.yes && before.role != Some(wanted) {
+            confirm(match before.role {
+                None => "Drain the source, and let clients write to the imported topics here?",
+                Some(_) if self.away => "Close the vhost's clients here, and move its home to the other site?",
+                Some(_) => "Close the vhost's clients at the other site, and move its home here?",
+            })?;
+        }
+        self.it.call("POST", "/switch", Some(json!({ "away": self.away })))?;
+        let link = self.patience.until(place, name, "has not switched yet; repeat the command to wait", |link| {
+            let other_role = link.other_site.as_ref().and_then(|other| other.role);
+            match (link.role, link.order) {
+                (None, order) => Ok(order.is_none()),
+                (Some(role), _) if role == wanted => Ok(!self.away || other_role == Some(SiteRole::Home)),
+                (Some(SiteRole::Home | SiteRole::Mirror), None) if link.term == before.term && !is_moving(link) => {
+                    Err(failure(link, "did not switch, because the mirror did not come close to the home"))
+                }
+                (Some(_), _) => Ok(false),
+            }
+        })?;
+        let line = match link.role {
+            None => format!("cut over: {name}"),
+            Some(_) if before.role == link.role && before.term == link.term => {
+                let hint = if self.away { "" } else { "; --away moves the home to the other site" };
+                format!("this site is already {}{hint}", role_text(link.role, link.term))
+            }
+            Some(_) => {
+                let took_s = began.elapsed().as_secs_f64();
+                format!("switched in {took_s:.1} s: this site is {}", role_text(link.role, link.term))
+            }
+        };
+        place.api.report(&json!(link), std::iter::once(line))
+    }
+}
+
+impl Promote {
+    pub fn run(&self) -> Result<(), CommandError> {
+        let (place, body) = (&self.place, json!({ "force": true }));
+        if !self.force {
+            return Err(CommandError::usage(
+                "a promotion leaves behind the records that this site lacks. Pass --force, or use `polylog link switch`",
+            ));
+        }
+        let promoted = |site: Site| format!("promoted: this site is {}", role_text(Some(site.role), Some(site.term)));
+        let Some(name) = &self.name else {
+            let answer =
+                place.api.call("the vhost", "POST", &format!("site/promote?{}", place.parameter()), Some(&body))?;
+            return place.api.report(&answer, std::iter::once(promoted(parse(answer.clone())?)));
+        };
+        call(place, name, ("POST", "/promote"), Some(body))?;
+        let link = self.patience.until(place, name, "has not finished yet", |link| Ok(link.order.is_none()))?;
+        let line = if link.role.is_some() { promoted(site(place)?) } else { format!("promoted: {name}") };
+        place.api.report(&json!(link), std::iter::once(line))
+    }
+}
+
+impl Patience {
+    /// Polls the link. `complaint` completes the sentence "the link …" after the time limit.
+    fn until(
+        &self,
+        place: &InVhost,
+        name: &str,
+        complaint: &str,
+        mut is_done: impl FnMut(&Link) -> Result<bool, CommandError>,
+    ) -> Result<Link, CommandError> {
+        let (began, mut progress) = (Instant::now(), Progress::new(!place.api.json));
+        let outcome = loop {
+            let link = fetch(place, name)?;
+            match is_done(&link) {
+                Ok(false) if began.elapsed().as_millis() as i64 > self.within_ms => {
+                    break Err(failure(&link, complaint));
+                }
+                Ok(false) => progress.show(|| format!("{} {}", word(&link.state).replace('_', " "), lag_text(&link))),
+                done => break done.map(|_| link),
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        };
+        progress.end();
+        outcome
+    }
+}
+
+/// A switch that has begun ends without an order.
+fn is_moving(link: &Link) -> bool {
+    link.state == LinkState::Switching
+        || link
+            .other_site
+            .as_ref()
+            .is_some_and(|other| other.role != Some(SiteRole::Home) && link.role != Some(SiteRole::Home))
+}
+
+fn failure(link: &Link, complaint: &str) -> CommandError {
+    let cause = link.error.clone().or(link.warning.clone()).unwrap_or_else(|| format!("the lag is {}", lag_text(link)));
+    let state = word(&link.state).replace('_', " ");
+    CommandError::failed(plain(&format!("the link {:?} {complaint}. The link is {state}: {cause}", link.name)))
+}

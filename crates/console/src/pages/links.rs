@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The links of a namespace with the namespace's role, its orphans and its kept topics; and one link.
+
+use crate::actions::{button, primary};
+use crate::parts::chart::{tile, tiles};
+use crate::parts::deliveries::{notice, owner};
+use crate::parts::frame::Screen;
+use crate::parts::table::Table;
+use crate::parts::{self, Tone, text};
+use crate::view::{DEFAULT_NAMESPACE, View};
+use crate::words::Words;
+use icondata_lu as lu;
+use maud::{Markup, html};
+use ops::admin::Result;
+use ops::admin::links::OrphanSet;
+use ops::admin::links::shapes::{KeptReason, Link, LinkDirection, LinkKind, LinkState, Site, SiteRole};
+use ops::text::shell::quoted;
+
+const LAG: Words = ("Lag", "延迟");
+const BEHIND: Words = ("Records behind", "落后消息数");
+const OTHER_SIDE: Words = ("Other side", "对端");
+const THIS_SITE: Words = ("This site", "本站点");
+
+pub async fn list(view: &View<'_>) -> Result<Screen> {
+    let (list, site) = (view.ask("links").page::<Link>().await?, view.ask("site").get::<Site>().await);
+    let create = primary(view, "create-mirror", &[]);
+    let sentence = (
+        "A link mirrors this vhost to a standby site, copies topics between sites, or imports from another broker.",
+        "站点链接可以把此虚拟主机镜像到备用站点、在站点之间复制主题，或从其他消息服务器导入数据。",
+    );
+    let offer = html! { (create) (parts::command(view.look, "polylog link create dr --kind mirror --from home:7072")) };
+    let table = Table::new(view, &list.rows)
+        .text(("Name", "名称"), |it| parts::object(view, "link", &it.name))
+        .text(("State", "状态"), |it| badge(view, it.state))
+        .text(("Kind", "类型"), |it| view.t(kind(it)))
+        .text(OTHER_SIDE, |it| other_side(view, it))
+        .number(LAG, |it| lag(view, it))
+        .number(BEHIND, |it| text::maybe(it.lag_records, text::count))
+        .listing(&list, parts::nothing(view, lu::LuCable, ("No links yet", "还没有站点链接"), sentence, offer));
+    let orphans = match &site {
+        Ok(site) if site.orphan_records > 0 => parts::or_failure(view, orphans(view, site).await),
+        _ => html! {},
+    };
+    let line = match &site {
+        Ok(site) if site.term > 0 || site.role != SiteRole::Home => html! {
+            (view.t(THIS_SITE)) " " (standing(view, site.role, site.term))
+        },
+        _ => html! { (view.t(("Mirrors, copies and imports.", "镜像、复制与导入。"))) },
+    };
+    let buttons = html! {
+        @if site.as_ref().is_ok_and(|site| site.role != SiteRole::Home) { (button(view, "promote-site", &[])) }
+        (button(view, "create-import", &[])) (button(view, "create-copy", &[])) (create)
+    };
+    let body = html! { (table) (orphans) (parts::or_failure(view, site.map(|site| kept(view, &site)))) };
+    Ok(Screen::new("links", view.t(("Links", "站点链接")), body).state(line).buttons(buttons))
+}
+
+pub async fn one(view: &View<'_>) -> Result<Screen> {
+    let it: Link = view.ask("link").name(view.name()).get().await?;
+    let this = [("name", it.name.as_str())];
+    let figures = tiles([
+        tile(view, LAG, lag(view, &it), &[]),
+        tile(view, BEHIND, text::maybe(it.lag_records, text::count), &[]),
+        tile(view, ("Records in", "接收消息数"), text::count(it.records_in), &[]),
+        tile(view, ("Records out", "发送消息数"), text::count(it.records_out), &[]),
+    ]);
+    let is_import = matches!(it.kind, LinkKind::Kafka | LinkKind::RocketMq) && it.state != LinkState::Finished;
+    let works = matches!(it.state, LinkState::CatchingUp | LinkState::Running | LinkState::Switching);
+    let buttons = html! {
+        (button(view, "delete-link", &this))
+        @if !it.accepted { (button(view, "change-link", &this)) }
+        @if it.state == LinkState::Paused { (primary(view, "resume-link", &this)) }
+        @else { (button(view, "pause-link", &this)) }
+        @match (it.role, works) {
+            (Some(SiteRole::Mirror), true) => (primary(view, "switch-link", &this)),
+            (Some(SiteRole::Home), true) => (primary(view, "switch-link-away", &this)),
+            (Some(SiteRole::Mirror | SiteRole::Stopped), false) => (button(view, "promote-link", &this)),
+            (Some(SiteRole::Home), false) if it.state == LinkState::Split => (button(view, "promote-link", &this)),
+            (None, true) if is_import => (primary(view, "cut-over-link", &this)),
+            (None, false) if is_import => (button(view, "promote-link", &this)),
+            _ => {}
+        }
+    };
+    let behind: Vec<_> = it.parts.iter().filter(|part| part.lag_records > 0).collect();
+    let body = html! {
+        (notices(view, &it)) (figures) (diagram(view, &it))
+        @if !behind.is_empty() {
+            (Table::new(view, &behind)
+                .text(("Topic or queue", "主题或队列"), |part| text::name(&part.name))
+                .number(BEHIND, |part| text::count(part.lag_records))
+                .card(("Furthest behind", "落后最多"), ("Nothing is behind.", "没有落后的对象。")))
+        }
+        (settings(view, &it))
+    };
+    let line = html! { (badge(view, it.state)) " " (view.t(kind(&it))) };
+    Ok(Screen::new("links", &it.name, body).state(line).buttons(buttons))
+}
+
+fn badge(view: &View, state: LinkState) -> Markup {
+    let (tone, word) = match state {
+        LinkState::Split => (Tone::Bad, ("Two homes", "出现两个主站点")),
+        LinkState::Broken => (Tone::Bad, ("Broken", "已中断")),
+        LinkState::Connecting => (Tone::Idle, ("Connecting", "连接中")),
+        LinkState::CatchingUp => (Tone::Warn, ("Catching up", "追赶中")),
+        LinkState::Switching => (Tone::Warn, ("Switching", "切换中")),
+        LinkState::Paused => (Tone::Idle, ("Paused", "已暂停")),
+        LinkState::Running => (Tone::Good, ("Running", "运行中")),
+        LinkState::Idle => (Tone::Idle, ("Standing by", "待命")),
+        LinkState::Finished => (Tone::Good, ("Cut over", "已切换")),
+    };
+    parts::state(tone, view.t(word))
+}
+
+fn kind(it: &Link) -> Words {
+    match (it.kind, it.direction) {
+        (LinkKind::Mirror, LinkDirection::In) => ("Mirror of the other site", "镜像对端站点"),
+        (LinkKind::Mirror, _) => ("Mirror to the other site", "镜像到对端站点"),
+        (LinkKind::Copy, LinkDirection::In) => ("Copy from the other site", "从对端站点复制"),
+        (LinkKind::Copy, LinkDirection::Out) => ("Copy to the other site", "复制到对端站点"),
+        (LinkKind::Copy, LinkDirection::Both) => ("Copy in both directions", "双向复制"),
+        (LinkKind::Kafka, _) => ("Import from Kafka", "从 Kafka 导入"),
+        (LinkKind::RocketMq, _) => ("Import from RocketMQ", "从 RocketMQ 导入"),
+        (LinkKind::RabbitMq, LinkDirection::In) => ("Queues from RabbitMQ", "从 RabbitMQ 迁入队列"),
+        (LinkKind::RabbitMq, _) => ("Queues to RabbitMQ", "向 RabbitMQ 迁出队列"),
+        (LinkKind::Mqtt, _) => ("MQTT bridge", "MQTT 桥接"),
+    }
+}
+
+fn role(role: SiteRole) -> (Tone, Words) {
+    match role {
+        SiteRole::Home => (Tone::Good, ("Home", "主站点")),
+        SiteRole::Stopped => (Tone::Warn, ("Stopped", "已停止服务")),
+        SiteRole::Mirror => (Tone::Idle, ("Read-only mirror", "只读镜像")),
+    }
+}
+
+fn standing(view: &View, of: SiteRole, term: u64) -> Markup {
+    let (tone, word) = role(of);
+    html! { (parts::state(tone, view.t(word))) " " (say!(view, "in term {term}", "第 {term} 任期")) }
+}
+
+fn lag(view: &View, it: &Link) -> Markup {
+    text::maybe(it.lag_ms, |ms| match ms {
+        ..10_000 => html! { (format!("{:.1} {}", ms as f64 / 1e3, view.t(("s", "秒")))) },
+        _ => html! { (text::duration(view, ms)) },
+    })
+}
+
+fn other_side(view: &View, it: &Link) -> Markup {
+    match &it.definition.addresses {
+        Some(addresses) => text::code(&addresses.join(", ")),
+        None => html! { span.muted { (view.t(("Dials this site", "由对端发起连接"))) } },
+    }
+}
+
+fn notices(view: &View, it: &Link) -> Markup {
+    let missed = text::grouped(it.missed_records);
+    let lost = say!(
+        view,
+        "Retention removed {missed} records before the link had carried them.",
+        "有 {missed} 条消息在传输之前已被保留策略删除。"
+    );
+    let trouble = match it.state {
+        LinkState::Split => ("Both sites accept writes. Choose one home:", "两个站点都在接受写入，请选定一个主站点："),
+        _ => ("The link does not work, and keeps trying:", "链接不可用，正在重试："),
+    };
+    let clear =
+        ("The password and the records cross the network without TLS.", "密码和消息未经 TLS 加密即通过网络传输。");
+    html! {
+        @if let Some(error) = &it.error { (notice(Tone::Bad, view.t(trouble), Some(error))) }
+        @if let Some(warning) = &it.warning { (notice(Tone::Warn, view.t(("Warning:", "警告：")), Some(warning))) }
+        @if it.missed_records > 0 { (notice(Tone::Bad, &lost, None)) }
+        @if it.is_exposed() { (notice(Tone::Warn, view.t(clear), None)) }
+    }
+}
+
+fn diagram(view: &View, it: &Link) -> Markup {
+    let note = |of: Option<SiteRole>, term: Option<u64>, otherwise: Markup| {
+        of.zip(term).map_or(otherwise, |(of, term)| {
+            html! { (view.t(role(of).1)) " · " (say!(view, "term {term}", "第 {term} 任期")) }
+        })
+    };
+    let other = it.other_site.as_ref();
+    let here =
+        || parts::node(lu::LuServer, html! { (view.t(THIS_SITE)) }, note(it.role, it.term, text::name(&it.namespace)));
+    let there = || {
+        let note = note(other.and_then(|it| it.role), other.and_then(|it| it.term), other_side(view, it));
+        parts::node(lu::LuGlobe, html! { (view.t(OTHER_SIDE)) }, note)
+    };
+    let (from, to) = match it.direction {
+        LinkDirection::In => (vec![there()], vec![here()]),
+        LinkDirection::Out => (vec![here()], vec![there()]),
+        LinkDirection::Both => (vec![here(), there()], vec![there(), here()]),
+    };
+    let centre = parts::node(lu::LuCable, html! { b { (text::name(&it.name)) } }, view.t(("Link", "站点链接")));
+    parts::flow(view, (from, ("No source", "没有来源")), centre, (to, ("No target", "没有目标")))
+}
+
+fn settings(view: &View, it: &Link) -> Markup {
+    let given = &it.definition;
+    let (names, name) = (
+        |all: &Option<Vec<String>>| all.as_ref().map(text::names),
+        |one: &Option<String>| one.as_deref().map(text::name),
+    );
+    let last_error = it.last_error.as_ref().zip(it.last_error_ms).filter(|_| it.error.is_none());
+    let facts = [
+        (OTHER_SIDE, Some(other_side(view, it))),
+        (("TLS", "TLS"), given.tls.map(|has_tls| parts::yes_no(view, has_tls))),
+        (("Version there", "对端版本"), it.other_site.as_ref().map(|other| text::name(&other.version))),
+        (("Vhost there", "对端虚拟主机"), name(&given.remote_namespace)),
+        (("User there", "对端用户"), name(&given.remote_user)),
+        (("Acts as", "执行身份"), Some(owner(view, given.local_user.as_deref()))),
+        (("Topics", "主题"), names(&given.topics)),
+        (("Groups", "消费组"), names(&given.groups)),
+        (("Queues", "队列"), names(&given.queues)),
+        (("Filters", "主题过滤器"), names(&given.filters)),
+        (("Links that a record may cross", "最大转发跳数"), given.hops_max.map(text::count)),
+        (
+            ("Bytes in and out", "接收与发送字节数"),
+            Some(html! { (text::bytes(it.bytes_in)) " / " (text::bytes(it.bytes_out)) }),
+        ),
+        (("Created", "创建时间"), Some(text::moment(view, it.created_at_ms))),
+        (
+            ("Last error", "最近的错误"),
+            last_error.map(
+                |(why, at_ms)| html! { (text::moment(view, at_ms)) " " span.muted lang="en" { (text::long(why)) } },
+            ),
+        ),
+    ];
+    parts::facts(
+        view,
+        ("Settings", "配置"),
+        facts.into_iter().filter_map(|(label, value)| Some((label, value?))).collect(),
+    )
+}
+
+async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
+    let sets: Vec<OrphanSet> = view.ask("orphans").rows().await?;
+    let vhost = match view.namespace.as_str() {
+        DEFAULT_NAMESPACE => String::new(),
+        name => format!(" --vhost {}", quoted(name)),
+    };
+    let (advice, line) = match site.role {
+        SiteRole::Home => {
+            (("Publish them again here:", "可在本站点重新发布："), format!("polylog link orphans republish{vhost}"))
+        }
+        SiteRole::Stopped | SiteRole::Mirror => (
+            ("Export them, and republish the file at the home site:", "请先导出，再到主站点重新发布该文件："),
+            format!("polylog link orphans export{vhost} > orphans.jsonl"),
+        ),
+    };
+    let count = text::grouped(site.orphan_records);
+    let sentence = say!(
+        view,
+        "Only this site has up to {count} records that it accepted as a former home.",
+        "本站点作为旧主站点时接受的最多 {count} 条消息只保存在本站点。"
+    );
+    let table = Table::new(view, &sets)
+        .text(("Topic or queue", "主题或队列"), |it| match it.topic.as_ref().or(it.queue.as_ref()) {
+            Some(name) => text::name(name),
+            None => html! { (view.t(("Delayed messages", "延迟消息"))) },
+        })
+        .number(("Partition", "分区"), |it| text::maybe(it.partition, |index| html! { (index) }))
+        .number(("Records", "消息数"), |it| text::count(it.record_count));
+    Ok(html! {
+        (notice(Tone::Warn, &format!("{sentence} {}", view.t(advice)), None))
+        (parts::command(view.look, &line))
+        (table.card(("Orphans", "孤儿消息"), ("No orphans.", "没有孤儿消息。")))
+    })
+}
+
+fn kept(view: &View, site: &Site) -> Markup {
+    let table = Table::new(view, &site.kept_topics)
+        .text(("Topic", "主题"), |it| text::name(&it.name))
+        .text(("Reason", "原因"), |it| {
+            view.t(match it.reason {
+                KeptReason::Deleted => ("Deleted at the home site", "已在主站点删除"),
+                KeptReason::Recopied => ("Replaced by a fresh copy", "已被重新复制的数据取代"),
+                KeptReason::Orphans => ("Holds orphans", "含有孤儿消息"),
+            })
+        })
+        .number(("Partitions", "分区数"), |it| it.partition_count)
+        .number(("Goes", "删除时间"), |it| text::maybe(it.until_ms, |at_ms| text::moment(view, at_ms)))
+        .actions(|it| {
+            let this = [("name", it.name.as_str()), ("id", it.id.as_str())];
+            html! { (button(view, "restore-topic", &this)) (button(view, "discard-topic", &this)) }
+        });
+    html! { @if !site.kept_topics.is_empty() {
+        (table.card(("Kept topics", "暂存的主题"), ("No kept topics.", "没有暂存的主题。")))
+    } }
+}

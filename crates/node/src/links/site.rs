@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Dials another site, and drives the link's end like a client's connection.
+//!
+//! Must not know: the protocol between sites. The end reports to the coordinator and follows its orders by itself.
+
+use super::entrance::{self, Ends};
+use super::{Runner, Running};
+use crate::net::accept::Shared;
+use crate::net::connection::{Bounds, Connection, End as Closed, Outcome};
+use crate::net::dial::Dialled;
+use crate::net::tls::Tls;
+use kernel::mirror::SiteId;
+use model::base64;
+use service_links::{End, Site};
+
+/// The facts about this site that only the node knows.
+pub(super) fn describe(shared: &Shared) -> Site {
+    Site { key_fingerprint: first_bytes(&shared.node.logins.keyring.sign(["link"])), ..identify(&shared.info) }
+}
+
+/// Like [`describe`], without the fingerprint.
+pub(super) fn identify(node: &contract::NodeInfo) -> Site {
+    Site {
+        id: SiteId(first_bytes(&node.cluster_id)),
+        key_fingerprint: [0; 16],
+        version: env!("CARGO_PKG_VERSION").into(),
+    }
+}
+
+fn first_bytes(id: &str) -> [u8; 16] {
+    base64::read_id(id).and_then(|bytes| bytes.first_chunk().copied()).unwrap_or_default()
+}
+
+pub(super) fn dial(runner: Runner) -> Running {
+    Box::pin(async move {
+        let (socket, tls) = match runner.dial_any().await? {
+            Dialled::Plain(socket) => (socket, None),
+            Dialled::Tls(stream) => {
+                let (socket, connection) = stream.into_inner();
+                (socket, Some(Box::new(Tls::dialled(connection))))
+            }
+        };
+        let lost = |error: std::io::Error| format!("the connection to the other site broke: {error}");
+        let ends = Ends { local: socket.local_addr().map_err(lost)?, remote: socket.peer_addr().map_err(lost)? };
+        let (shared, password) = (runner.shared(), runner.password().map(str::to_owned));
+        let open = |peer: &_, ctx| End::dial(peer, describe(shared), ctx, runner.link().clone(), password);
+        let driver = entrance::enter(shared, (runner.namespace(), runner.definition()), ends, open)?;
+        let (share, bounds) = (shared.memory.share(driver.memory()), Bounds { output_bytes_max: usize::MAX });
+        let mut connection = Box::new(Connection::new(shared.node.clone(), (socket, tls), driver, bounds, share));
+        // Only the connections of an event loop migrate.
+        let Outcome::Ended(closed) = connection.run().await else { return Ok(()) };
+        match closed {
+            Closed::Closed if connection.has_finished() => Ok(()),
+            Closed::Closed | Closed::Visits => Err(format!(
+                "{} has closed the connection; check that this is the other site's links.bind, and read the log there",
+                ends.remote
+            )),
+            Closed::Evicted => Err("the node has closed the link's connection for lack of memory".to_owned()),
+            Closed::Socket(error) => Err(lost(error)),
+            Closed::Fault(why) => Err(why),
+        }
+    })
+}

@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Links between sites, and links to other brokers. This file holds the operations on a link.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `shapes.rs` | the requests and answers about links and sites |
+//! | `definitions.rs` | the translation between a stored definition and its shape, and the defaults |
+//! | `rows.rs` | a link's status as a row, for callers, metrics, alerts and the advisor |
+//! | `site.rs` | a namespace's role at this site: switches, promotions, and the topics that a mirror has kept |
+//! | `orphans.rs`, `orphan_records.rs` | the records that only a former home has: lists, export, publishing, release |
+//!
+//! Every operation needs the administrator tag, and no permission in the namespace.
+//! Invariant: no answer, error or audit line holds a password or a private key.
+//! Must not know: how a link carries records.
+
+mod definitions;
+mod orphan_records;
+mod orphans;
+mod rows;
+pub mod shapes;
+mod site;
+
+pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
+pub use orphans::{OrphanSet, ReleaseOrphans, count_orphans};
+pub use rows::{SiteFigures, all_links, all_sites, links_of};
+
+use super::error::optional;
+use super::listing::{Key, Selector};
+use super::{Admin, AdminError, ErrorKind, Page, Query, Result, Right, Saved, Scope};
+use model::format::Format;
+use service_links::definitions::check_name;
+use service_links::requests::{Answer, Refusal, Request, Shown, Verb};
+use shapes::{Link, LinkDefinition};
+use std::fmt::Display;
+
+impl Admin {
+    /// Lists the links of one namespace, or of all namespaces. The rows lack the certificates.
+    pub async fn links(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Link>> {
+        self.require(Right::Administer)?;
+        let mut selector = Selector::new(query)?;
+        let links = match namespace {
+            Some(namespace) => links_of(&self.enter_links(namespace)?).await?,
+            None => all_links(&self.host).await?,
+        };
+        for link in links {
+            selector.offer(Key::within(&link.namespace.clone(), &link.name.clone()), link);
+        }
+        Ok(selector.finish())
+    }
+
+    pub async fn link(&self, namespace: &str, name: &str) -> Result<Link> {
+        let scope = self.enter_links(namespace)?;
+        Ok(rows::link(&scope.catalog(), &scope.name, find(&scope, name).await?))
+    }
+
+    /// Creates a link, or changes the given parts of a link. The link connects afterwards, and reports its errors.
+    ///
+    /// # Errors
+    /// `Invalid` for a bad field. `Conflict` before the upgrade to format 4, and for a link that the other site dials.
+    pub async fn save_link(&self, namespace: &str, name: &str, new: LinkDefinition) -> Result<Saved> {
+        let scope = self.enter_changing_links(namespace)?;
+        check_name(name).map_err(AdminError::invalid)?;
+        let old = optional(find(&scope, name).await)?.map(|shown| shown.link.definition);
+        let (created, is_paused) = (old.is_none(), new.paused);
+        if !created && is_paused.is_some() {
+            return Err(AdminError::invalid("paused applies to a new link; pause or resume this link instead"));
+        }
+        let definition = Box::new(self.define_link(&scope, name, old, new)?);
+        let addresses = definition.remote.iter().flat_map(|remote| &remote.addresses);
+        let change = format!("{} {}", definition.kind.name(), addresses.cloned().collect::<Vec<_>>().join(","));
+        if created {
+            let id = u128::from_le_bytes(self.host.random_bytes()) as u64;
+            ask(&scope, name, &Request::Create { id, definition, is_paused: is_paused == Some(true) }).await?;
+        } else {
+            steer(&scope, name, Verb::Redefine(definition)).await?;
+        }
+        self.note_link(&scope, name, format_args!("{}: {change}", if created { "created" } else { "changed" }));
+        Ok(Saved { created })
+    }
+
+    /// The link keeps its position. Retention goes on at the source, and may overtake the link.
+    pub async fn pause_link(&self, namespace: &str, name: &str) -> Result<()> {
+        self.steer_link(namespace, name, Verb::Pause, "paused").await
+    }
+
+    pub async fn resume_link(&self, namespace: &str, name: &str) -> Result<()> {
+        self.steer_link(namespace, name, Verb::Resume, "resumed").await
+    }
+
+    /// Deletes no record, and changes no role: a mirror stays read-only until its promotion.
+    pub async fn delete_link(&self, namespace: &str, name: &str) -> Result<()> {
+        self.steer_link(namespace, name, Verb::Delete, "deleted").await
+    }
+
+    async fn steer_link(&self, namespace: &str, name: &str, verb: Verb, change: &str) -> Result<()> {
+        let scope = self.enter_changing_links(namespace)?;
+        steer(&scope, name, verb).await?;
+        self.note_link(&scope, name, change);
+        Ok(())
+    }
+
+    fn enter_links(&self, namespace: &str) -> Result<Scope> {
+        self.require(Right::Administer)?;
+        // Unchecked: an administrator can grant any permission.
+        Ok(Scope::system(&self.host, namespace)?.acting_as(self.trusted(namespace).owning_nothing()))
+    }
+
+    fn enter_changing_links(&self, namespace: &str) -> Result<Scope> {
+        let scope = self.enter_links(namespace)?;
+        self.check_changeable(&scope)?;
+        self.require_format(Format::V4, "a link").map(|()| scope)
+    }
+
+    /// Writes the audit line of a change, and lets this node's links follow the change at once.
+    fn note_link(&self, scope: &Scope, name: &str, change: impl Display) {
+        self.trusted(&scope.name).requester().changed(format_args!("link {name}"), change);
+        self.host.wake_links();
+    }
+}
+
+/// Before the upgrade to format 4, a shard may run on a node that knows no links.
+fn may_have_links(scope: &Scope) -> bool {
+    scope.catalog().format().get() >= Format::V4
+}
+
+async fn find(scope: &Scope, name: &str) -> Result<Shown> {
+    if !may_have_links(scope) {
+        return Err(AdminError::not_found("link", name));
+    }
+    match ask(scope, name, &Request::Get { name: name.to_owned() }).await? {
+        Answer::Link(shown) => Ok(*shown),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn steer(scope: &Scope, name: &str, verb: Verb) -> Result<()> {
+    ask(scope, name, &Request::Steer { name: name.to_owned(), verb }).await.map(drop)
+}
+
+async fn ask(scope: &Scope, name: &str, request: &Request) -> Result<Answer> {
+    Answer::of(scope.ask(request.command()).await?).map_err(|refusal| {
+        let kind = match refusal {
+            Refusal::Missing => return AdminError::not_found("link", name),
+            Refusal::Denied => ErrorKind::Forbidden,
+            Refusal::Invalid(_) => ErrorKind::Invalid,
+            Refusal::Exists | Refusal::Conflict(_) | Refusal::Full(_) => ErrorKind::Conflict,
+            Refusal::Unavailable => ErrorKind::Unavailable,
+        };
+        AdminError::new(kind, refusal.to_string())
+    })
+}

@@ -1,0 +1,345 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The exported form of an orphan, and its way back into a topic or a queue.
+//!
+//! Invariant: the form keeps every byte and names no id of a site, so any site can publish the record again.
+//! Must not know: where orphans are stored.
+
+use crate::admin::error::not_now;
+use crate::admin::messages::{Encoding, Payload};
+use crate::admin::{Admin, AdminError, Result, Scope, topics};
+use bytes::Bytes;
+use kernel::command::Publish;
+use kernel::error::PublishError;
+use kernel::mirror::{logs, state};
+use kernel::origin::Origin;
+use kernel::queue::{AttributeValue, Attributes, QueueError, Route};
+use kernel::reply::ReadReply;
+use kernel::{Command, Reply};
+use model::batch::{self, Header, NewRecord};
+use model::{Offset, ShardId, base64};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A page ends with the record that reaches one of these bounds.
+const PAGE_RECORDS_MAX: usize = 1_000;
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// An orphan, with everything that publishing it again needs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanRecord {
+    /// The topic; null for a message of a queue, and for a delayed message.
+    pub topic: Option<String>,
+    /// The partition's index.
+    pub partition: Option<u32>,
+    /// The queue that held the message.
+    pub queue: Option<String>,
+    /// The former position in the partition or the queue.
+    pub offset: u64,
+    /// Milliseconds since 1970.
+    pub timestamp_ms: i64,
+    /// The key.
+    pub key: Option<Payload>,
+    /// The value.
+    pub value: Option<Payload>,
+    /// All headers. The first header may be the writing protocol's own, which holds the message's properties.
+    pub headers: Vec<OrphanHeader>,
+    /// The number of the writing protocol.
+    pub origin: u16,
+    /// The way of a message without a topic.
+    pub route: Option<OrphanRoute>,
+}
+
+/// A header of an orphan.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanHeader {
+    /// The name.
+    pub name: Payload,
+    /// The value.
+    pub value: Option<Payload>,
+}
+
+/// The way of an orphan to its queues.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanRoute {
+    /// The exchange. Empty for the default exchange.
+    pub exchange: String,
+    /// The routing keys.
+    pub keys: Vec<Payload>,
+    /// The priority.
+    pub priority: u16,
+    /// The time to live.
+    pub ttl_ms: Option<u64>,
+    /// The rest of the delay, at the time of the export.
+    pub delay_ms: Option<u64>,
+    /// The name by which a client recalls a delayed message.
+    pub id: Option<Payload>,
+    /// The headers by which an exchange routes a delayed message.
+    pub inputs: Vec<RoutingInput>,
+}
+
+/// A header or a property by which an exchange routes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RoutingInput {
+    /// `void`, `bool`, `int`, `float`, `bytes` or `other` for a header; `message_id`, `correlation_id` or `timestamp`.
+    pub kind: String,
+    /// The header's name.
+    pub name: Payload,
+    /// The value.
+    pub value: Payload,
+}
+
+/// Consecutive orphans of one set.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanRecords {
+    /// The records in their order.
+    pub records: Vec<OrphanRecord>,
+    /// The offset at which to continue; null at the end.
+    pub next_offset: Option<u64>,
+}
+
+/// Publishes exported orphans at the home site.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PublishOrphans {
+    /// At most 1,000 records.
+    pub records: Vec<OrphanRecord>,
+}
+
+/// The outcome of publishing orphans.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphansPublished {
+    /// The records that are stored.
+    pub published: u64,
+    /// The other records.
+    pub failures: Vec<OrphanFailure>,
+}
+
+/// A record that the broker has not stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanFailure {
+    /// The record's place in the request, from 0.
+    pub index: u64,
+    /// The reason.
+    pub error: String,
+}
+
+impl Admin {
+    /// Appends each record to its topic, or routes it to its queue, in order. The records get new offsets.
+    pub async fn publish_orphans(&self, namespace: &str, request: PublishOrphans) -> Result<OrphansPublished> {
+        let scope = self.enter_changing_links(namespace)?;
+        if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
+            return Err(AdminError::conflict(
+                "only the home site takes records: export the orphans, and publish there",
+            ));
+        }
+        if request.records.len() > PAGE_RECORDS_MAX {
+            return Err(AdminError::invalid(format!("a request has at most {PAGE_RECORDS_MAX} records")));
+        }
+        let (mut indexes, mut commands, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, record) in (0..).zip(&request.records) {
+            match command(&scope, record) {
+                Ok(command) => {
+                    indexes.push(index);
+                    commands.push(command);
+                }
+                Err(error) => failures.push(OrphanFailure { index, error: error.text }),
+            }
+        }
+        for (index, reply) in indexes.into_iter().zip(scope.ask_shards(commands).await?) {
+            failures.extend(outcome(reply).err().map(|error| OrphanFailure { index, error: error.text }));
+        }
+        failures.sort_by_key(|failure| failure.index);
+        let published = (request.records.len() - failures.len()) as u64;
+        self.note_site(&scope, format_args!("published {published} orphans"));
+        Ok(OrphansPublished { published, failures })
+    }
+}
+
+pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -> Result<OrphanRecords> {
+    let (end, mut records, mut bytes) = (orphans.offsets().end, Vec::new(), 0);
+    let malformed = || AdminError::conflict(format!("a batch behind offset {from} is malformed"));
+    for mut piece in read.pieces {
+        while !piece.is_empty() {
+            let header =
+                Header::read(&piece).filter(|it| (1..=piece.len()).contains(&it.bytes)).ok_or_else(malformed)?;
+            let stored = piece.split_to(header.bytes);
+            // A packed batch may begin before the orphans, so each record counts with its own offset.
+            let is_orphan = |offset| offset >= from && orphans.holds(&Header { base_offset: offset, ..header });
+            for record in batch::Records::of(&batch::inflate(&stored, &header).map_err(|_| malformed())?, &header) {
+                let record = record.map_err(|_| malformed())?;
+                let offset = header.base_offset.0 + u64::try_from(record.offset_delta).map_err(|_| malformed())?;
+                if !is_orphan(Offset(offset)) {
+                    continue;
+                }
+                if records.len() == PAGE_RECORDS_MAX || bytes >= PAGE_BYTES_MAX {
+                    return Ok(OrphanRecords { records, next_offset: Some(offset) });
+                }
+                bytes += record.fields.len();
+                let (topic, partition) = (Some(orphans.topic.to_string()), Some(orphans.index));
+                records.push(OrphanRecord {
+                    topic,
+                    partition,
+                    ..exported(offset, &record, Origin::of_stored(&header))
+                });
+            }
+        }
+    }
+    if read.next <= from && from < end {
+        return Err(AdminError::unavailable("an open transaction precedes these orphans; let the link catch up first"));
+    }
+    Ok(OrphanRecords { records, next_offset: (read.next < end).then_some(read.next.0) })
+}
+
+pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Result<OrphanRecords> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for state::Orphan { offset, route } in orphans {
+        if records.len() == PAGE_RECORDS_MAX || bytes >= PAGE_BYTES_MAX {
+            break;
+        }
+        bytes += route.batch.bytes().len();
+        let body = &route.batch.bytes()[batch::HEADER_BYTES..];
+        let record = batch::Records::of(body, route.batch.header()).next().and_then(|record| record.ok());
+        let record =
+            record.ok_or_else(|| AdminError::conflict(format!("the record at offset {offset} is malformed")))?;
+        let way = OrphanRoute {
+            exchange: route.topic.to_string(),
+            keys: route.keys.iter().map(|key| Payload::whole(key)).collect(),
+            priority: route.priority.into(),
+            ttl_ms: route.ttl_ms,
+            delay_ms: route.delay_ms,
+            id: route.id.as_deref().map(Payload::whole),
+            inputs: route.attributes.as_deref().map(inputs).unwrap_or_default(),
+        };
+        let (queue, partition) = (queue.map(str::to_owned), route.partition);
+        records.push(OrphanRecord { queue, partition, route: Some(way), ..exported(offset, &record, route.origin) });
+    }
+    Ok(OrphanRecords { next_offset: records.last().map(|last| last.offset + 1), records })
+}
+
+fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRecord {
+    let header = |(name, value): (&[u8], Option<&[u8]>)| OrphanHeader {
+        name: Payload::whole(name),
+        value: value.map(Payload::whole),
+    };
+    OrphanRecord {
+        topic: None,
+        partition: None,
+        queue: None,
+        offset,
+        timestamp_ms: record.timestamp_ms,
+        key: record.key.map(Payload::whole),
+        value: record.value.map(Payload::whole),
+        headers: record.headers().map(header).collect(),
+        origin: origin.0.into(),
+        route: None,
+    }
+}
+
+fn inputs(attributes: &Attributes) -> Vec<RoutingInput> {
+    let input = |kind: &str, name: &[u8], value: &[u8]| RoutingInput {
+        kind: kind.to_owned(),
+        name: Payload::whole(name),
+        value: Payload::whole(value),
+    };
+    let headers = attributes.headers.iter().map(|(name, value)| match value {
+        AttributeValue::Void => input("void", name, b""),
+        AttributeValue::Bool(value) => input("bool", name, value.to_string().as_bytes()),
+        AttributeValue::Int(value) => input("int", name, value.to_string().as_bytes()),
+        AttributeValue::Float(value) => input("float", name, value.to_string().as_bytes()),
+        AttributeValue::Bytes(value) => input("bytes", name, value),
+        AttributeValue::Other(value) => input("other", name, value),
+    });
+    let Attributes { message_id, correlation_id, timestamp, .. } = attributes;
+    let properties = [("message_id", message_id), ("correlation_id", correlation_id), ("timestamp", timestamp)];
+    headers.chain(properties.into_iter().filter_map(|(kind, value)| Some(input(kind, b"", value.as_ref()?)))).collect()
+}
+
+fn attributes(inputs: &[RoutingInput]) -> Result<Attributes> {
+    let mut attributes = Attributes::default();
+    for RoutingInput { kind, name, value } in inputs {
+        let malformed = || AdminError::invalid(format!("a routing input of the kind {kind:?} is malformed"));
+        let value = match kind.as_str() {
+            "void" => AttributeValue::Void,
+            "bool" => AttributeValue::Bool(value.data.parse().map_err(|_| malformed())?),
+            "int" => AttributeValue::Int(value.data.parse().map_err(|_| malformed())?),
+            "float" => AttributeValue::Float(value.data.parse().map_err(|_| malformed())?),
+            "bytes" => AttributeValue::Bytes(bytes(value)?),
+            "other" => AttributeValue::Other(bytes(value)?),
+            property => {
+                *match property {
+                    "message_id" => &mut attributes.message_id,
+                    "correlation_id" => &mut attributes.correlation_id,
+                    "timestamp" => &mut attributes.timestamp,
+                    _ => return Err(malformed()),
+                } = Some(bytes(value)?);
+                continue;
+            }
+        };
+        attributes.headers.push((bytes(name)?, value));
+    }
+    Ok(attributes)
+}
+
+fn bytes(payload: &Payload) -> Result<Bytes> {
+    match payload.encoding {
+        Encoding::Text => Ok(payload.data.clone().into()),
+        Encoding::Base64 => {
+            base64::read(&payload.data).map(Bytes::from).ok_or_else(|| AdminError::invalid("bad base64"))
+        }
+    }
+}
+
+fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
+    let optional = |payload: &Option<Payload>| payload.as_ref().map(bytes).transpose();
+    let small =
+        |number: u16| u8::try_from(number).map_err(|_| AdminError::invalid("origin and priority are below 256"));
+    let headers = orphan.headers.iter().map(|header| Ok((bytes(&header.name)?, optional(&header.value)?)));
+    let (key, value, headers) = (optional(&orphan.key)?, optional(&orphan.value)?, headers.collect::<Result<_>>()?);
+    let (origin, has_keys) = (Origin(small(orphan.origin)?), key.is_some());
+    let batch =
+        batch::build(&[NewRecord { timestamp_ms: orphan.timestamp_ms, key, value, headers }], origin.numbering());
+    match (&orphan.topic, &orphan.route) {
+        (Some(name), None) => {
+            let topic = topics::find(scope, name)?;
+            // The old home may have added partitions that the new home has never seen.
+            let index = orphan.partition.unwrap_or(0).checked_rem(topic.partitions.len() as u32).unwrap_or(0);
+            let place = topics::placement(&topic, index)?;
+            // The messages that the record has fed to queues are orphans of those queues.
+            let (partition, feeds_queues) = (place.partition, false);
+            let publish =
+                Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues, writer: None };
+            Ok((place.shard, Command::Publish(publish)))
+        }
+        (None, Some(way)) if !way.keys.is_empty() => {
+            let keys = way.keys.iter().map(bytes).collect::<Result<_>>()?;
+            let route = Route {
+                attributes: (!way.inputs.is_empty()).then(|| attributes(&way.inputs).map(Box::new)).transpose()?,
+                priority: small(way.priority)?,
+                ttl_ms: way.ttl_ms,
+                delay_ms: way.delay_ms,
+                insists_on_delay: way.delay_ms.is_some(),
+                partition: orphan.partition,
+                id: optional(&way.id)?,
+                ..Route::plain(way.exchange.as_str().into(), keys, batch, origin)
+            };
+            Ok((scope.shard(), Command::Route(Box::new(route))))
+        }
+        _ => Err(AdminError::invalid("a record has either a topic, or a route with a key")),
+    }
+}
+
+fn outcome(reply: Reply) -> Result<()> {
+    match reply {
+        Reply::Published(Ok(_)) => Ok(()),
+        Reply::Published(Err(PublishError::Invalid(rejection))) => Err(QueueError::Invalid(rejection).into()),
+        Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
+        Reply::Published(Err(PublishError::Full(full))) => Err(QueueError::Full(full).into()),
+        Reply::Published(Err(error)) => Err(not_now(&error)),
+        Reply::Routed(routed) => match routed? {
+            routed if routed.refused > 0 => Err(AdminError::conflict("the queue is full")),
+            routed if routed.queues == 0 => Err(AdminError::conflict("no queue takes the message; declare the queue")),
+            _ => Ok(()),
+        },
+        _ => Err(AdminError::wrong_reply()),
+    }
+}

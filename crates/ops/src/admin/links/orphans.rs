@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lists, reads and releases orphans: the records that a former home accepted, and that the new home lacks.
+//!
+//! Owns: the id of a set of orphans. Must not know: the form of an exported record.
+//! Invariant: an id names the set's extent, so a release never takes orphans that its caller has not seen.
+
+use super::orphan_records::{self, OrphanRecords};
+use super::site::{ask_logs, ask_mirror};
+use crate::admin::listing::{Key, Row, Selector};
+use crate::admin::{Admin, AdminError, Page, Query, Result, Scope};
+use kernel::command::{Isolation, Read};
+use kernel::mirror::{self, logs, state};
+use kernel::{Command, Reply};
+use model::{Offset, PartitionId, ShardId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const READ_BYTES_MAX: u32 = 256 * 1024;
+
+/// The orphans of one partition or of one queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrphanSet {
+    /// The id, which changes when the set changes.
+    pub id: String,
+    /// The topic; null for a queue and for delayed messages.
+    pub topic: Option<String>,
+    /// The partition's index.
+    pub partition: Option<u32>,
+    /// The queue; null for a topic and for delayed messages.
+    pub queue: Option<String>,
+    /// The number of records. In a topic, the number also counts markers and the other records between orphans.
+    pub record_count: u64,
+}
+
+impl Row for OrphanSet {
+    const PLURAL: &'static str = "orphans";
+}
+
+/// Deletes orphans for good.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReleaseOrphans {
+    /// The ids of the sets. All sets of one topic go together.
+    pub ids: Vec<String>,
+}
+
+enum Found {
+    Topic(ShardId, logs::Orphans),
+    Queue(state::OrphanQueue),
+}
+
+impl Admin {
+    pub async fn orphans(&self, namespace: &str, query: &Query) -> Result<Page<OrphanSet>> {
+        let (scope, mut selector) = (self.enter_links(namespace)?, Selector::new(query)?);
+        for set in find_all(&scope).await?.iter().map(Found::row) {
+            let name = set.topic.as_deref().or(set.queue.as_deref()).unwrap_or_default();
+            selector.offer(Key::named(&format!("{name} {}", set.id)), set.clone());
+        }
+        Ok(selector.finish())
+    }
+
+    /// Reads one page of a set, whole and in order. A page can be empty before the end.
+    pub async fn orphan_records(&self, namespace: &str, id: &str, offset: Option<u64>) -> Result<OrphanRecords> {
+        let scope = self.enter_links(namespace)?;
+        let records = match find(&scope, id).await?.ok_or_else(|| AdminError::not_found("set of orphans", id))? {
+            Found::Topic(shard, orphans) => {
+                let from = orphans.offsets().start.max(Offset(offset.unwrap_or(0)));
+                let (partition, isolation) = (orphans.partition, Isolation::Committed);
+                let read =
+                    Read { partition, from, bytes_max: READ_BYTES_MAX, isolation, leader_epoch: None, watch: None };
+                let Reply::Read(read) = scope.ask_shard(shard, Command::Read(read)).await? else {
+                    return Err(AdminError::wrong_reply());
+                };
+                orphan_records::of_topic(&orphans, from, read?)?
+            }
+            Found::Queue(queue) => {
+                let request = state::Request::ReadOrphans { id: queue.id, from: offset.unwrap_or(0) };
+                let state::Answer::Orphans(orphans) = ask_state(&scope, request).await? else {
+                    return Err(AdminError::wrong_reply());
+                };
+                orphan_records::of_queue(queue.queue.as_deref(), orphans)?
+            }
+        };
+        self.audit_view(namespace, format_args!("orphans {id}"));
+        Ok(records)
+    }
+
+    /// # Errors
+    /// `Conflict`, without any effect, if a set has changed, or if a topic has further sets.
+    pub async fn release_orphans(&self, namespace: &str, release: ReleaseOrphans) -> Result<()> {
+        let scope = self.enter_changing_links(namespace)?;
+        let ids: BTreeSet<String> = release.ids.into_iter().collect();
+        let (named, others): (Vec<_>, Vec<_>) =
+            find_all(&scope).await?.into_iter().partition(|found| ids.contains(&found.id()));
+        let topics: BTreeSet<&str> = named.iter().filter_map(Found::topic).collect();
+        if named.len() < ids.len() || others.iter().filter_map(Found::topic).any(|topic| topics.contains(topic)) {
+            return Err(AdminError::conflict("the orphans have changed, or a topic has more; list the orphans again"));
+        }
+        let (mut discarded, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+        for found in &named {
+            match *found {
+                Found::Topic(_, logs::Orphans { kept: Some(topic), .. }) if discarded.insert(topic) => {
+                    ask_logs(&scope, scope.shard(), logs::Request::Discard { topic }).await?;
+                }
+                Found::Topic(shard, logs::Orphans { kept: None, partition, .. }) if forgotten.insert(partition) => {
+                    ask_logs(&scope, shard, logs::Request::ForgetOrphans { partition }).await?;
+                }
+                Found::Topic(..) => {}
+                Found::Queue(state::OrphanQueue { id, .. }) => {
+                    ask_state(&scope, state::Request::DropOrphans { id, before: u64::MAX }).await?;
+                }
+            }
+        }
+        let count: u64 = named.iter().map(Found::record_count).sum();
+        self.note_site(&scope, format_args!("released {count} orphans in {} sets", named.len()));
+        Ok(())
+    }
+}
+
+/// The sum of [`OrphanSet::record_count`]. A namespace that has never had a mirror costs no command.
+pub async fn count_orphans(scope: &Scope) -> Result<u64> {
+    Ok(find_all(scope).await?.iter().map(Found::record_count).sum())
+}
+
+impl Found {
+    fn id(&self) -> String {
+        match self {
+            Found::Topic(shard, orphans) => {
+                format!("t{}-{}-{}-{}", shard.0, orphans.partition.0, orphans.stretch.from.0, orphans.stretch.to.0)
+            }
+            Found::Queue(queue) => format!("q{}-{}", queue.id.0, queue.record_count),
+        }
+    }
+
+    fn topic(&self) -> Option<&str> {
+        if let Found::Topic(_, orphans) = self { Some(&orphans.topic) } else { None }
+    }
+
+    fn record_count(&self) -> u64 {
+        match self {
+            Found::Topic(_, orphans) => orphans.offsets().end.0.saturating_sub(orphans.offsets().start.0),
+            Found::Queue(queue) => queue.record_count,
+        }
+    }
+
+    fn row(&self) -> OrphanSet {
+        let (partition, queue) = match self {
+            Found::Topic(_, orphans) => (Some(orphans.index), None),
+            Found::Queue(queue) => (None, queue.queue.as_deref().map(str::to_owned)),
+        };
+        let topic = self.topic().map(str::to_owned);
+        OrphanSet { id: self.id(), topic, partition, queue, record_count: self.record_count() }
+    }
+}
+
+async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
+    let (catalog, mut found) = (scope.catalog(), Vec::new());
+    if catalog.standing(scope.ctx.namespace).term == 0 {
+        return Ok(found);
+    }
+    for shard in catalog.shards_of(scope.ctx.namespace).collect::<Vec<_>>() {
+        let mut after = None;
+        while let rows @ [.., last] = &of_shard(scope, shard, after).await?[..] {
+            after = Some(last.partition);
+            found.extend(rows.iter().map(|orphans| Found::Topic(shard, orphans.clone())));
+        }
+    }
+    let mut from = PartitionId(0);
+    while let rows @ [.., last] = &of_cell(scope, from).await?[..] {
+        from = PartitionId(last.id.0 + 1);
+        found.extend(rows.iter().cloned().map(Found::Queue));
+    }
+    Ok(found)
+}
+
+/// Asks only the shard that the id names.
+async fn find(scope: &Scope, id: &str) -> Result<Option<Found>> {
+    let numbers: Vec<u64> = id.get(1..).unwrap_or_default().split('-').map_while(|it| it.parse().ok()).collect();
+    let candidates: Vec<Found> = match numbers[..] {
+        _ if scope.catalog().standing(scope.ctx.namespace).term == 0 => Vec::new(),
+        [shard, partition, _, _] if shard < scope.catalog().shard_count().max(1).into() => {
+            let (shard, after) = (ShardId(shard as u32), partition.checked_sub(1).map(PartitionId));
+            of_shard(scope, shard, after).await?.into_iter().map(|orphans| Found::Topic(shard, orphans)).collect()
+        }
+        [queue, _] => of_cell(scope, PartitionId(queue)).await?.into_iter().map(Found::Queue).collect(),
+        _ => Vec::new(),
+    };
+    Ok(candidates.into_iter().find(|found| found.id() == id))
+}
+
+async fn of_shard(scope: &Scope, shard: ShardId, after: Option<PartitionId>) -> Result<Vec<logs::Orphans>> {
+    match ask_logs(scope, shard, logs::Request::Orphans { after }).await? {
+        logs::Answer::Orphans(rows) => Ok(rows),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn of_cell(scope: &Scope, from: PartitionId) -> Result<Vec<state::OrphanQueue>> {
+    match ask_state(scope, state::Request::ListOrphans { from }).await? {
+        state::Answer::OrphanQueues(rows) => Ok(rows),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn ask_state(scope: &Scope, request: state::Request) -> Result<state::Answer> {
+    match ask_mirror(scope, scope.shard(), mirror::Request::State(request)).await? {
+        mirror::Answer::State(answer) => answer.map_err(|error| AdminError::unavailable(error.to_string())),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Joins a link's status with its namespace's role. Must not know: who may see a row.
+
+use super::shapes::{Link, LinkDirection, LinkOrder, LinkPart, LinkState, OtherSite, SiteRole};
+use super::{ask, count_orphans, definitions, may_have_links};
+use crate::admin::host::Host;
+use crate::admin::{AdminError, Result, Scope};
+use kernel::{Catalog, mirror};
+use model::NamespaceId;
+use service_links::definitions::{Kind, Order};
+use service_links::report::{self, State, Status};
+use service_links::requests::{Answer, Request, Shown};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A namespace that has or had a mirror.
+pub struct SiteFigures {
+    pub namespace: Arc<str>,
+    pub role: SiteRole,
+    pub term: u64,
+    /// `None` if a shard did not answer.
+    pub orphan_records: Option<u64>,
+}
+
+/// Checks no right.
+pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteFigures> {
+    let (catalog, mut sites) = (host.catalog(), Vec::new());
+    let standings = catalog.access.namespaces().map(|(name, namespace)| (name.clone(), catalog.standing(namespace.id)));
+    let mirrored: Vec<_> = standings.filter(|(_, standing)| *standing != mirror::Standing::default()).collect();
+    for (namespace, mirror::Standing { role, term, .. }) in mirrored {
+        let Ok(scope) = Scope::system(host, &namespace) else { continue };
+        let orphan_records = count_orphans(&scope).await.ok();
+        sites.push(SiteFigures { namespace, role: role_word(role), term, orphan_records });
+    }
+    sites
+}
+
+/// The links of the scope's namespace. The scope needs the administrator's right.
+pub async fn links_of(scope: &Scope) -> Result<Vec<Link>> {
+    let (found, catalog) = (list(scope, &Request::List).await?, scope.catalog());
+    Ok(found.into_iter().map(|shown| link(&catalog, &scope.name, shown)).collect())
+}
+
+/// The links of all namespaces, with one question for each cell. Checks no right.
+pub async fn all_links(host: &Arc<dyn Host>) -> Result<Vec<Link>> {
+    let (catalog, mut links) = (host.catalog(), Vec::new());
+    let names: BTreeMap<u64, &Arc<str>> = catalog.access.namespaces().map(|(name, it)| (it.id.0, name)).collect();
+    let cells: BTreeMap<_, _> = names.iter().map(|(id, name)| (catalog.cell(NamespaceId(*id)), *name)).collect();
+    for name in cells.into_values() {
+        let found = list(&Scope::system(host, name)?, &Request::All).await?.into_iter();
+        links.extend(found.filter_map(|shown| Some(link(&catalog, names.get(&shown.namespace)?, shown))));
+    }
+    Ok(links)
+}
+
+async fn list(scope: &Scope, request: &Request) -> Result<Vec<Shown>> {
+    if !may_have_links(scope) {
+        return Ok(Vec::new());
+    }
+    match ask(scope, "", request).await? {
+        Answer::Links(links) => Ok(links),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
+    let Shown { namespace: id, link, status: Status { report, state_ms, last_error, missed_ms } } = shown;
+    let kind = &link.definition.kind;
+    let standing = matches!(kind, Kind::Mirror(_)).then(|| catalog.standing(NamespaceId(id)));
+    let direction = match standing.filter(|standing| standing.term > 0).map(|standing| standing.role) {
+        Some(mirror::SiteRole::Mirror) => LinkDirection::In,
+        Some(mirror::SiteRole::Home | mirror::SiteRole::Stopped) => LinkDirection::Out,
+        None => definitions::direction_word(kind.direction()),
+    };
+    let (last_error, last_error_ms) = last_error.unzip();
+    let part = |report::Part { name, lag_records }| LinkPart { name, lag_records };
+    Link {
+        namespace: namespace.to_owned(),
+        name: link.definition.name.clone(),
+        kind: definitions::kind_word(kind),
+        direction,
+        accepted: link.is_accepted(),
+        state: state_word(report.state),
+        state_ms,
+        error: report.error,
+        warning: report.warning,
+        last_error,
+        last_error_ms,
+        order: link.order.map(|order| match order {
+            Order::Switch { .. } | Order::CutOver => LinkOrder::Switch,
+            Order::Promote => LinkOrder::Promote,
+        }),
+        lag_ms: report.lag_ms,
+        lag_records: report.lag_records,
+        records_in: report.counts.records_in,
+        records_out: report.counts.records_out,
+        bytes_in: report.counts.bytes_in,
+        bytes_out: report.counts.bytes_out,
+        missed_records: report.counts.missed_records,
+        missed_at_ms: missed_ms,
+        part_count: report.part_count,
+        parts: report.parts.into_iter().map(part).collect(),
+        role: standing.map(|standing| role_word(standing.role)),
+        term: standing.map(|standing| standing.term),
+        other_site: report.other_site.map(|report::OtherSite { id, version, role, term }| OtherSite {
+            id,
+            version,
+            role: role.and_then(|word| serde_json::from_value(word.into()).ok()),
+            term,
+        }),
+        definition: definitions::shape(&link.definition),
+        created_at_ms: link.created_ms,
+    }
+}
+
+pub(super) fn role_word(role: mirror::SiteRole) -> SiteRole {
+    match role {
+        mirror::SiteRole::Home => SiteRole::Home,
+        mirror::SiteRole::Stopped => SiteRole::Stopped,
+        mirror::SiteRole::Mirror => SiteRole::Mirror,
+    }
+}
+
+fn state_word(state: State) -> LinkState {
+    match state {
+        State::Connecting => LinkState::Connecting,
+        State::CatchingUp => LinkState::CatchingUp,
+        State::Running => LinkState::Running,
+        State::Switching => LinkState::Switching,
+        State::Idle => LinkState::Idle,
+        State::Paused => LinkState::Paused,
+        State::Broken => LinkState::Broken,
+        State::Split => LinkState::Split,
+        State::Finished => LinkState::Finished,
+    }
+}

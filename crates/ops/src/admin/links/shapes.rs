@@ -1,0 +1,303 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests and answers about links and sites.
+
+use crate::admin::listing::Row;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The purpose of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LinkKind {
+    /// Keeps a whole namespace at two sites, of which one is the home site.
+    Mirror,
+    /// Copies topics between two sites that both accept writes.
+    Copy,
+    /// Imports topics and group positions from Apache Kafka.
+    Kafka,
+    /// Imports topics and group positions from Apache RocketMQ.
+    RocketMq,
+    /// Moves the messages of queues from or to RabbitMQ.
+    RabbitMq,
+    /// Forwards messages from or to another MQTT broker.
+    Mqtt,
+}
+
+/// The way that records travel, as seen from this site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkDirection {
+    /// From the other side to this site.
+    In,
+    /// From this site to the other side.
+    Out,
+    /// Both ways.
+    Both,
+}
+
+/// The state of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkState {
+    /// Both sites believe that they are home. An operator must choose.
+    Split,
+    /// The link does not work, and tries again by itself.
+    Broken,
+    /// The link has not reached the other side yet, or waits for the other site to dial.
+    Connecting,
+    /// The link works, and has not yet been level with its source.
+    CatchingUp,
+    /// A switch or a cut-over is under way.
+    Switching,
+    /// An administrator has paused the link.
+    Paused,
+    /// The link works.
+    Running,
+    /// Both sites are mirrors of a third site, so the link has nothing to carry.
+    Idle,
+    /// The import has been cut over.
+    Finished,
+}
+
+/// A namespace's role at one site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteRole {
+    /// The site serves clients.
+    Home,
+    /// The site refuses clients while the home moves.
+    Stopped,
+    /// Only a link changes the namespace.
+    Mirror,
+}
+
+/// An order that a link has yet to carry out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkOrder {
+    /// The home moves, or the import drains its source and finishes.
+    Switch,
+    /// The import finishes without its source.
+    Promote,
+}
+
+/// The definition of a link. A change keeps every absent field. An empty text removes an optional text.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkDefinition {
+    /// A new link needs a kind, which never changes.
+    pub kind: Option<LinkKind>,
+    /// The default is `in`. For a mirror, `in` makes this site the mirror at the first contact.
+    pub direction: Option<LinkDirection>,
+    /// Up to 16 texts `HOST:PORT`, which the link tries in turn. Null in an answer if the other site dials.
+    pub addresses: Option<Vec<String>>,
+    /// The namespace or vhost at the other side. The default at another site is the local name.
+    pub remote_namespace: Option<String>,
+    /// The user at the other side.
+    pub remote_user: Option<String>,
+    /// That user's password. Always null in an answer.
+    pub remote_password: Option<String>,
+    /// Kafka's SASL mechanism: `PLAIN`, which is the default, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    pub mechanism: Option<String>,
+    /// The link uses TLS. The default is true, unless every address is on loopback.
+    pub tls: Option<bool>,
+    /// The authorities to trust, as PEM. The default is the system's authorities.
+    pub tls_ca: Option<String>,
+    /// The name that the other side's certificate must have. The default is the address's host.
+    pub tls_server_name: Option<String>,
+    /// The certificate chain that this side shows, as PEM.
+    pub tls_certificate: Option<String>,
+    /// The key of that certificate, as PEM. Always null in an answer.
+    pub tls_key: Option<String>,
+    /// The user whose rights and quotas apply at this site. The default is the caller; the operator has every right.
+    pub local_user: Option<String>,
+    /// For a copy or an import: names, in which `*` stands for any text. A copy also takes `LOCAL=REMOTE`.
+    pub topics: Option<Vec<String>>,
+    /// For an import: the groups whose positions follow. The default is `*`.
+    pub groups: Option<Vec<String>>,
+    /// For a copy: a record crosses at most this many links. The default is 1.
+    pub hops_max: Option<u32>,
+    /// For RabbitMQ: names, or `LOCAL=REMOTE`.
+    pub queues: Option<Vec<String>>,
+    /// For RabbitMQ: the unacknowledged messages of each queue. The default is 256.
+    pub prefetch: Option<u16>,
+    /// For MQTT: topic filters, without the prefixes.
+    pub filters: Option<Vec<String>>,
+    /// For MQTT: the start of each topic name at this site.
+    pub local_prefix: Option<String>,
+    /// For MQTT: the start of each topic name at the other broker.
+    pub remote_prefix: Option<String>,
+    /// For MQTT: 0, 1 or 2. The default is 1.
+    pub qos: Option<u32>,
+    /// For MQTT: the id of the bridge's session at the other broker.
+    pub client_id: Option<String>,
+    /// For MQTT: `3.1.1` or `5`, which is the default.
+    pub mqtt_version: Option<String>,
+    /// A new link starts paused. Always null in an answer.
+    pub paused: Option<bool>,
+}
+
+/// A link with its status. The counts begin at 0 when the namespace's shard opens.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Link {
+    /// The namespace.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+    /// The purpose.
+    pub kind: LinkKind,
+    /// The present direction. A mirror's direction follows the home.
+    pub direction: LinkDirection,
+    /// The other site dials, and holds the definition.
+    pub accepted: bool,
+    /// The state.
+    pub state: LinkState,
+    /// The time for which the state has been the same.
+    pub state_ms: u64,
+    /// The reason for `broken` or `split`, with what to do.
+    pub error: Option<String>,
+    /// A fault that stops only a part of the link, such as one topic.
+    pub warning: Option<String>,
+    /// The latest error, even if the link has recovered.
+    pub last_error: Option<String>,
+    /// The time of that error, in Unix milliseconds.
+    pub last_error_ms: Option<u64>,
+    /// The order that is under way.
+    pub order: Option<LinkOrder>,
+    /// The target holds everything that the source held this long ago; null if unknown.
+    pub lag_ms: Option<u64>,
+    /// The records that the target lacks; null if unknown.
+    pub lag_records: Option<u64>,
+    /// The records that arrived.
+    pub records_in: u64,
+    /// The records that left.
+    pub records_out: u64,
+    /// The bytes that arrived.
+    pub bytes_in: u64,
+    /// The bytes that left.
+    pub bytes_out: u64,
+    /// The records that the source's retention removed before the link had carried them.
+    pub missed_records: u64,
+    /// The time of the latest such loss, in Unix milliseconds.
+    pub missed_at_ms: Option<u64>,
+    /// The number of topics and queues that the link carries.
+    pub part_count: u64,
+    /// Up to 20 topics and queues, the most lagging ones first.
+    pub parts: Vec<LinkPart>,
+    /// For a mirror: the namespace's role at this site.
+    pub role: Option<SiteRole>,
+    /// For a mirror: the term at this site, which grows with every move of the home.
+    pub term: Option<u64>,
+    /// The other site, as the last contact showed it.
+    pub other_site: Option<OtherSite>,
+    /// The definition, without its secrets.
+    pub definition: LinkDefinition,
+    /// The time of the creation, in Unix milliseconds.
+    pub created_at_ms: u64,
+}
+
+impl Row for Link {
+    const PLURAL: &'static str = "links";
+}
+
+/// The lag of one topic or queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkPart {
+    /// The name.
+    pub name: String,
+    /// The records that the target lacks.
+    pub lag_records: u64,
+}
+
+/// The site at the other end of a link.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OtherSite {
+    /// The site's id.
+    pub id: String,
+    /// The version of Polylog there.
+    pub version: String,
+    /// For a mirror: the role there.
+    pub role: Option<SiteRole>,
+    /// For a mirror: the term there.
+    pub term: Option<u64>,
+}
+
+/// Moves a mirror's home, or cuts an import over. A repeat never moves the home back.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSwitch {
+    /// The other site becomes the home. By default, the answering site becomes the home.
+    pub away: Option<bool>,
+}
+
+/// Makes this site the home without a word from the other side.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Promotion {
+    /// Must be true: the records that this site lacks stay behind.
+    pub force: Option<bool>,
+}
+
+/// A namespace at this site.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Site {
+    /// The namespace.
+    pub namespace: String,
+    /// The role at this site.
+    pub role: SiteRole,
+    /// Grows with every move of the home; 0 if the namespace has never had a mirror.
+    pub term: u64,
+    /// The id of this site.
+    pub site_id: String,
+    /// The id of the term's home site; null in term 0.
+    pub home_site_id: Option<String>,
+    /// At most this many records of a former term exist only at this site.
+    pub orphan_records: u64,
+    /// The topics that the mirror has set aside.
+    pub kept_topics: Vec<KeptTopic>,
+}
+
+/// A topic, or some of its partitions, that a mirror has set aside. No client sees such a topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct KeptTopic {
+    /// The id.
+    pub id: String,
+    /// The name that clients knew.
+    pub name: String,
+    /// The number of partitions.
+    pub partition_count: u64,
+    /// The reason.
+    pub reason: KeptReason,
+    /// The time at which the topic was set aside, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The time at which the broker deletes the topic; null for orphans.
+    pub until_ms: Option<u64>,
+}
+
+/// The reason why a mirror has set a topic aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeptReason {
+    /// The home site has deleted the topic.
+    Deleted,
+    /// A fresh copy has replaced the partition.
+    Recopied,
+    /// The partitions hold orphans.
+    Orphans,
+}
+
+/// Brings a kept topic back.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TopicRestoration {
+    /// The default is the topic's former name.
+    pub name: Option<String>,
+}
+
+impl Link {
+    /// True if the link sends its password and its records in clear text beyond this machine.
+    pub fn is_exposed(&self) -> bool {
+        let mut addresses = self.definition.addresses.iter().flatten();
+        self.definition.tls == Some(false) && !addresses.all(|address| super::definitions::is_loopback(address))
+    }
+}

@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A namespace's role at this site, the two ways to move its home, and the topics that a mirror has kept.
+//!
+//! Owns: the term and the gap of a forced promotion. Must not know: the steps of a switch, which the link takes.
+//! Invariant: repeating a switch or a promotion never moves the home again.
+
+use super::rows::role_word;
+use super::shapes::{KeptReason, KeptTopic, Link, LinkState, LinkSwitch, Promotion, Site, TopicRestoration};
+use super::{count_orphans, find, links_of, may_have_links, steer};
+use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope};
+use kernel::Reply;
+use kernel::mirror::logs::{self, KEPT_MS, KeptFor, Request};
+use kernel::mirror::{self, MirrorError, SiteId, SiteRole, Standing};
+use model::{ShardId, TopicId, base64};
+use service_links::definitions::{Kind, Order};
+use service_links::requests::Verb;
+
+/// A switch lapses unless the mirror comes close to the home within this time.
+const SWITCH_WAIT_MS: u64 = 60_000;
+
+impl Admin {
+    pub async fn site(&self, namespace: &str) -> Result<Site> {
+        let scope = self.enter_links(namespace)?;
+        let standing = scope.catalog().standing(scope.ctx.namespace);
+        let kept = if may_have_links(&scope) { kept(&scope).await? } else { Vec::new() };
+        Ok(Site {
+            namespace: scope.name.to_string(),
+            role: role_word(standing.role),
+            term: standing.term,
+            site_id: self.site_id()?.to_string(),
+            home_site_id: (standing.term > 0).then(|| standing.home.to_string()),
+            orphan_records: count_orphans(&scope).await?,
+            kept_topics: kept.into_iter().map(kept_topic).collect(),
+        })
+    }
+
+    /// Orders a planned switch of a mirror, or the cut-over of an import. The link's `order` is null once that is over.
+    ///
+    /// # Errors
+    /// `Conflict` if the link does not work, or if the home is moving the other way.
+    pub async fn switch_link(&self, namespace: &str, name: &str, switch: LinkSwitch) -> Result<Link> {
+        let scope = self.enter_changing_links(namespace)?;
+        let (shown, is_away) = (find(&scope, name).await?, switch.away == Some(true));
+        let order = match shown.link.definition.kind {
+            Kind::Mirror(_) => {
+                let (Standing { role, term, .. }, is_settled) = standing(&scope).await?;
+                let order = Order::Switch { term, until_ms: self.host.now().wall_ms + SWITCH_WAIT_MS };
+                match (role, is_away) {
+                    _ if term == 0 => {
+                        return Err(AdminError::conflict("the sites have not met yet; see the link's status"));
+                    }
+                    (SiteRole::Home, false) | (SiteRole::Mirror, true) => None,
+                    (SiteRole::Home, true) if !is_settled => return Err(moving("to")),
+                    (SiteRole::Stopped, false) => return Err(moving("away from")),
+                    (SiteRole::Mirror, false) | (SiteRole::Home | SiteRole::Stopped, true) => Some(order),
+                }
+            }
+            _ if is_away => return Err(AdminError::invalid("only a mirror can move its home away")),
+            _ => (!shown.link.is_finished).then_some(Order::CutOver),
+        };
+        if order.is_some() {
+            steer(&scope, name, Verb::Order(order)).await?;
+            self.note_link(&scope, name, if is_away { "ordered to move the home away" } else { "ordered to switch" });
+        }
+        self.link(namespace, name).await
+    }
+
+    /// Promotes a mirror's namespace at once, or orders an import to finish without its source.
+    pub async fn promote_link(&self, namespace: &str, name: &str, promotion: Promotion) -> Result<Link> {
+        let scope = self.enter_changing_links(namespace)?;
+        let link = find(&scope, name).await?.link;
+        if matches!(link.definition.kind, Kind::Mirror(_)) {
+            self.promote_site(namespace, promotion).await?;
+        } else if !link.is_finished {
+            require_force(&promotion)?;
+            steer(&scope, name, Verb::Order(Some(Order::Promote))).await?;
+            self.note_link(&scope, name, "ordered to finish without its source");
+        }
+        self.link(namespace, name).await
+    }
+
+    /// Makes this site the home of the namespace, without a word from another site. A home changes only after a split.
+    pub async fn promote_site(&self, namespace: &str, promotion: Promotion) -> Result<Site> {
+        let scope = self.enter_changing_links(namespace)?;
+        require_force(&promotion)?;
+        let mut mirrors = links_of(&scope).await?;
+        mirrors.retain(|link| link.role.is_some());
+        // An open order would stop this site again.
+        for link in mirrors.iter().filter(|link| link.order.is_some()) {
+            steer(&scope, &link.name, Verb::Order(None)).await?;
+        }
+        let (seen, _) = standing(&scope).await?;
+        let terms = mirrors.iter().filter_map(|link| link.other_site.as_ref()?.term);
+        let next = Standing { role: SiteRole::Home, term: terms.fold(seen.term, u64::max) + 1, home: self.site_id()? };
+        let is_rival = |link: &Link| link.other_site.as_ref().is_some_and(|other| other.term >= Some(seen.term));
+        let is_split = mirrors.iter().any(|link| link.state == LinkState::Split && is_rival(link));
+        let (to, gap_offsets) = match seen.role {
+            // Nobody knows for how long the old home goes on, and offsets cost nothing.
+            SiteRole::Mirror => (next, Some(logs::gap_offsets(u64::MAX))),
+            SiteRole::Home if is_split => (next, None),
+            // The other site becomes home only after this site has become a mirror, so this site lacks nothing.
+            SiteRole::Stopped => (Standing { role: SiteRole::Home, ..seen }, None),
+            SiteRole::Home => (seen, None),
+        };
+        if to != seen || seen.term > 0 {
+            ask_logs(&scope, scope.shard(), Request::SetStanding { seen, to, gap_offsets }).await?;
+        }
+        self.note_site(&scope, format_args!("promoted by force: home in term {}", to.term));
+        self.site(namespace).await
+    }
+
+    /// Brings a kept topic back. The namespace must be at home here.
+    pub async fn restore_topic(&self, namespace: &str, id: &str, restoration: TopicRestoration) -> Result<()> {
+        let scope = self.enter_changing_links(namespace)?;
+        let found = find_kept(&scope, id).await?;
+        if scope.catalog().site_role(scope.ctx.namespace) != SiteRole::Home {
+            return Err(AdminError::conflict("only the home site restores a topic; run `polylog link switch` here"));
+        }
+        let request = Request::Restore { topic: found.topic, name: restoration.name.map(Into::into) };
+        ask_logs(&scope, scope.shard(), request).await?;
+        self.note_site(&scope, format_args!("restored the kept topic {}", found.name));
+        Ok(())
+    }
+
+    /// Deletes a kept topic with its records.
+    pub async fn discard_topic(&self, namespace: &str, id: &str) -> Result<()> {
+        let scope = self.enter_changing_links(namespace)?;
+        let found = find_kept(&scope, id).await?;
+        ask_logs(&scope, scope.shard(), Request::Discard { topic: found.topic }).await?;
+        self.note_site(&scope, format_args!("discarded the kept topic {}", found.name));
+        Ok(())
+    }
+
+    pub(super) fn note_site(&self, scope: &Scope, change: impl std::fmt::Display) {
+        self.trusted(&scope.name).requester().changed(format_args!("vhost {}", scope.name), change);
+    }
+
+    fn site_id(&self) -> Result<SiteId> {
+        let bytes = base64::read_id(self.host.outlet().identity().0).and_then(|bytes| bytes.try_into().ok());
+        bytes.map(SiteId).ok_or_else(|| AdminError::unavailable("the cluster's id is malformed"))
+    }
+}
+
+fn moving(way: &str) -> AdminError {
+    AdminError::conflict(format!("the home is moving {way} this site; wait until that switch has ended"))
+}
+
+fn require_force(promotion: &Promotion) -> Result<()> {
+    if promotion.force == Some(true) {
+        return Ok(());
+    }
+    Err(AdminError::invalid("a promotion leaves behind the records that this site lacks: set force, or use a switch"))
+}
+
+/// The stored standing, and whether every shard has finished its promotion.
+async fn standing(scope: &Scope) -> Result<(Standing, bool)> {
+    match ask_logs(scope, scope.shard(), Request::Standing).await? {
+        logs::Answer::Standing { standing, is_settled, .. } => Ok((standing, is_settled)),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn kept(scope: &Scope) -> Result<Vec<logs::Kept>> {
+    match ask_logs(scope, scope.shard(), Request::Kept).await? {
+        logs::Answer::Kept(kept) => Ok(kept),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+async fn find_kept(scope: &Scope, id: &str) -> Result<logs::Kept> {
+    let found = kept(scope).await?.into_iter().find(|kept| id_text(kept.topic) == id);
+    found.ok_or_else(|| AdminError::not_found("kept topic", id))
+}
+
+/// Hexadecimal, because a command line would take an id that begins with a hyphen for an option.
+fn id_text(topic: TopicId) -> String {
+    format!("{:032x}", u128::from_be_bytes(topic.0))
+}
+
+fn kept_topic(kept: logs::Kept) -> KeptTopic {
+    let reason = match kept.why {
+        KeptFor::Deletion => KeptReason::Deleted,
+        KeptFor::Recopy => KeptReason::Recopied,
+        KeptFor::Orphans => KeptReason::Orphans,
+    };
+    KeptTopic {
+        id: id_text(kept.topic),
+        name: kept.name.to_string(),
+        partition_count: kept.partitions.len() as u64,
+        reason,
+        since_ms: kept.since_ms,
+        until_ms: (reason != KeptReason::Orphans).then_some(kept.since_ms + KEPT_MS),
+    }
+}
+
+pub(super) async fn ask_logs(scope: &Scope, shard: ShardId, request: Request) -> Result<logs::Answer> {
+    use logs::Error::*;
+    let mirror::Answer::Logs(answer) = ask_mirror(scope, shard, mirror::Request::Logs(request)).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    answer.map_err(|error| {
+        let kind = match error {
+            NotFound => ErrorKind::NotFound,
+            Unsettled | Unconfirmed => ErrorKind::Unavailable,
+            _ => ErrorKind::Conflict,
+        };
+        AdminError::new(kind, error.to_string())
+    })
+}
+
+pub(super) async fn ask_mirror(scope: &Scope, shard: ShardId, request: mirror::Request) -> Result<mirror::Answer> {
+    let Reply::Mirror(answer) = scope.ask_shard(shard, kernel::Command::Mirror(Box::new(request))).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    answer.map(|answer| *answer).map_err(|error| {
+        let kind = match error {
+            MirrorError::Denied => ErrorKind::Forbidden,
+            MirrorError::Format | MirrorError::Full(_) => ErrorKind::Conflict,
+            MirrorError::Overloaded { .. }
+            | MirrorError::StorageFull
+            | MirrorError::LogFailed
+            | MirrorError::NotOwner => ErrorKind::Unavailable,
+        };
+        AdminError::new(kind, error.to_string())
+    })
+}

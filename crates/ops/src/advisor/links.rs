@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Judges the links to other sites and brokers, and the orphans of a former home.
+
+use super::{Code, Finding, Object, ObjectKind, Severity, command};
+use crate::admin::links::shapes::{Link, LinkState};
+
+/// A working link with more lag deserves a look.
+const LAG_S_MAX: u64 = 60;
+
+/// Finds a link whose target is not a current and complete copy of its source.
+pub fn link_trouble(link: &Link) -> Option<Finding> {
+    let (lag_s, is_split) = (link.lag_ms.unwrap_or(0) / 1000, link.state == LinkState::Split);
+    let (severity, evidence, remedy) = match link.state {
+        LinkState::Split => (
+            Severity::Serious,
+            "Both sites believe that they are home, and both accept writes.".to_owned(),
+            "Promote the site that shall stay home. The other site keeps its new records as orphans.",
+        ),
+        _ if link.missed_records > 0 => (
+            Severity::Serious,
+            format!("Retention removed {} records before the link had carried them.", link.missed_records),
+            "Give the source's topics a retention that outlasts a broken link.",
+        ),
+        LinkState::Broken => (
+            Severity::Warning,
+            format!("The link has not worked for {} s.", link.state_ms / 1000),
+            "The link's status names the error, and what to do.",
+        ),
+        _ if lag_s > LAG_S_MAX => (
+            Severity::Warning,
+            format!("The link's target is {lag_s} s behind its source."),
+            "Resume the link if it is paused. Otherwise check the network, and the quotas of the link's users.",
+        ),
+        _ => return None,
+    };
+    let object = Object::within(ObjectKind::Link, &link.namespace, &link.name);
+    let line = command::on(&object, "link status", &link.name, &[]);
+    let figures = [
+        ("lag_s", lag_s),
+        ("missed_records", link.missed_records),
+        ("broken_s", if link.state == LinkState::Broken { (link.state_ms / 1000).max(1) } else { 0 }),
+        ("homes", 1 + u64::from(is_split)),
+    ];
+    Some(Finding::new(Code::LinkTrouble, severity, object, &figures, evidence).mended(remedy, line))
+}
+
+pub fn plaintext_link(link: &Link) -> Option<Finding> {
+    let object = link.is_exposed().then(|| Object::within(ObjectKind::Link, &link.namespace, &link.name))?;
+    let line = command::on(&object, "link create --remote-tls", &link.name, &[]);
+    let evidence = "The link sends its password and its records in clear text.".to_owned();
+    let finding = Finding::new(Code::PlaintextLink, Severity::Warning, object, &[], evidence);
+    Some(finding.mended("Give the other side's listener a certificate, and let the link use TLS.", line))
+}
+
+pub fn orphans(namespace: &str, record_count: u64) -> Option<Finding> {
+    let object = (record_count > 0).then(|| Object::within(ObjectKind::Site, namespace, namespace))?;
+    let line = command::line("link orphans list", &[command::vhost(&object)], &[]);
+    let evidence = format!("Only this site has up to {record_count} records that it accepted as a former home.");
+    let finding = Finding::new(Code::Orphans, Severity::Serious, object, &[("records", record_count)], evidence);
+    Some(finding.mended("Export the orphans and publish them at the home site, or discard them.", line))
+}
