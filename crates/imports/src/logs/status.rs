@@ -39,17 +39,17 @@ impl<D: Dialect> Import<D> {
         let (part_count, lag_records) = (parts.len() as u64, parts.iter().map(|part| part.lag_records).sum());
         parts.sort_by_key(|part| std::cmp::Reverse(part.lag_records));
         parts.truncate(PARTS_MAX);
-        let error = self.error();
+        let (error, has_problems) = (self.error(), self.problems().next().is_some());
         let state = match &self.surveyed {
             _ if error.is_some() => State::Broken,
             _ if self.is_promoted => State::Finished,
             None => State::Connecting,
             _ if self.is_draining() => State::Switching,
-            _ if self.has_caught_up => State::Running,
+            _ if self.has_caught_up && !has_problems => State::Running,
             _ => State::CatchingUp,
         };
         // A lane that fails may have any lag.
-        let is_known = error.is_none() && self.surveyed.is_some() && self.problems().next().is_none();
+        let is_known = error.is_none() && self.surveyed.is_some() && !has_problems;
         let is_known = is_known && self.cursors().all(|cursor| cursor.end.is_some());
         let behind = self.cursors().filter(|cursor| cursor.lag_records() > 0 || cursor.error.is_some());
         let now_ms = self.local.now().wall_ms;

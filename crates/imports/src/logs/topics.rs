@@ -23,8 +23,6 @@ use std::sync::Arc;
 /// The progress has this key from the cut-over on.
 pub const CUT_KEY: &str = "cut";
 const TOPIC_PREFIX: &str = "topic/";
-/// A forced promotion assumes that a lane has got this many records since the link saw its end.
-const UNSEEN_RECORDS: u64 = 1_000_000;
 
 /// The durable facts about one topic of the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,11 +98,11 @@ impl<D: Dialect> Import<D> {
         if self.is_cut_over {
             return Ok(());
         }
+        // Nobody knows how far a silent source has come.
+        let gap = (order == Order::Promote).then(|| gap_offsets(u64::MAX));
         let mut changed = Vec::new();
         for name in Vec::from_iter(self.topics.keys().cloned()) {
             let followed = &self.topics[&name];
-            let lag = followed.cursors.iter().map(Cursor::lag_records).max().unwrap_or(0);
-            let gap = (order == Order::Promote).then(|| gap_offsets(lag.saturating_add(UNSEEN_RECORDS)));
             let mut note = Note { gap_offsets: gap, ..followed.note.clone() };
             // A cursor trails its partition after an append whose reply was lost.
             let mut cuts = match self.local_topic(&note) {
