@@ -88,7 +88,9 @@ impl Admin {
     }
 
     /// Deletes no record, and changes no role: a mirror stays read-only until its promotion.
+    /// The topics of an import become writable, because nothing could promote them later.
     pub async fn delete_link(&self, namespace: &str, name: &str) -> Result<()> {
+        site::release_imported_topics(&self.enter_changing_links(namespace)?, name).await?;
         self.steer_link(namespace, name, Verb::Delete, "deleted").await
     }
 

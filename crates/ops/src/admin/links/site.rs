@@ -141,6 +141,24 @@ impl Admin {
     }
 }
 
+/// Promotes the mirror topics that the link `name` fills.
+pub(super) async fn release_imported_topics(scope: &Scope, name: &str) -> Result<()> {
+    let catalog = scope.catalog();
+    if catalog.site_role(scope.ctx.namespace) != SiteRole::Home {
+        return Ok(());
+    }
+    let mut filled = Vec::new();
+    for topic in catalog.topics(&scope.ctx) {
+        if topic.settings.stored.iter().any(|(key, link)| **key == *logs::MIRROR_SETTING && **link == *name) {
+            filled.push(topic.id);
+        }
+    }
+    for topic in filled {
+        ask_logs(scope, scope.shard(), Request::PromoteTopic { topic, gap_offsets: None }).await?;
+    }
+    Ok(())
+}
+
 fn moving(way: &str) -> AdminError {
     AdminError::conflict(format!("the home is moving {way} this site; wait until that switch has ended"))
 }
