@@ -16,6 +16,7 @@ pub enum CoordinatorNumber {
     Sqs = 8,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
+    Lineages = kernel::lineages::LINEAGES,
     DelayCounts = kernel::delay_counts::DELAY_COUNTS,
     Outbox = kernel::outbox::OUTBOX,
     Writers = kernel::writers::WRITERS,

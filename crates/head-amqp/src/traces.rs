@@ -7,7 +7,7 @@ use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{Original, OriginalOf};
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use model::{Now, Ticket};
 
@@ -18,6 +18,10 @@ pub(crate) struct Traces;
 impl Coordinator for Traces {
     fn which(&self) -> u8 {
         CoordinatorNumber::AmqpTraces as u8
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

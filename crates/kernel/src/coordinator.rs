@@ -105,6 +105,32 @@ pub trait Coordinator: Any + Send {
     /// Each open request must be in that state or get its reply here, or else its sender waits for ever.
     fn hand_over(&self) -> Parting;
 
+    /// Tells whether a mirror at another site gets the note with this key, and to which namespace the note belongs.
+    ///
+    /// A mirrored note may name topics by id, and queues and users by name. Its value must hold no id of a namespace,
+    /// a partition or a queue. A mirror applies the notes in the order of their keys, and the notes of different
+    /// namespaces may come from different sites. A coordinator with timers also needs [`Coordinator::set_resting`].
+    fn mirroring(&self, key: &[u8]) -> Mirroring;
+
+    /// True if a mirror needs the notes before the records that follow them, as with a schema. Other notes wait for
+    /// the records before them, because a note may say that a record has been dealt with.
+    fn precedes_records(&self) -> bool {
+        false
+    }
+
+    /// False for a mirrored note that clashes with the state of another namespace. The mirror leaves that note out.
+    fn fits_mirrored(&self, _note: &Note) -> bool {
+        true
+    }
+
+    /// Tells that this site has stopped being the namespace's home, or has become the home. A start repeats the former.
+    ///
+    /// A resting namespace gets no decision from a timer or a departure, and its volatile state ends as in a crash.
+    /// `apply` still folds its notes. On waking, the coordinator continues from the notes, as after a start.
+    fn set_resting(&mut self, _now: Now, _: NamespaceId, _is_resting: bool) -> Decision {
+        Decision::default()
+    }
+
     /// Takes the nonempty state of the former owner's `hand_over`, after the replay and before any other input.
     ///
     /// # Errors
@@ -224,6 +250,32 @@ pub trait Coordinator: Any + Send {
     /// Access tables to publish in the catalog. Only the kernel's own coordinator (`auth/registry.rs`) has any.
     fn access(&self) -> Option<Arc<Access>> {
         None
+    }
+}
+
+/// The owner of a note, as far as mirrors are concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mirroring {
+    /// The note concerns only this site.
+    Stays,
+    /// The key holds the namespace's id at this position, big-endian. A mirror puts its own id there.
+    Namespace { at: usize },
+    /// Like `Namespace`, but little-endian.
+    NamespaceLittleEndian { at: usize },
+    /// The key names this topic and no namespace.
+    Topic(TopicId),
+    /// The key names this topic and no namespace. The note lies on the shard of the partition with this index.
+    Partition(TopicId, u32),
+}
+
+impl Mirroring {
+    /// The usual key: one byte for the kind, and then the namespace.
+    pub const AFTER_KIND: Mirroring = Mirroring::Namespace { at: 1 };
+
+    /// For a key in which a topic's id follows one byte for the kind.
+    pub fn topic_after_kind(key: &[u8]) -> Mirroring {
+        let id = key.get(1..).and_then(<[u8]>::first_chunk);
+        id.map_or(Mirroring::Stays, |id| Mirroring::Topic(TopicId(*id)))
     }
 }
 

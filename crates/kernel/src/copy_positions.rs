@@ -11,7 +11,7 @@
 //! A position outlives its link, so that a new link repeats nothing. A position ends with its target topic.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::live_state::Parting;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -71,6 +71,11 @@ fn decode_position(value: &[u8]) -> Option<Offset> {
 impl Coordinator for CopyPositions {
     fn which(&self) -> u8 {
         COPY_POSITIONS
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        let target = key.split_first_chunk().and_then(|(id, rest)| Some((TopicId(*id), *rest.first_chunk()?)));
+        target.map_or(Mirroring::Stays, |(topic, index)| Mirroring::Partition(topic, u32::from_be_bytes(index)))
     }
 
     fn hand_over(&self) -> Parting {

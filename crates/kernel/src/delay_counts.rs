@@ -13,7 +13,7 @@
 //! Bound: a queue has at most one note, which ends with the queue.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::entry::Entry;
 use crate::format::v1::fields::Fields;
 use crate::live_state::Parting;
@@ -64,9 +64,20 @@ fn queue_of(key: &[u8]) -> PartitionId {
     PartitionId(Fields::of(key).u64())
 }
 
+/// The queue and the count of a note.
+pub(crate) fn read(note: &Note) -> (PartitionId, DelayCount) {
+    let mut fields = Fields::of(note.value.as_deref().unwrap_or_default());
+    (queue_of(&note.key), DelayCount { waiting: fields.u64(), generation: fields.u64() })
+}
+
 impl Coordinator for DelayCounts {
     fn which(&self) -> u8 {
         DELAY_COUNTS
+    }
+
+    /// A count travels with its queue, whose id differs between sites.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {
@@ -83,11 +94,11 @@ impl Coordinator for DelayCounts {
     }
 
     fn apply(&mut self, note: &Note) {
-        match note.value.as_deref().map(Fields::of) {
-            Some(mut fields) => {
-                self.0.insert(queue_of(&note.key), DelayCount { waiting: fields.u64(), generation: fields.u64() })
-            }
-            None => self.0.remove(&queue_of(&note.key)),
+        let (queue, count) = read(note);
+        if note.value.is_some() {
+            self.0.insert(queue, count)
+        } else {
+            self.0.remove(&queue)
         };
     }
 

@@ -14,13 +14,14 @@
 //! - A note of an older version has no payer until a client writes that note again.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::footprint::Tally;
 use crate::live_state::Parting;
 use crate::payer::Payer;
 use bytes::Bytes;
 use model::{Now, Ticket};
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 /// The coordinator number of the holdings, as stored. A checkpoint loads in this order, so no payer precedes its note.
 pub const HOLDINGS: u8 = 192;
@@ -88,6 +89,15 @@ impl Holdings {
         self.get(which, life, key)?.payer.as_ref()
     }
 
+    /// The coordinator and the key of the first note behind `after`. `None` begins with the first note of `which`.
+    pub(crate) fn next_note(&self, which: u8, after: Option<&[u8]>) -> Option<(u8, &[u8])> {
+        self.books.range(which..).find_map(|(of, book)| {
+            let from = after.filter(|_| *of == which).map_or(Bound::Unbounded, Bound::Excluded);
+            let (key, _) = book.by_life[Life::Durable as usize].range::<[u8], _>((from, Bound::Unbounded)).next()?;
+            Some((*of, &**key))
+        })
+    }
+
     /// The note that gives an existing note this payer. `None` if nothing would change.
     pub(crate) fn assignment(&self, which: u8, key: &[u8], payer: &Payer) -> Option<Note> {
         let is_other = self.get(which, Life::Durable, key)?.payer.as_ref() != Some(payer);
@@ -137,6 +147,11 @@ impl Coordinator for Holdings {
         HOLDINGS
     }
 
+    /// A mirrored note brings its payer along.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
+    }
+
     fn hand_over(&self) -> Parting {
         Parting::default()
     }
@@ -172,9 +187,16 @@ impl Coordinator for Holdings {
     }
 }
 
-/// False for the notes that belong to the node: users and grants, transfers, standings, and the payers themselves.
+/// False for the notes that belong to the node: users and grants, transfers, standings, lineages, and the payers.
 pub(crate) fn has_payers(which: u8) -> bool {
-    !matches!(which, crate::auth::ACCESS | crate::outbox::OUTBOX | crate::mirror::table::SITES | HOLDINGS)
+    !matches!(
+        which,
+        crate::auth::ACCESS
+            | crate::outbox::OUTBOX
+            | crate::lineages::LINEAGES
+            | crate::mirror::table::SITES
+            | HOLDINGS
+    )
 }
 
 /// The charge for a piece of a coordinator's volatile state: its key, the coordinator's own bytes, and the payer.

@@ -12,13 +12,13 @@
 //! version lets only one take the next step.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::live_state::Parting;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{NamespaceId, Now, Ticket, TopicId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The coordinator number of the jobs, as stored.
@@ -89,6 +89,8 @@ pub enum Answer {
 pub(crate) struct Jobs {
     notes: BTreeMap<Bytes, Bytes>,
     bytes: u64,
+    /// The namespaces whose jobs run at another site.
+    resting: BTreeSet<NamespaceId>,
 }
 
 fn job_key(namespace: NamespaceId, id: u64) -> Bytes {
@@ -117,7 +119,8 @@ impl Jobs {
             }
             Request::Running => {
                 let jobs = self.notes.range(..Bytes::from_static(&[MARKS])).map(read_job);
-                let running = jobs.filter(|(_, row)| !row.subject.is_empty());
+                let running =
+                    jobs.filter(|(namespace, row)| !row.subject.is_empty() && !self.resting.contains(namespace));
                 Answer::Running(running.map(|(namespace, row)| (namespace, row.id)).collect())
             }
             Request::Marks(topic) => Answer::Marks(self.note(&marks_key(topic)).unwrap_or_default()),
@@ -166,6 +169,23 @@ impl Jobs {
 impl Coordinator for Jobs {
     fn which(&self) -> u8 {
         JOBS
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&JOB) {
+            Mirroring::NamespaceLittleEndian { at: 1 }
+        } else {
+            Mirroring::topic_after_kind(key)
+        }
+    }
+
+    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        if is_resting {
+            self.resting.insert(namespace)
+        } else {
+            self.resting.remove(&namespace)
+        };
+        Decision::default()
     }
 
     fn hand_over(&self) -> Parting {

@@ -29,6 +29,7 @@ pub mod invariants;
 pub mod jobs;
 mod journal;
 pub mod lease;
+pub mod lineages;
 pub mod live_queue;
 pub mod live_state;
 pub mod log;

@@ -19,7 +19,7 @@
 pub use crate::format::v1::transfer::{Stage, Step, Transfer};
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::fields::Fields;
 use crate::live_state::{Arrival, Parting};
 use crate::reply::Reply;
@@ -175,6 +175,11 @@ impl Outbox {
 impl Coordinator for Outbox {
     fn which(&self) -> u8 {
         OUTBOX
+    }
+
+    /// A mirror gets the effects of the transfers.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

@@ -10,7 +10,7 @@
 //! Bound: `BYTES_MAX` of memory. Further recalls are rejected until earlier recalls expire.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::error::Full;
 use crate::format::v1::fields::{Fields, put_text};
 use crate::live_state::Parting;
@@ -76,6 +76,10 @@ impl Recalls {
 impl Coordinator for Recalls {
     fn which(&self) -> u8 {
         RECALLS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::NamespaceLittleEndian { at: 0 }
     }
 
     fn hand_over(&self) -> Parting {

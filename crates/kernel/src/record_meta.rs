@@ -176,6 +176,10 @@ impl RecordMeta {
 
     /// Copies the batch with this metadata on every record. `None` if the batch cannot be decoded.
     pub fn attach_to(&self, batch: &Batch) -> Option<Batch> {
+        with_header(batch, &self.encode())
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for time in [self.arrival_ms, self.expires_ms] {
             write_u64(&mut out, time.map_or(0, |ms| ms.saturating_add(1)));
@@ -196,7 +200,7 @@ impl RecordMeta {
         if let Some(deaths) = &self.deaths {
             put_deaths(&mut out, deaths);
         }
-        with_header(batch, &out)
+        out
     }
 
     /// Adds a dead-letter event to the history and clears the record's TTL.
@@ -238,6 +242,26 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
         headers.truncate(own_bytes);
         headers.extend_from_slice(record.headers);
         builder.push(record.timestamp_ms, record.key, record.value, (record.header_count + 1, &headers));
+    }
+    Some(builder.finish(provenance::kept(batch.header())))
+}
+
+/// Copies an uncompressed batch of delayed records with other ids for the queues that await them. `None` if the batch
+/// cannot be decoded.
+pub(crate) fn with_awaiting_queues(batch: &Batch, id_of: impl Fn(PartitionId) -> PartitionId) -> Option<Batch> {
+    let (mut builder, mut headers) = (Builder::default(), Vec::new());
+    for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()) {
+        let record = record.ok()?;
+        let mut meta = RecordMeta::read(&record);
+        headers.clear();
+        if let Some((id, _)) = meta.later.as_mut().and_then(|later| later.queue.as_mut()) {
+            *id = id_of(*id);
+            batch::write_header(&mut headers, NAME, Some(&meta.encode()));
+            record.headers().skip(1).for_each(|(name, value)| batch::write_header(&mut headers, name, value));
+        } else {
+            headers.extend_from_slice(record.headers);
+        }
+        builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, &headers));
     }
     Some(builder.finish(provenance::kept(batch.header())))
 }

@@ -14,7 +14,7 @@
 //! Source of the rules: KIP-98, KIP-360 and KIP-890 (behaviour).
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::error::WriterError;
 use crate::format::v1::fields::Fields;
 use crate::live_state::Parting;
@@ -286,6 +286,21 @@ impl Writers {
 impl Coordinator for Writers {
     fn which(&self) -> u8 {
         WRITERS
+    }
+
+    /// No transaction stays open through a promotion, so a mirror needs no joined partitions.
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&WRITER) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
+    }
+
+    /// Two sites may have issued the same producer id before either had a prefix.
+    fn fits_mirrored(&self, note: &Note) -> bool {
+        let (Some(Key::Writer(name)), Some(writer)) =
+            (Key::decode(&note.key), note.value.as_deref().and_then(Writer::decode))
+        else {
+            return true;
+        };
+        self.names.get(&writer.producer.id).is_none_or(|known| *known == name)
     }
 
     fn hand_over(&self) -> Parting {

@@ -168,6 +168,8 @@ pub enum Cause {
     Rights,
     /// The topic has more than [`PARTITIONS_MAX`] partitions.
     Partitions,
+    /// This site is not the namespace's home. The pause ends with a promotion.
+    Mirror,
 }
 
 impl Kind {

@@ -9,7 +9,7 @@ use crate::requests::{ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettin
 use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListUses, Purge, Register, Request};
 use crate::state::{self, Key, Space};
 use bytes::Bytes;
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::room::Room;
 use kernel::{Command, Ctx};
@@ -68,6 +68,14 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
 impl Coordinator for Registry {
     fn which(&self) -> u8 {
         SCHEMAS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::AFTER_KIND
+    }
+
+    fn precedes_records(&self) -> bool {
+        true
     }
 
     fn hand_over(&self) -> Parting {

@@ -12,7 +12,7 @@ use crate::workers::Workers;
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::Access;
-use kernel::coordinator::{Coordinator, Decision, LogRoom, Note};
+use kernel::coordinator::{Coordinator, Decision, LogRoom, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::room::{Bound, Room};
 use model::{NamespaceId, Now, Ticket, TopicId};
@@ -171,6 +171,9 @@ impl SqlJobs {
         let waits = |reason: &str| (State::Waiting, Some(reason.to_owned()));
         let serving = || self.workers.serving(now_us, fixed);
         let state = match (steering.halt, &steering.holder) {
+            (None, _) if self.store.resting.contains(&key.namespace) => {
+                return waits("this site is a mirror, and the job runs at the home site");
+            }
             _ if owner.is_deleted(&self.access) => {
                 let reason = format!("the owner {:?} was deleted; drop the job, and create the job again", owner.name);
                 return (State::Failed, Some(reason));
@@ -213,6 +216,21 @@ fn written(key: &Key, definition: &Definition) -> Option<[String; 3]> {
 impl Coordinator for SqlJobs {
     fn which(&self) -> u8 {
         SQL_JOBS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::AFTER_KIND
+    }
+
+    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        if is_resting {
+            self.store.resting.insert(namespace)
+        } else {
+            self.store.resting.remove(&namespace)
+        };
+        let entries = self.store.entries.iter_mut().filter(|(key, _)| key.namespace == namespace);
+        entries.for_each(|(_, entry)| entry.run = Run::default());
+        Decision::default()
     }
 
     /// The workers come back with their next heartbeats, and keep their jobs until then.

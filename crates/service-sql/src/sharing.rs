@@ -45,7 +45,8 @@ impl Round<'_> {
     /// Returns the worker's jobs, and adds the notes of the jobs that have changed.
     pub fn run(&self, store: &mut Store, notes: &mut Vec<Note>) -> Vec<Assigned> {
         let reports: BTreeMap<_, _> = self.beat.reports.iter().map(|it| ((it.namespace, it.id), it)).collect();
-        let jobs = store.entries.iter_mut().filter(|(_, entry)| entry.is_job());
+        let jobs =
+            store.entries.iter_mut().filter(|(key, entry)| entry.is_job() && !store.resting.contains(&key.namespace));
         let drafts = jobs.map(|(key, entry)| {
             let report = reports.get(&(key.namespace.0, entry.steering.id)).copied();
             self.take_report(key, entry, report)

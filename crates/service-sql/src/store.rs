@@ -16,7 +16,7 @@ use kernel::coordinator::Note;
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use sql_api::job::{Kind, Status};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const FIXED: u8 = 0;
 const STEERING: u8 = 1;
@@ -77,6 +77,8 @@ pub(crate) struct Entry {
 pub(crate) struct Store {
     pub entries: BTreeMap<Key, Entry>,
     pub bytes: u64,
+    /// The namespaces whose jobs run at another site.
+    pub resting: BTreeSet<NamespaceId>,
 }
 
 impl Owner {

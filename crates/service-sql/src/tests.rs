@@ -165,6 +165,18 @@ fn jobs_stay_through_a_restart_and_a_pause_of_the_broker_and_nothing_is_written(
 }
 
 #[test]
+fn a_mirror_gives_no_job_to_a_worker_and_writes_nothing_until_its_promotion() {
+    let (mut cell, mut a, _) = busy_cell();
+    let note_count = cell.note_count;
+    cell.machine.set_resting(Now::default(), NamespaceId::DEFAULT, true);
+    cell.pass(10, &mut [&mut a]);
+    assert_eq!((a.jobs.len(), cell.job("p").state, cell.note_count), (0, Some(State::Waiting), note_count));
+    cell.machine.set_resting(Now::default(), NamespaceId::DEFAULT, false);
+    cell.pass(3, &mut [&mut a]);
+    assert_eq!(a.jobs.len(), 4);
+}
+
+#[test]
 fn the_jobs_of_a_silent_worker_move_after_five_seconds_and_its_reports_no_longer_count() {
     let (mut cell, mut a, mut b) = busy_cell();
     cell.pass(4, &mut [&mut b]);

@@ -19,7 +19,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Note};
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note};
 use kernel::error::Full;
 use kernel::live_state::Parting;
 use kernel::queue::{QueueError, Routed};
@@ -157,6 +157,11 @@ impl Deduplicator {
 impl Coordinator for Deduplicator {
     fn which(&self) -> u8 {
         WHICH
+    }
+
+    /// A fingerprint covers this site's ids of the namespace and the queue.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

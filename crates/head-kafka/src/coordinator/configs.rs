@@ -22,7 +22,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{self, Action};
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::refusal::Values;
 use kernel::room::{self, Room};
@@ -269,6 +269,10 @@ fn read_key(key: &[u8]) -> Option<Key> {
 impl Coordinator for Configs {
     fn which(&self) -> u8 {
         CONFIGS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Namespace { at: 0 }
     }
 
     fn hand_over(&self) -> Parting {

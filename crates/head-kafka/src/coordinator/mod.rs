@@ -14,6 +14,7 @@
 //! kind      classic, consumer or share           topics        the cell's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
 //! share     the members of share groups          staged        the offsets of open transactions
+//! resting   the groups of a mirror
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -35,6 +36,7 @@ pub mod messages;
 mod notes;
 mod offsets;
 mod rebalance;
+mod resting;
 mod settings;
 pub mod share;
 mod staged;
@@ -61,7 +63,7 @@ use configs::GroupConfigs;
 use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
 use group::{ActiveGroup, Requester, State};
-use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
+use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::room::{Bound, Room};
 use kernel::transaction::Marker;
@@ -71,7 +73,7 @@ use messages::{
     Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left,
     LeftMember, Sync,
 };
-use model::{HolderId, Now, Offset, ProducerId, Ticket, TopicId};
+use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
 use notes::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use staged::Staged;
@@ -113,6 +115,8 @@ pub struct Groups {
     /// Restored groups whose session timers start at the next call that supplies the time.
     asleep: BTreeSet<u64>,
     is_awake: bool,
+    /// The namespaces whose home is another site.
+    resting: BTreeSet<NamespaceId>,
     /// The room of the latest request.
     room: Room,
 }
@@ -130,6 +134,7 @@ impl Groups {
             check_from: 0,
             asleep: BTreeSet::new(),
             is_awake: false,
+            resting: BTreeSet::new(),
             room: Room::default(),
         }
     }
@@ -140,6 +145,9 @@ impl Groups {
             self.set_check(now, self.settings.offsets_check_ms);
         }
         while let Some(number) = self.asleep.pop_first() {
+            if self.is_resting(number) {
+                continue;
+            }
             self.wake_share_members(now, number);
             self.wake(now, number);
             self.wake_consumers(now, number);
@@ -220,6 +228,9 @@ impl Groups {
 
     /// Activates a group, runs `act`, and updates the memory accounting.
     fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
+        if self.is_resting(number) {
+            return self.visit_resting(now, number, out, act);
+        }
         self.wake(now, number);
         self.turn(now, number, out, act);
         if let Some(group) = self.stored.get_mut(number) {
@@ -481,6 +492,9 @@ impl Groups {
                 break;
             }
             looked_at += 1;
+            if self.is_resting(*number) {
+                continue;
+            }
             let before = out.notes.len();
             self.visit(now, *number, out, |turn| turn.expire_offsets());
             note_bytes += out.notes[before..].iter().map(notes::removal_bytes).sum::<usize>();
@@ -514,13 +528,19 @@ impl Coordinator for Groups {
         GROUPS
     }
 
+    /// No transaction stays open through a promotion, so a mirror needs no staged offsets.
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if staged::is_staged(key) { Mirroring::Stays } else { notes::mirroring(key) }
+    }
+
+    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        self.change_rest(namespace, is_resting)
+    }
+
     /// The notes hold the members. A member that waits in a rebalance looks for its coordinator, and joins again.
     fn hand_over(&self) -> Parting {
-        let (mut out, code) = (Decision::default(), ErrorCode::NotCoordinator);
-        for (id, member) in self.stored.from(0).flat_map(|(_, group)| &group.live).flat_map(|live| live.members()) {
-            member.join.into_iter().for_each(|to| answer(&mut out, to, &refused_join(id.clone(), code)));
-            member.sync.into_iter().for_each(|to| answer(&mut out, to, &refused_sync(code)));
-        }
+        let mut out = Decision::default();
+        self.stored.from(0).for_each(|(_, group)| resting::turn_away(group, &mut out));
         Parting { state: Vec::new(), replies: out.replies }
     }
 
@@ -571,6 +591,7 @@ impl Coordinator for Groups {
             }
             match self.timers.take(now.mono_us) {
                 None => break,
+                Some(timer) if timer.group().is_some_and(|group| self.is_resting(group)) => {}
                 Some(Timer::Check) => {
                     if self.timers.is_due(&mut self.check, Timer::Check, now.mono_us) {
                         // The scan needs its own decision: removing one large group can nearly fill a decision.

@@ -33,7 +33,7 @@
 use super::consumer::note::ConsumerNote;
 use crate::wire::{Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
-use kernel::coordinator::Note;
+use kernel::coordinator::{Mirroring, Note};
 use model::{NamespaceId, TopicId};
 
 const GROUP: u8 = 1;
@@ -215,6 +215,10 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
 pub fn is_known(key: &[u8], value: Option<&[u8]>) -> bool {
     matches!(key.first(), Some(&(GROUP | OFFSET | TOPIC | KIND | CONSUMER | SHARE_MEMBER)))
         && value.is_none_or(|value| value.starts_with(&VERSION.to_be_bytes()))
+}
+
+pub fn mirroring(key: &[u8]) -> Mirroring {
+    if key.first() == Some(&TOPIC) { Mirroring::topic_after_kind(key) } else { Mirroring::AFTER_KIND }
 }
 
 /// Describes a note for humans.

@@ -27,6 +27,19 @@ pub enum Timer {
     ShareSession { group: u64, member: Text },
 }
 
+impl Timer {
+    pub fn group(&self) -> Option<u64> {
+        match *self {
+            Timer::Check => None,
+            Timer::Join { group }
+            | Timer::Sync { group }
+            | Timer::Session { group, .. }
+            | Timer::Rebalance { group, .. }
+            | Timer::ShareSession { group, .. } => Some(group),
+        }
+    }
+}
+
 /// A deadline that is cheap to postpone.
 #[derive(Debug, Default)]
 pub struct Alarm {

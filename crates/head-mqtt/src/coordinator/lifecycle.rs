@@ -181,6 +181,18 @@ impl Sessions {
         if self.decision.notes.is_empty() { self.step(&session) } else { self.store.wake(session) }
     }
 
+    /// Sends a namespace's connections away without a departure, so that the notes stay as a crash leaves them.
+    pub(super) fn send_away(&mut self, namespace: NamespaceId) {
+        let sessions = self.holders.extract_if(.., |_, session| session.namespace() == namespace);
+        for session in sessions.map(|(_, session)| session).collect::<Vec<_>>() {
+            self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
+            self.end_watch(&session, Reason::USE_ANOTHER_SERVER);
+            if self.online.remove(&session).is_some() {
+                self.count_connection(namespace, -1);
+            }
+        }
+    }
+
     /// Takes the next step of a session that has no connection.
     pub(super) fn step(&mut self, session: &Key) {
         if self.online.contains_key(session) {

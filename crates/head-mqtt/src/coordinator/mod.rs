@@ -24,6 +24,7 @@ mod presence;
 mod publishing;
 mod purge;
 mod replay;
+mod resting;
 mod store;
 mod subscribing;
 mod system;
@@ -35,7 +36,9 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::auth::{Access, KeyWords, OriginalOf, Principal};
-use kernel::coordinator::{Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Note, Unconverted};
+use kernel::coordinator::{
+    Act, Acted, Converted, Coordinator, Decision, Intent, LogRoom, Mirroring, Note, Unconverted,
+};
 use kernel::drops::{DropReason, Dropped};
 use kernel::live_state::{Arrival, Parting, renew_ctx};
 use kernel::queue::{QueueSettings, Shedding};
@@ -99,6 +102,8 @@ pub struct Sessions {
     /// The namespaces in which a missing right or a quota keeps a subscription from an existing topic (`foreign.rs`).
     withheld: BTreeSet<NamespaceId>,
     has_seen_rights: bool,
+    /// The namespaces whose home is another site (`resting.rs`).
+    resting: BTreeSet<NamespaceId>,
 
     decision: Decision,
     decision_bytes: usize,
@@ -132,6 +137,7 @@ impl Sessions {
             full_disk: full_disk::FullDisk::default(),
             withheld: BTreeSet::new(),
             has_seen_rights: false,
+            resting: BTreeSet::new(),
             decision: Decision::default(),
             decision_bytes: 0,
             sequels: Vec::new(),
@@ -214,10 +220,11 @@ impl Sessions {
                 return self.store.wake(key);
             }
             match key.kind() {
+                PURGE => self.purge(key),
+                _ if self.resting.contains(&key.namespace()) => {}
                 SESSION => self.step(&key),
                 RETAINED => self.remove(Table::Durable, key),
                 SHARE => self.end_share_if_unused(key),
-                PURGE => self.purge(key),
                 PRESENCE => self.check_presence(key),
                 EVENTS => self.events.resume(key.namespace()),
                 CENSUS => self.continue_census(key.namespace()),
@@ -283,6 +290,14 @@ fn first_failure(results: &[Acted]) -> Option<Reason> {
 impl Coordinator for Sessions {
     fn which(&self) -> u8 {
         WHICH
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&PURGE) { Mirroring::Stays } else { Mirroring::AFTER_KIND }
+    }
+
+    fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        self.decide(now, |sessions| if is_resting { sessions.rest(namespace) } else { sessions.wake_up(namespace) })
     }
 
     fn hand_over(&self) -> Parting {

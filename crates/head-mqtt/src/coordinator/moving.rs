@@ -39,6 +39,8 @@ impl Sessions {
             access: _,
             withheld: _,
             has_seen_rights: _,
+            // The next owner's start repeats every rest.
+            resting: _,
             // These fields belong to one decision.
             decision: _,
             decision_bytes: _,

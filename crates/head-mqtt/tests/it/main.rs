@@ -8,6 +8,7 @@ mod conversions;
 mod drops;
 mod inspecting;
 mod lines;
+mod mirrors;
 mod presence;
 mod rig;
 mod scale;

@@ -43,10 +43,15 @@ pub(super) const INDEX_BYTES: usize = 640;
 /// Indexes of the notes.
 #[derive(Default)]
 pub(super) struct Halves {
-    by_number: BTreeMap<u64, Entry>,
+    /// A number is unique only within its namespace, whose half messages may come from another site.
+    by_number: BTreeMap<(NamespaceId, u64), Entry>,
     by_id: BTreeSet<(NamespaceId, String, u64)>,
-    /// The wall-clock time of the next check, and the number.
-    checks: BTreeSet<(u64, u64)>,
+    /// The wall-clock time of the next check, with the namespace and the number.
+    checks: BTreeSet<(u64, NamespaceId, u64)>,
+    /// The namespaces whose home is another site. Their half messages get no checks.
+    resting: BTreeSet<NamespaceId>,
+    /// The namespace of each publish of this decision.
+    publishing: Vec<NamespaceId>,
     last_number: u64,
     stored_bytes: usize,
     /// The request that waits for the result of this decision's publish.
@@ -68,7 +73,7 @@ struct Entry {
 
 impl Halves {
     pub fn next_check_ms(&self) -> Option<u64> {
-        self.checks.first().map(|(due_ms, _)| *due_ms)
+        self.checks.first().map(|(due_ms, ..)| *due_ms)
     }
 
     pub fn index_bytes(&self) -> usize {
@@ -77,26 +82,38 @@ impl Halves {
 
     pub fn keys_of_topic(&self, topic: TopicId) -> impl Iterator<Item = Bytes> {
         let entries = self.by_number.iter().filter(move |(_, entry)| entry.half.topic_id == topic.0);
-        entries.map(|(number, entry)| key(entry.namespace, *number).into_bytes())
+        entries.map(|((namespace, number), _)| key(*namespace, *number).into_bytes())
+    }
+
+    pub fn set_resting(&mut self, namespace: NamespaceId, is_resting: bool) {
+        if is_resting {
+            self.resting.insert(namespace);
+            return self.checks.retain(|(_, of, _)| *of != namespace);
+        }
+        self.resting.remove(&namespace);
+        let entries = self.by_number.range((namespace, 0)..=(namespace, u64::MAX));
+        self.checks.extend(entries.map(|((_, number), entry)| (entry.check_ms, namespace, *number)));
     }
 
     fn with_id(&self, namespace: NamespaceId, id: &str) -> impl Iterator<Item = (u64, &Half)> + use<'_> {
         let numbers = self.by_id.range((namespace, id.to_owned(), 0)..=(namespace, id.to_owned(), u64::MAX));
-        numbers.filter_map(|(_, _, number)| Some((*number, &self.by_number.get(number)?.half)))
+        numbers.filter_map(|(namespace, _, number)| Some((*number, &self.by_number.get(&(*namespace, *number))?.half)))
     }
 
     fn insert(&mut self, number: u64, entry: Entry) {
         self.by_id.insert((entry.namespace, entry.half.id.clone(), number));
-        self.checks.insert((entry.check_ms, number));
+        if !self.resting.contains(&entry.namespace) {
+            self.checks.insert((entry.check_ms, entry.namespace, number));
+        }
         self.stored_bytes += entry.bytes;
         self.last_number = self.last_number.max(number);
-        self.by_number.insert(number, entry);
+        self.by_number.insert((entry.namespace, number), entry);
     }
 
-    fn take(&mut self, number: u64) -> Option<Entry> {
-        let entry = self.by_number.remove(&number)?;
+    fn take(&mut self, namespace: NamespaceId, number: u64) -> Option<Entry> {
+        let entry = self.by_number.remove(&(namespace, number))?;
         self.by_id.remove(&(entry.namespace, entry.half.id.clone(), number));
-        self.checks.remove(&(entry.check_ms, number));
+        self.checks.remove(&(entry.check_ms, namespace, number));
         self.stored_bytes -= entry.bytes;
         Some(entry)
     }
@@ -105,7 +122,7 @@ impl Halves {
 impl Registry {
     pub(super) fn index_half(&mut self, note: &Note) {
         let Some((namespace, number)) = read_key(&note.key) else { return };
-        self.halves.take(number);
+        self.halves.take(namespace, number);
         let Some((half, batch)) = note.value.as_ref().and_then(verbs::open::<Half>) else { return };
         let age_ms = half.immunity_ms.unwrap_or_else(|| self.tuned(namespace, Tunable::TransactionTimeoutMs));
         let check_ms = half.stored_ms.saturating_add(age_ms.min(AGE_MS_MAX));
@@ -157,8 +174,7 @@ impl Registry {
         let delay = Delay::of(&message.properties, &self.declared, by.now.wall_ms)?;
         let route = send::delayed_route(&half.topic, half.queue, &mut message, delay, by.now.wall_ms);
         let command = Command::Route(Box::new(Route { sender: sender_of(half), ..route }));
-        self.out.acts.push(Act { ctx: by.ctx.clone(), ticket: Ticket(number), command });
-        self.out.moves_messages = true;
+        self.publish_half(by.ctx.clone(), number, command);
         self.halves.committer = Some((by.ctx.holder, by.ticket));
         self.halves.is_delaying = delay.is_some();
         Ok(())
@@ -180,8 +196,14 @@ impl Registry {
         Some(send::route(&half.topic, half.queue, &message, now.wall_ms))
     }
 
+    pub(super) fn take_published(&mut self, results: Vec<Acted>) {
+        for (namespace, result) in std::mem::take(&mut self.halves.publishing).into_iter().zip(results) {
+            self.published(namespace, result);
+        }
+    }
+
     /// A half message survives a publish that may succeed later, and the next check repeats the decision.
-    pub(super) fn published(&mut self, Acted { ticket: Ticket(number), reply, .. }: Acted) {
+    fn published(&mut self, namespace: NamespaceId, Acted { ticket: Ticket(number), reply, .. }: Acted) {
         let is_delayed = std::mem::take(&mut self.halves.is_delaying);
         let outcome = match reply {
             Reply::Routed(Ok(routed)) if is_delayed && routed.refused > 0 => Err(Error::Busy),
@@ -189,10 +211,10 @@ impl Registry {
             _ => Err(Error::unexpected()),
         };
         if let (Ok(()) | Err(Error::NoTopic(_) | Error::Denied(_)), Some(entry)) =
-            (&outcome, self.halves.by_number.get(&number))
+            (&outcome, self.halves.by_number.get(&(namespace, number)))
             && !planted(Bug::CommittedHalfKept)
         {
-            let (namespace, topic) = (entry.namespace, entry.half.topic.as_str().into());
+            let topic = entry.half.topic.as_str().into();
             match (&self.halves.committer, &outcome) {
                 // The kernel has counted a denied message.
                 (Some(_), Ok(())) | (_, Err(Error::Denied(_))) => {}
@@ -209,8 +231,9 @@ impl Registry {
     pub(super) fn check_halves(&mut self, now: Now) {
         let mut round_bytes = 0;
         while round_bytes < ROUND_BYTES_MAX
-            && let Some(&(_, number)) = self.halves.checks.first().filter(|(due_ms, _)| *due_ms <= now.wall_ms)
-            && let Some(mut entry) = self.halves.take(number)
+            && let Some(&(_, namespace, number)) =
+                self.halves.checks.first().filter(|(due_ms, ..)| *due_ms <= now.wall_ms)
+            && let Some(mut entry) = self.halves.take(namespace, number)
         {
             let is_over = entry.check_count >= self.tuned(entry.namespace, Tunable::TransactionChecksMax)
                 || now.wall_ms.saturating_sub(entry.half.stored_ms) > AGE_MS_MAX;
@@ -253,6 +276,13 @@ impl Registry {
         }
         let route = send::route(topics::UNDECIDED, 0, &message, now.wall_ms);
         let command = Command::Route(Box::new(Route { sender, ..route }));
+        self.publish_half(ctx, number, command);
+    }
+
+    fn publish_half(&mut self, ctx: Ctx, number: u64, command: Command) {
+        // The shard may have rejected an earlier decision with its acts.
+        self.halves.publishing.truncate(self.out.acts.len());
+        self.halves.publishing.push(ctx.namespace);
         self.out.acts.push(Act { ctx, ticket: Ticket(number), command });
         self.out.moves_messages = true;
     }

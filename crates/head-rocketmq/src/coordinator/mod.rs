@@ -32,12 +32,12 @@ use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Access, Action, OriginalOf, Resource};
-use kernel::coordinator::{Acted, Coordinator, Decision, Intent, Note};
+use kernel::coordinator::{Acted, Coordinator, Decision, Intent, Mirroring, Note};
 use kernel::drops::Dropped;
 use kernel::lease::FilterOf;
 use kernel::live_state::{Arrival, Parting};
 use kernel::room::Room;
-use model::{HolderId, Now, Offset, Ticket, TopicId};
+use model::{HolderId, NamespaceId, Now, Offset, Ticket, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -221,6 +221,16 @@ impl Coordinator for Registry {
         NUMBER
     }
 
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::AFTER_KIND
+    }
+
+    /// The members leave with their connections, and write no note.
+    fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        self.halves.set_resting(namespace, is_resting);
+        self.finish(now)
+    }
+
     fn hand_over(&self) -> Parting {
         // The notes hold the half messages. The other fields belong to the node, or to one decision.
         let Registry {
@@ -293,7 +303,7 @@ impl Coordinator for Registry {
     }
 
     fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
-        results.into_iter().for_each(|result| self.published(result));
+        self.take_published(results);
         self.finish(now)
     }
 

@@ -17,7 +17,7 @@ use super::facts::{Fact, FactKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::fields::{Fields, put_text};
 use crate::live_state::Parting;
 use crate::pools::{self, Fill, ShardTable};
@@ -386,6 +386,11 @@ fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
 impl Coordinator for Registry {
     fn which(&self) -> u8 {
         ACCESS
+    }
+
+    /// Users belong to the site, and a mirror chooses which of them it takes.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

@@ -313,6 +313,13 @@ impl Catalog {
         self.by_id.get(&id)
     }
 
+    /// The namespace's first topic behind this name, without a permission check.
+    pub(crate) fn first_after(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<&Arc<Topic>> {
+        let mut behind =
+            self.part(namespace).by_name.range((Bound::Excluded((namespace, name.clone())), Bound::Unbounded));
+        behind.next().map(|(_, topic)| topic).filter(|topic| topic.namespace == namespace)
+    }
+
     /// Looks up a topic by name without a permission check.
     pub(crate) fn named(&self, namespace: NamespaceId, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(&(namespace, Arc::from(name)))

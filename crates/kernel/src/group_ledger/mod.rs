@@ -231,6 +231,16 @@ impl GroupLedger {
         Delta { summary: self.summary.clone(), entries: entries.collect() }
     }
 
+    /// The delta that turns `before` into this ledger.
+    pub(crate) fn changes_from(&self, before: Option<&GroupLedger>) -> Delta {
+        let entry_before = |offset| before.and_then(|before| before.entries.get(offset));
+        let offsets = self.entries().keys().chain(before.into_iter().flat_map(|before| before.entries().keys()));
+        let changed: BTreeSet<u64> =
+            offsets.copied().filter(|offset| self.entries.get(*offset) != entry_before(*offset)).collect();
+        let entries = changed.into_iter().map(|offset| (offset, self.entries.get(offset))).collect();
+        Delta { summary: self.summary.clone(), entries }
+    }
+
     /// Returns the delta to log, with each record that the delta settles.
     pub(crate) fn take_changes(&mut self) -> Option<(Delta, Vec<Settled>)> {
         let Unlogged { offsets, settled } = self.unlogged.take()?;

@@ -56,6 +56,11 @@ impl Journal {
         self.state.decided(lsn, id);
     }
 
+    /// The marks of the links that follow this shard, which no checkpoint holds.
+    pub(crate) fn followed(&mut self) -> &mut crate::state::followed::Followed {
+        &mut self.state.followed
+    }
+
     /// Lets queues with equal settings share one allocation.
     pub(crate) fn intern_settings(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
         self.state.queue_settings.shared(settings)

@@ -59,6 +59,11 @@ pub(super) enum FetchPurpose {
     /// The bound queues wait for owed records.
     Owed,
     Find(FindRead),
+    /// A link between sites waits for a queue's record at `key`.
+    Mirror {
+        key: u64,
+        number: u64,
+    },
 }
 
 /// A scratch file that holds records of a volatile queue.
@@ -103,6 +108,15 @@ pub(crate) enum LedgerEvent {
     Changed(PartitionId),
     /// The read for the record at `offset` has ended.
     Read { range: BlockRange, offset: u64, checked: VerifiedBlocks },
+}
+
+/// A finished read of [`Journal::read_for_mirror`].
+#[derive(Debug)]
+pub(crate) struct MirrorRead {
+    pub number: u64,
+    pub key: u64,
+    pub range: BlockRange,
+    pub checked: VerifiedBlocks,
 }
 
 /// The outcome of asking for a queue's stored records.
@@ -218,6 +232,7 @@ pub(crate) struct Cold {
     lanes: [Lane; 2],
     /// The size of the scratch files that are being read.
     scratch_bytes: u64,
+    mirror_reads: VecDeque<MirrorRead>,
     aheads: usize,
     pub(super) ahead: ReadAhead,
     /// The read-ahead expiry timer is armed.
@@ -231,6 +246,7 @@ impl Cold {
             under_way: BTreeMap::new(),
             lanes: Default::default(),
             scratch_bytes: 0,
+            mirror_reads: VecDeque::new(),
             aheads: 0,
             ahead: ReadAhead::new(read_ahead_bytes_max),
             timer_set: false,
@@ -372,6 +388,16 @@ impl Journal {
     pub(crate) fn read_owed(&mut self, id: PartitionId, from: Offset, bytes_max: u64) -> QueueRead {
         let Some(range) = self.queue_blocks(id, from.0, bytes_max) else { return QueueRead::NothingStored };
         self.fetch_for(range, FetchPurpose::Owed)
+    }
+
+    /// Reads a queue's records for a link between sites; a [`MirrorRead`] with this number follows.
+    pub(crate) fn read_for_mirror(&mut self, id: PartitionId, key: u64, number: u64) -> QueueRead {
+        let Some(range) = self.queue_blocks(id, key, COLD_READ_BYTES_MAX) else { return QueueRead::NothingStored };
+        self.fetch_for(range, FetchPurpose::Mirror { key, number })
+    }
+
+    pub(crate) fn poll_mirror_read(&mut self) -> Option<MirrorRead> {
+        self.cold.mirror_reads.pop_front()
     }
 
     /// Starts a fetch that belongs to no holder.
@@ -549,6 +575,9 @@ impl Journal {
                 self.ledger_events.push_back(LedgerEvent::Read { range: fetch.range, offset, checked });
             }
             FetchPurpose::Owed => return Some(QueueIo::Owed { range: fetch.range, checked }),
+            FetchPurpose::Mirror { key, number } => {
+                self.cold.mirror_reads.push_back(MirrorRead { number, key, range: fetch.range, checked });
+            }
             FetchPurpose::Find(read) => self.find_read_done(read, &fetch.range, checked),
             FetchPurpose::Read(_) | FetchPurpose::Search { .. } => self.fetched(now, fetch, checked),
         }
@@ -573,7 +602,8 @@ impl Journal {
                 FetchPurpose::Queue { .. }
                 | FetchPurpose::Ledger { .. }
                 | FetchPurpose::Owed
-                | FetchPurpose::Find(_) => {}
+                | FetchPurpose::Find(_)
+                | FetchPurpose::Mirror { .. } => {}
             };
         }
         let trim = |read: &Read| {
@@ -616,7 +646,11 @@ impl Journal {
                     self.look_for_time(fetch.search(), task, fetch.range.end, checked.stopped);
                 }
             },
-            FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed | FetchPurpose::Find(_) => {}
+            FetchPurpose::Queue { .. }
+            | FetchPurpose::Ledger { .. }
+            | FetchPurpose::Owed
+            | FetchPurpose::Find(_)
+            | FetchPurpose::Mirror { .. } => {}
         }
     }
 
@@ -720,7 +754,11 @@ impl Journal {
     fn answer_fetch_error(&mut self, fetch: &Fetch, error: ReadError) {
         match (&fetch.ask, error) {
             (
-                FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Owed | FetchPurpose::Find(_),
+                FetchPurpose::Queue { .. }
+                | FetchPurpose::Ledger { .. }
+                | FetchPurpose::Owed
+                | FetchPurpose::Find(_)
+                | FetchPurpose::Mirror { .. },
                 _,
             ) => {
                 debug_assert!(false, "a fetch without a holder reports its error through hand_over")

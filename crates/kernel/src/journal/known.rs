@@ -35,6 +35,7 @@ pub fn check_known<'a>(
         &Registry::new(1),
         &Recalls::default(),
         &DelayCounts::default(),
+        &crate::lineages::Lineages::default(),
         &Jobs::default(),
         &Outbox::default(),
         &crate::copy_positions::CopyPositions::default(),

@@ -52,7 +52,7 @@ mod watches;
 mod words;
 
 pub(crate) use borrowed::LoggedRecords;
-pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
+pub(crate) use cold::{LedgerEvent, MirrorRead, QueueIo, QueueRead, ScratchFile};
 pub(crate) use deliveries::{RecordBytes, RecordPlace};
 pub use known::check_known;
 pub(crate) use ledgers::LedgerSource;

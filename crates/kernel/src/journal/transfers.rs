@@ -120,6 +120,11 @@ impl Journal {
         first.is_none_or(|(first, _)| *first > number)
     }
 
+    /// True if the siblings have confirmed every transfer up to this number.
+    pub(crate) fn has_confirmed(&self, number: u64) -> bool {
+        self.outbox().backlogs.keys().all(|link| self.is_confirmed(*link, number))
+    }
+
     /// Resends every transfer for a sibling.
     pub(crate) fn resend_transfers(&mut self, sibling: ShardId) {
         Stage::ALL.into_iter().for_each(|stage| self.resend(Link { sibling, stage }, usize::MAX));

@@ -37,9 +37,10 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// True for an answer that is no larger than its request, and so needs no fetch memory.
+    /// True for an answer that is no larger than its request, or that is a link's one open page. Such an answer
+    /// needs no fetch memory.
     pub(crate) fn is_receipt(&self) -> bool {
-        matches!(self, Answer::Logs(Ok(logs::Answer::Aligned(_) | logs::Answer::Appended(_))))
+        matches!(self, Answer::Logs(Ok(logs::Answer::Aligned(_) | logs::Answer::Appended(_))) | Answer::State(_))
     }
 }
 

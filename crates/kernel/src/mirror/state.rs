@@ -32,6 +32,7 @@
 
 use crate::command::Owner;
 use crate::error::Full;
+use crate::format::v1::piece::Fact;
 use crate::queue::Route;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -174,9 +175,10 @@ impl Request {
         }
     }
 
+    /// Pieces without records pass a full disk and a quota, because they may free space.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         let Request::Apply(pieces) = self else { return None };
-        Some(pieces.iter().map(Bytes::len).sum())
+        pieces.iter().any(|piece| Fact::has_records(piece)).then(|| pieces.iter().map(Bytes::len).sum())
     }
 }
 

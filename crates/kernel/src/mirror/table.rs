@@ -12,7 +12,7 @@
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::fields::Fields;
 use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
 use crate::live_state::Parting;
@@ -267,6 +267,11 @@ fn changed<'a, K: Ord + Copy, V: PartialEq>(
 impl Coordinator for SiteTable {
     fn which(&self) -> u8 {
         SITES
+    }
+
+    /// Each site has its own standing.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

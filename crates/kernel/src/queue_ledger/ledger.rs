@@ -401,6 +401,11 @@ impl Ledger {
         ended.iter().for_each(|lease| self.ended(lease));
     }
 
+    /// Takes the durable state of another ledger. Leases and consumers end, and no old handle fits a later lease.
+    pub(crate) fn replace(&mut self, other: Ledger) {
+        *self = Ledger { settings: self.settings.clone(), number_next: self.number_next, ..other };
+    }
+
     /// Applies an outcome and queues it for logging.
     fn decide(&mut self, outcome: Outcome, out: &mut Vec<Outcome>) {
         self.apply(&outcome);

@@ -11,6 +11,7 @@ mod consumers;
 pub mod keys;
 mod lane;
 pub mod ledger;
+mod mirrored;
 mod outcome;
 mod peek;
 mod stored;

@@ -20,6 +20,7 @@ use crate::queue_ledger::lane::{KeyStates, Lane};
 use crate::queue_ledger::ledger::{Ledger, Settings};
 use model::varint::write_u64;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 fn put_keys<T>(out: &mut Vec<u8>, keys: &BTreeMap<u64, T>, mut put: impl FnMut(&mut Vec<u8>, &T)) {
@@ -84,22 +85,30 @@ impl Ledger {
     /// Decodes exactly the output of [`Ledger::encode`]. Malformed input is reported as damage, with its position.
     pub fn decode(settings: Arc<Settings>, bytes: &[u8]) -> Result<Ledger, FormatError> {
         let mut fields = Fields::of(bytes);
-        let ledger = read_ledger(settings, &mut fields);
+        let ledger = read_ledger(settings, &(0..OFFSET_MAX), &mut fields);
         fields.end().map_err(|at| FormatError::damaged(at as u64, "a ledger is malformed"))?;
         Ok(ledger)
+    }
+
+    /// True if `bytes` are a ledger that ends with `keys`, and that has no unsettled key before them.
+    pub(crate) fn covers(bytes: &[u8], keys: Range<u64>) -> bool {
+        let mut fields = Fields::of(bytes);
+        let ledger = read_ledger(Arc::default(), &keys, &mut fields);
+        fields.end().is_ok() && ledger.end() == keys.end
     }
 }
 
 /// A lane takes at least one byte for each of its five numbers and four counts.
 const LANE_BYTES_MIN: usize = 9;
 
-fn read_ledger(settings: Arc<Settings>, fields: &mut Fields<'_>) -> Ledger {
+/// Every unsettled key must lie within `keys`, which also bounds the memory of the settled sets.
+fn read_ledger(settings: Arc<Settings>, keys: &Range<u64>, fields: &mut Fields<'_>) -> Ledger {
     let mut ledger = Ledger::new(settings);
     for _ in 0..fields.count(LANE_BYTES_MIN) {
         let priority = fields.varint();
         let (floor, length) = (fields.varint(), fields.varint());
         let end = floor.saturating_add(length);
-        fields.require(priority <= u64::from(u8::MAX) && end <= OFFSET_MAX);
+        fields.require(priority <= u64::from(u8::MAX) && end <= keys.end && (length == 0 || floor >= keys.start));
         fields.require(ledger.lanes.last().is_none_or(|(before, _)| u64::from(*before) > priority));
         if fields.failed() {
             break;

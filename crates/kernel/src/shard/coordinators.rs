@@ -280,6 +280,10 @@ impl CoordinatorOps<'_> {
         self.ask_each(now, |machine| Some(machine.handle_gone(now, holder)));
     }
 
+    pub(super) fn set_resting(&mut self, now: Now, namespace: NamespaceId, is_resting: bool) {
+        self.ask_each(now, |machine| Some(machine.set_resting(now, namespace, is_resting)));
+    }
+
     /// Lets every coordinator bind a new topic. Each slice of that work is a decision of its own.
     pub(super) fn handle_new_topic(&mut self, now: Now, namespace: NamespaceId, name: &str) {
         let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();

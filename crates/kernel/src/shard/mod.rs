@@ -18,6 +18,7 @@
 
 mod admission;
 mod coordinators;
+mod follows;
 mod inbox;
 mod leases;
 mod mirrors;
@@ -58,6 +59,7 @@ use crate::trace::{self, Harvest};
 use crate::transaction::{Identity, TransactionError};
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
+use follows::{FollowOps, Follows};
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use model::layout::Layout;
@@ -82,6 +84,7 @@ pub struct Shard {
     queues: Queues,
     leases: Leases,
     placements: Placements,
+    follows: Follows,
     inbox: Inbox,
     transactions: Transactions,
     joins: Joins,
@@ -112,6 +115,7 @@ impl Shard {
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
             placements: Placements::new(journal.config().shard_count),
+            follows: Follows::default(),
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
             joins: Joins::default(),
@@ -122,6 +126,7 @@ impl Shard {
             journal,
         };
         shard.queues().start_queues(now);
+        shard.repeat_rests(now);
         shard.inherit(now, inheritance);
         Ok(shard)
     }
@@ -147,6 +152,8 @@ impl Shard {
     pub fn set_access(&mut self, access: Arc<Access>) {
         let before = self.journal.replace_access(access);
         self.queues.with(&mut self.journal).unbind_denied(&before);
+        // The cleanup reads no clock.
+        self.follows(Now::default()).forget_deleted(&before);
         self.resume_inherited();
     }
 
@@ -574,6 +581,7 @@ impl Shard {
         self.journal.forget_demands(holder);
         self.leases(now).holder_gone(holder);
         self.gate.holder_gone(&mut self.journal, holder);
+        self.follows(now).holder_gone(holder);
         self.queues().leave_queues(now, holder);
         self.coordinators().holder_gone(now, holder);
     }
@@ -635,6 +643,7 @@ impl Shard {
             self.unpark(now);
             self.abandon_role_changes();
             self.placements().fail_pending();
+            self.follows(now).turn_away();
             self.leases(now).serve();
             self.journal.release_held();
             self.turn_transactions_away(now, (PublishError::LogFailed, TransactionError::LogFailed));
@@ -734,6 +743,9 @@ impl Shard {
             self.coordinators().set_log_room(now, log_room);
         }
         self.placements().publish_catalog();
+        if self.follows.is_in_use() {
+            self.follows(now).serve();
+        }
         self.journal.report_declared_bytes();
         self.queues.report_volatile_bytes();
         self.journal.finish(now, self.gate.wants_room(&self.journal));
@@ -752,6 +764,7 @@ impl Shard {
             }
         }
         self.gate.turn_away(&mut self.journal);
+        self.follows(now).turn_away();
         self.journal.turn_demands_away();
         if !self.journal.has_failed() {
             self.queues().dispatch(now);
@@ -907,6 +920,11 @@ impl Shard {
 
     fn leases(&mut self, now: Now) -> LeaseOps<'_> {
         self.leases.with(now, &mut self.journal, &mut self.queues)
+    }
+
+    fn follows(&mut self, now: Now) -> FollowOps<'_> {
+        let Shard { follows, journal, placements, queues, .. } = self;
+        FollowOps { now, follows, journal, placements, queues }
     }
 
     fn placements(&mut self) -> PlacementOps<'_> {

@@ -188,6 +188,7 @@ impl Shard {
     fn finish_decisions(&mut self, now: Now) -> bool {
         self.end_fanouts(now);
         self.abandon_role_changes();
+        self.follows(now).turn_away();
         self.journal.release_held();
         self.transactions(now).release_held(None);
         if let Step::Finishing { siblings_until_us, .. } = &mut self.moving.step {
@@ -219,6 +220,8 @@ impl Shard {
             inbox: _,
             // The next owner continues from the stored orders.
             mirrors: _,
+            // A link compares again with the next owner.
+            follows: _,
             is_quiescing: _,
             moving: _,
             log_room: _,

@@ -111,6 +111,9 @@ impl State {
     /// Records that frame `lsn` holds a delta that the ledger has already applied.
     pub(crate) fn ledger_logged(&mut self, lsn: Lsn, id: PartitionId, group: &str) {
         self.applied = lsn;
+        if !self.followed.is_empty() {
+            self.mark_ledger(id, group, 0);
+        }
         self.change(id, lsn);
         if let Some(hosted) = self.partitions.get_mut(id).and_then(|found| found.ledgers.as_mut()?.get_mut(group)) {
             hosted.last_lsn = lsn;

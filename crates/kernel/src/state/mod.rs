@@ -12,6 +12,7 @@
 //!   2. A running capture (`capture.rs`) encodes each object before that object changes.
 
 pub mod capture;
+pub(crate) mod followed;
 pub mod ledgers;
 pub mod queues;
 pub mod routes;
@@ -166,6 +167,7 @@ pub struct State {
     /// Segments whose files may be deleted once the entry is durable, and may be missing during replay.
     pub segments_gone: Vec<u64>,
     pub changes: Changes,
+    pub(crate) followed: followed::Followed,
 }
 
 impl State {
@@ -200,12 +202,16 @@ impl State {
             producer_count: 0,
             dropped: Vec::new(),
             changes: Changes::default(),
+            followed: Default::default(),
         }
     }
 
     /// Applies one entry of frame `lsn`. Entries must arrive in log order.
     pub fn apply(&mut self, lsn: Lsn, entry: &Entry) {
         self.applied = lsn;
+        if !self.followed.is_empty() {
+            self.mark_entry(entry);
+        }
         match entry {
             Entry::Append(append) => self.append(lsn, append),
             Entry::Share(share) => share.appends().for_each(|append| self.append(lsn, &append)),
@@ -251,7 +257,10 @@ impl State {
                         forgotten.push((*which, Note { key, value: None }));
                     }
                 }
-                forgotten.iter().for_each(|(which, note)| self.count_note(*which, note));
+                for (which, note) in &forgotten {
+                    self.count_note(*which, note);
+                    self.mark_note(*which, note);
+                }
             }
             Entry::PartitionPut { hosted, rows } => {
                 self.placement_lsn = lsn;
@@ -288,6 +297,7 @@ impl State {
             Entry::LedgerPut { partition, group, delta } => self.put_ledger(lsn, *partition, group, delta),
             Entry::LedgerDelete { partition, group } => self.delete_ledger(lsn, *partition, group),
             Entry::QueueDelete(id) => self.delete_queue(lsn, *id),
+            Entry::QueueLedger { queue, expires, ledger } => self.replace_ledger(lsn, *queue, *expires, ledger),
             Entry::Outcome { queue, outcome } => self.fold_outcome(lsn, *queue, outcome),
             Entry::Route(change) => {
                 self.routes.last_lsn = lsn;
@@ -415,6 +425,9 @@ impl State {
         if partition.last_lsn != lsn {
             partition.last_lsn = lsn;
             self.touched.push(id);
+            if !self.followed.is_empty() {
+                self.followed.mark_partition(partition);
+            }
         }
         Some(partition)
     }
@@ -526,7 +539,9 @@ impl State {
             Entry::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
                 Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
             }
-            Entry::QueueDelete(id) | Entry::Outcome { queue: id, .. } => self.check_queue(*id),
+            Entry::QueueDelete(id) | Entry::Outcome { queue: id, .. } | Entry::QueueLedger { queue: id, .. } => {
+                self.check_queue(*id)
+            }
             _ => Ok(()),
         }
     }

@@ -148,6 +148,32 @@ impl State {
         self.decided(lsn, id);
     }
 
+    pub(super) fn replace_ledger(&mut self, lsn: Lsn, id: PartitionId, expires: bool, encoded: &[u8]) {
+        if let Some(live) = self.change(id, lsn).and_then(|partition| partition.queue.as_mut())
+            && let Ok(ledger) = Ledger::decode(Arc::default(), encoded)
+        {
+            live.ledger.replace(ledger);
+            live.expires = expires;
+        }
+        self.decided(lsn, id);
+    }
+
+    /// Sets a queue aside under another name. The queue loses its bindings, and none of its records expires.
+    fn rename_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
+        if let Some(live) = live(&self.partitions, queue.id) {
+            self.queue_names.remove(queue.id, live);
+        }
+        self.queue_logs.remove(&queue.id);
+        self.queue_unbound(queue.id);
+        let Some(partition) = self.queue_mut(queue.id) else { return };
+        if let Some(live) = &mut partition.queue {
+            (live.namespace, live.expires) = (namespace, false);
+            live.set_queue(queue.clone());
+        }
+        self.change(queue.id, lsn);
+        self.queue_names.insert(&self.partitions, queue.id);
+    }
+
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
         self.untally_queue(queue.id);
@@ -158,6 +184,9 @@ impl State {
             // Replayed entries each carry their own copy of the settings.
             false => Arc::new(Queue { settings, ..Queue::clone(queue) }),
         };
+        if live(&self.partitions, queue.id).is_some_and(|live| live.queue.name != queue.name) {
+            return self.rename_queue(lsn, namespace, queue);
+        }
         if let Some(live) = self.change(queue.id, lsn).and_then(|partition| partition.queue.as_mut()) {
             live.set_queue(queue.clone());
             return;

@@ -65,6 +65,10 @@ impl Routes {
         self.by_id.get(&id).map(|(_, routed_topic)| routed_topic)
     }
 
+    pub(crate) fn with_namespace(&self, id: TopicId) -> Option<&(NamespaceId, Arc<RoutedTopic>)> {
+        self.by_id.get(&id)
+    }
+
     /// Number of routed topics in all namespaces.
     pub fn len(&self) -> usize {
         self.by_id.size()

@@ -2,7 +2,7 @@
 //! The smallest coordinator: named counters, each a note.
 
 use crate::command::Ctx;
-use crate::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use crate::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
 use crate::live_state::Parting;
 use crate::reply::Reply;
 use bytes::Bytes;
@@ -10,6 +10,8 @@ use model::{Now, Ticket};
 use std::collections::BTreeMap;
 
 pub const COUNTER: u8 = 9;
+/// Begins the name of a counter that a mirror gets. The namespace follows.
+pub const MIRRORED: u8 = 0xfe;
 
 /// The input `name` increments a counter and returns it. `-name` deletes the counter, and `?name` reads it.
 #[derive(Default)]
@@ -29,6 +31,10 @@ impl Counter {
 impl Coordinator for Counter {
     fn which(&self) -> u8 {
         COUNTER
+    }
+
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&MIRRORED) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
     }
 
     fn hand_over(&self) -> Parting {

@@ -15,6 +15,7 @@ mod fanout_check;
 mod faults;
 mod feeds;
 mod finds;
+mod follows;
 mod full_disk;
 mod hand_over;
 mod homes;

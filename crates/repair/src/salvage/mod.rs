@@ -43,7 +43,7 @@ use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::meta::count_of;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{Origin, TopicSettings};
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::format::FormatError;
 use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Entry};
@@ -1159,6 +1159,10 @@ struct NoteKeeper {
 impl Coordinator for NoteKeeper {
     fn which(&self) -> u8 {
         self.which
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

@@ -179,6 +179,7 @@ impl Events {
             [_, Some(Cause::Partitions)] => {
                 Err(EventsError::Invalid(format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")))
             }
+            [_, Some(Cause::Mirror)] => Err(EventsError::Invalid(format!("resume the {kind} at the home site"))),
             [Some(Cause::OwnerDeleted), _] | [_, Some(_)] => {
                 require_rights(call, &id, definition.missing_right(&call.ctx))?;
                 definition.owner = Owner::of(&call.ctx);

@@ -28,11 +28,11 @@ use crate::round::Round;
 use bytes::Bytes;
 use followers::Followers;
 use kernel::auth::{Access, Principal};
-use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::coordinator::{Acted, Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::room::Room;
 use kernel::{Catalog, Command, Ctx};
-use model::{HolderId, Now, Ticket, TopicId};
+use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
 use std::sync::Arc;
 use store::{Key, Store};
 use upkeep::Upkeep;
@@ -140,6 +140,19 @@ impl Coordinator for Events {
         EVENTS
     }
 
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        match Key::decode(key) {
+            Some(Key::Definition(_)) => Mirroring::AFTER_KIND,
+            Some(Key::Cursors(topic, _)) => Mirroring::Topic(topic),
+            None => Mirroring::Stays,
+        }
+    }
+
+    fn set_resting(&mut self, _now: Now, namespace: NamespaceId, is_resting: bool) -> Decision {
+        self.change_rest(namespace, is_resting);
+        Decision::default()
+    }
+
     /// The followers run on the shard's own node, so the next owner starts new ones.
     fn hand_over(&self) -> Parting {
         Parting::default()
@@ -233,7 +246,7 @@ impl Coordinator for Events {
             None => None,
         };
         self.upkeep.topics.extend(known);
-        let key = store.apply(note, |id, definition| upkeep::fitness(access, catalog, id, definition));
+        let key = store.apply(note, |id, definition| self.upkeep.fitness(access, catalog, id, definition));
         if let Some(Key::Definition(id)) = key {
             self.upkeep.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
             self.followers.tell(&id);

@@ -123,9 +123,10 @@ impl Events {
     }
 
     fn trigger_of(&self, round: &OpenRound, revision: u64) -> Option<(&Id, &Entry)> {
-        let (id, entry) = self.store.entries.get_key_value(self.store.by_revision.get(&revision)?)?;
+        let id = self.store.by_revision.get(&(round.call.ctx.namespace, revision))?;
+        let entry = self.store.entries.get(id)?;
         let has_topic = self.store.buses.get(&round.topic).is_some_and(|bus| bus.cursors.contains_key(&0));
-        let is_meant = id.namespace == round.call.ctx.namespace && entry.definition.topic() == Some(round.topic);
+        let is_meant = entry.definition.topic() == Some(round.topic);
         (has_topic && is_meant).then_some((id, entry))
     }
 
@@ -161,7 +162,7 @@ impl Events {
     }
 
     fn count(&mut self, call: &Call, open: &mut OpenStep) {
-        let id = self.store.by_revision.get(&open.step.revision);
+        let id = self.store.by_revision.get(&(call.ctx.namespace, open.step.revision));
         let Some(entry) = id.and_then(|id| self.store.entries.get_mut(id)) else { return };
         let (figures, now_ms) = (&mut entry.trigger_figures, call.now.wall_ms);
         if let Some(error) = open.step.error.take() {

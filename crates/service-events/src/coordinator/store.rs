@@ -52,7 +52,7 @@ pub(super) enum Key {
 pub(super) struct Definition {
     pub owner: Owner,
     pub pause: Option<Pause>,
-    /// Unique within the shard.
+    /// Unique within the namespace, whose definitions may come from another site.
     pub revision: u64,
     pub created_ms: u64,
     pub changed_ms: u64,
@@ -102,7 +102,7 @@ pub(super) struct Bus {
 pub(super) struct Store {
     pub notes: BTreeMap<Bytes, Bytes>,
     pub entries: BTreeMap<Id, Entry>,
-    pub by_revision: BTreeMap<u64, Id>,
+    pub by_revision: BTreeMap<(NamespaceId, u64), Id>,
     pub buses: BTreeMap<TopicId, Bus>,
     pub held_bytes: u64,
     /// Also counts the deleted definitions, as far as this process has seen them.
@@ -262,7 +262,7 @@ impl Store {
 
     fn remove(&mut self, id: &Id) -> Option<Entry> {
         let entry = self.entries.remove(id)?;
-        self.by_revision.remove(&entry.definition.revision);
+        self.by_revision.remove(&(id.namespace, entry.definition.revision));
         if let Some(topic) = entry.definition.topic() {
             self.change_bus(topic, |bus| bus.triggers.retain(|other| other != id));
         }
@@ -271,7 +271,7 @@ impl Store {
 
     fn insert(&mut self, id: &Id, definition: Definition, fitness: Result<Ctx, Pause>, before: Option<Entry>) {
         self.revision_max = self.revision_max.max(definition.revision);
-        self.by_revision.insert(definition.revision, id.clone());
+        self.by_revision.insert((id.namespace, definition.revision), id.clone());
         if let Some(topic) = definition.topic() {
             self.buses.entry(topic).or_default().triggers.insert(id.clone());
         }

@@ -7,6 +7,7 @@
 //! - The deletion of a user pauses that user's definitions durably. A later user of the same name inherits nothing.
 //! - The deletion of a topic deletes its triggers with their queues.
 //! - A trigger's note grows with its topic, so the owner pays for the new partitions.
+//! - A mirror pauses every definition, and leaves the cleanup to the home site.
 
 use super::store::{Body, Definition, Id, cursors_key};
 use super::{Events, changes};
@@ -15,7 +16,7 @@ use crate::watch::system_ctx;
 use kernel::auth::Access;
 use kernel::coordinator::{Decision, Note};
 use kernel::{Catalog, Ctx};
-use model::{HolderId, Now, TopicId};
+use model::{HolderId, NamespaceId, Now, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -32,28 +33,34 @@ pub(super) struct Upkeep {
     /// The definitions of deleted users.
     ownerless: BTreeSet<Id>,
     has_new_rights: bool,
+    /// The namespaces whose home is another site.
+    resting: BTreeSet<NamespaceId>,
 }
 
 impl Upkeep {
     pub fn is_due(&self) -> bool {
         self.has_new_rights || !self.topics.is_empty() || !self.ownerless.is_empty()
     }
-}
 
-/// The owner with the rights of today, or the reason why the definition cannot work.
-pub(super) fn fitness(access: &Access, catalog: &Catalog, id: &Id, definition: &Definition) -> Result<Ctx, Pause> {
-    let user = definition.owner.user.as_deref().unwrap_or_default();
-    let lacks = |reason| Pause { cause: Cause::Rights, reason };
-    let ctx = definition.owner.ctx(access, id.namespace, NOBODY);
-    let ctx = ctx.ok_or_else(|| lacks(format!("the owner {user} has no access to the namespace")))?;
-    if let Some(right) = definition.missing_right(&ctx) {
-        return Err(lacks(format!("the owner {user} lacks the right to {right}")));
+    /// The owner with the rights of today, or the reason why the definition cannot work.
+    pub fn fitness(&self, access: &Access, catalog: &Catalog, id: &Id, definition: &Definition) -> Result<Ctx, Pause> {
+        if self.resting.contains(&id.namespace) {
+            let reason = format!("this site is a mirror, and the {} runs at the home site", id.kind);
+            return Err(Pause { cause: Cause::Mirror, reason });
+        }
+        let user = definition.owner.user.as_deref().unwrap_or_default();
+        let lacks = |reason| Pause { cause: Cause::Rights, reason };
+        let ctx = definition.owner.ctx(access, id.namespace, NOBODY);
+        let ctx = ctx.ok_or_else(|| lacks(format!("the owner {user} has no access to the namespace")))?;
+        if let Some(right) = definition.missing_right(&ctx) {
+            return Err(lacks(format!("the owner {user} lacks the right to {right}")));
+        }
+        if partition_count(catalog, id, definition) > PARTITIONS_MAX {
+            let reason = format!("the topic has more than {PARTITIONS_MAX} partitions");
+            return Err(Pause { cause: Cause::Partitions, reason });
+        }
+        Ok(ctx)
     }
-    if partition_count(catalog, id, definition) > PARTITIONS_MAX {
-        let reason = format!("the topic has more than {PARTITIONS_MAX} partitions");
-        return Err(Pause { cause: Cause::Partitions, reason });
-    }
-    Ok(ctx)
 }
 
 /// 0 for a webhook, and for a topic that the catalog does not show.
@@ -68,9 +75,22 @@ impl Events {
         // Tables without any row are those of a node that has not heard from the meta shard yet.
         let is_deleted = |user: &str| !access.is_empty() && access.user(user).is_none() && before.user(user).is_some();
         for (id, entry) in &self.store.entries {
-            if entry.definition.owner.user.as_deref().is_some_and(is_deleted) {
+            if entry.definition.owner.user.as_deref().is_some_and(is_deleted)
+                && !self.upkeep.resting.contains(&id.namespace)
+            {
                 self.upkeep.ownerless.insert(id.clone());
             }
+        }
+        self.upkeep.has_new_rights = !self.store.entries.is_empty();
+    }
+
+    pub(super) fn change_rest(&mut self, namespace: NamespaceId, is_resting: bool) {
+        if is_resting {
+            self.upkeep.resting.insert(namespace);
+            self.upkeep.ownerless.retain(|id| id.namespace != namespace);
+        } else {
+            self.upkeep.resting.remove(&namespace);
+            self.upkeep.topics.extend(self.store.buses.keys());
         }
         self.upkeep.has_new_rights = !self.store.entries.is_empty();
     }
@@ -90,7 +110,7 @@ impl Events {
             return;
         }
         for (id, entry) in &mut self.store.entries {
-            let fitness = fitness(&self.access, &self.catalog, id, &entry.definition);
+            let fitness = self.upkeep.fitness(&self.access, &self.catalog, id, &entry.definition);
             if fitness.is_ok() != entry.fitness.is_ok() {
                 self.followers.tell(id);
             }
@@ -124,6 +144,13 @@ impl Events {
     fn tend_topic(&mut self, now: Now, topic: TopicId) -> Decision {
         let mut decision = Decision::default();
         let Some(bus) = self.store.buses.get(&topic) else { return decision };
+        let owns = |namespace: &NamespaceId| {
+            bus.triggers.iter().any(|id| id.namespace == *namespace)
+                || self.catalog.by_id(&system_ctx(*namespace, NOBODY), topic).is_some()
+        };
+        if self.upkeep.resting.iter().any(owns) {
+            return decision;
+        }
         if bus.triggers.is_empty() {
             let deletion = |partition: &u32| Note { key: cursors_key(topic, *partition), value: None };
             return Decision { notes: bus.cursors.keys().map(deletion).collect(), ..decision };
@@ -147,7 +174,7 @@ impl Events {
         let entry = self.store.entries.get_mut(id)?;
         let count = partition_count(&self.catalog, id, &entry.definition);
         if count > PARTITIONS_MAX {
-            entry.fitness = fitness(&self.access, &self.catalog, id, &entry.definition);
+            entry.fitness = self.upkeep.fitness(&self.access, &self.catalog, id, &entry.definition);
             self.followers.tell(id);
             return None;
         }

@@ -2,10 +2,11 @@
 //! Every matching event reaches every target once and in order, and the router does little else.
 
 use super::world::{Fault, World, bodies, record, to_queue, to_topic, trigger};
-use crate::definitions::{Kind, Target, TransformText};
+use crate::definitions::{Cause, Kind, Target, TransformText};
 use crate::requests::{Replay, Resume, SetPause};
 use contract::memory::Budget;
 use kernel::command::{AlterTopic, LocateBy, TopicSettings, Trim};
+use kernel::mirror::{SiteRole, Standing, logs};
 use kernel::queue::QueueSettings;
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, NewRecord, Numbering};
@@ -27,6 +28,29 @@ fn plain_world(shard_count: usize, partition_count: u32) -> World {
     world.add_queue("out", QueueSettings::default());
     world.put(trigger("all", "bus", "{}", [to_queue("out")]));
     world
+}
+
+#[test]
+fn a_mirror_pauses_its_triggers_and_a_promotion_continues_them() {
+    let set = |world: &mut World, seen: Standing, role, term| {
+        let to = Standing { role, term, ..seen };
+        world.ask(ShardId::META, logs::Request::SetStanding { seen, to, gap_offsets: None }.command());
+        to
+    };
+    let mut world = plain_world(1, 1);
+    world.routers.clear();
+    world.publish("bus", 0, ["{}"]);
+    let mirror = set(&mut world, Standing::default(), SiteRole::Mirror, 1);
+    world.crash();
+    world.pass(5_000);
+    let status = world.status("all");
+    assert_eq!(
+        (status.standing.pause.map(|pause| pause.cause), status.figures),
+        (Some(Cause::Mirror), Default::default())
+    );
+    set(&mut world, mirror, SiteRole::Home, 2);
+    world.pass(5_000);
+    assert_eq!(bodies(&world.take("out")), ["{}"]);
 }
 
 #[test]

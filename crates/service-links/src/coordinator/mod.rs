@@ -17,7 +17,7 @@ use crate::requests::{Shown, Verb, json};
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::auth::{Action, Resource};
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::room::{Bound, Room};
 use model::{Now, Ticket};
@@ -253,6 +253,11 @@ impl Coordinator for Links {
 
     fn serves_mirrors(&self) -> bool {
         true
+    }
+
+    /// A link belongs to its site.
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     /// `decide` asks, because a runner's right depends on the link.

@@ -113,6 +113,21 @@ fn a_settled_group_writes_nothing_even_after_a_restart() {
 }
 
 #[test]
+fn a_mirror_expires_no_member_and_its_promotion_restarts_the_sessions() {
+    for styles in [[Style::New; 2], [Style::Cooperative; 2]] {
+        let mut world = settled(&styles);
+        let note_count = world.harness.note_count;
+        world.harness.groups.set_resting(world.harness.now, NamespaceId::DEFAULT, true);
+        world.wait(3_600_000);
+        world.harness.groups.set_resting(world.harness.now, NamespaceId::DEFAULT, false);
+        stay(&mut world, &[0, 1], 10_000);
+        assert_eq!((world.harness.note_count, errors(&world)), (note_count, vec![]));
+        world.wait(3_600_000);
+        assert!(world.harness.note_count > note_count, "silent members expire again");
+    }
+}
+
+#[test]
 fn each_answer_may_be_lost_and_the_broker_may_restart_before_each_request() {
     let mut world = World::new(&[("t", 6)]);
     for count in 1..=3 {

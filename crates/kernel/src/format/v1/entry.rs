@@ -40,6 +40,7 @@
 //! 48 to 52           queue        ledger outcomes (queue.rs)
 //! 56 LedgerPut       partition    0                  a change of a group's ledger (ledger.rs)
 //! 57 LedgerDelete    partition    0                  group text
+//! 68 QueueLedger     queue        1: own TTLs        a queue's whole ledger (queue_ledger/stored.rs)
 //! ```
 //! `origin` is the number of the head that wrote a batch (`origin.rs`), and 0 in other entries.
 //! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
@@ -58,7 +59,7 @@ use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::transactions::Change;
 use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
-use crate::queue_ledger::Outcome;
+use crate::queue_ledger::{Ledger, Outcome};
 use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
 use bytes::Bytes;
@@ -102,6 +103,7 @@ const ROUTED_TOPIC_PUT: u8 = 44;
 const ROUTED_TOPIC_DELETE: u8 = 45;
 const LEDGER_PUT: u8 = 56;
 const LEDGER_DELETE: u8 = 57;
+const QUEUE_LEDGER: u8 = 68;
 
 const NOTE_HAS_VALUE: u16 = 1;
 
@@ -147,6 +149,12 @@ pub enum Entry {
         queue: Arc<Queue>,
     },
     QueueDelete(PartitionId),
+    /// A mirror takes the home's ledger of a queue, as encoded. `expires` tells that a record may have its own TTL.
+    QueueLedger {
+        queue: PartitionId,
+        expires: bool,
+        ledger: Bytes,
+    },
     /// A decision of the queue's ledger.
     Outcome {
         queue: PartitionId,
@@ -380,6 +388,10 @@ pub(crate) fn put(body: &mut Vec<u8>, entry: &Entry) {
             (kind, object) = (QUEUE_PUT, queue.id.0);
             queue::put_queue(body, *namespace, queue);
         }
+        Entry::QueueLedger { queue, expires, ledger } => {
+            (kind, object, aux) = (QUEUE_LEDGER, queue.0, u64::from(*expires));
+            body.extend_from_slice(ledger);
+        }
         Entry::QueueDelete(queue) => (kind, object) = (QUEUE_DELETE, queue.0),
         Entry::Outcome { queue, outcome } => {
             object = queue.0;
@@ -440,6 +452,7 @@ pub(crate) fn put_bytes(entry: &Entry) -> usize {
                 + dead_letter.map_or(0, |dead| 20 + dead.topic.len() + key_bytes(dead))
         }
         Entry::LedgerPut { group, delta, .. } => delta_bytes(group, delta),
+        Entry::QueueLedger { ledger, .. } => ledger.len(),
         Entry::LedgerDelete { group, .. } => 10 + group.len(),
         Entry::Outcome { outcome, .. } => queue::outcome_bytes(outcome),
         Entry::Transactions { change: Change::Open { name, .. }, .. } => 12 + name.len(),
@@ -537,6 +550,10 @@ impl<'a> Entries<'a> {
                 let key = Bytes::copy_from_slice(&payload[..key_bytes]);
                 let value = has_value.then(|| Bytes::copy_from_slice(&payload[key_bytes..]));
                 Entry::Note { which, note: Note { key, value } }
+            }
+            QUEUE_LEDGER => {
+                Ledger::decode(Arc::default(), payload).map_err(|_| damaged(pos, "a ledger is malformed"))?;
+                Entry::QueueLedger { queue: PartitionId(object), expires: aux != 0, ledger: self.body.slice(pos..end) }
             }
             QUEUE_DELETE => Entry::QueueDelete(PartitionId(object)),
             kind if queue::OUTCOMES.contains(&kind) => {

@@ -8,6 +8,7 @@ pub mod head;
 pub(crate) mod history;
 pub(crate) mod ledger;
 pub mod object;
+pub(crate) mod piece;
 pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;

@@ -93,7 +93,7 @@ impl Shard {
                 Request::Copy(request) => {
                     return copies::handle(now, &mut self.journal, &mut self.queues, (ctx, ticket), &request);
                 }
-                Request::State(_) => MirrorError::Denied,
+                Request::State(request) => return self.follows(now).handle(ctx, ticket, request),
                 Request::Logs(request) => return self.handle_logs(now, ctx, ticket, request),
             }
         };

@@ -267,7 +267,15 @@ impl Shard {
         } else if order.promotion.is_some() {
             self.placements().raise_epochs(scope.namespace, order.standing.term);
         }
+        let is_forced = scope.topic == TopicId::NONE && matches!(order.promotion, Some(Promotion::Forced { .. }));
+        let fork = is_forced.then(|| self.follows(now).fork(scope.namespace));
+        // A second fork after a crash would know nothing of the old home's queues.
+        self.journal.begin_group(0);
+        if let Some(fork) = fork {
+            self.journal.log(fork);
+        }
         self.publish_order(now, scope, Order { is_settled: true, ..order });
+        self.journal.end_group();
     }
 
     /// Takes a sibling's confirmation, and copies the sibling's gaps into the catalog.
@@ -285,6 +293,16 @@ impl Shard {
 
 // The side of every shard.
 impl Shard {
+    /// After a start, tells the coordinators which namespaces are not at home.
+    pub(in crate::shard) fn repeat_rests(&mut self, now: Now) {
+        let state = self.journal.state();
+        let namespaces =
+            state.sites().orders().filter(|(scope, _)| scope.topic == TopicId::NONE).map(|it| it.0.namespace);
+        for namespace in namespaces.filter(|id| state.site_role(*id) != SiteRole::Home).collect::<Vec<_>>() {
+            self.coordinators().set_resting(now, namespace, true);
+        }
+    }
+
     /// Takes a cell's order. A repeat or an older order changes nothing.
     pub(in crate::shard) fn handle_order(
         &mut self,
@@ -311,6 +329,10 @@ impl Shard {
         if before == SiteRole::Home {
             // A wide publish that has begun must reach all its queues.
             self.end_fanouts(now);
+            // The coordinators go first, because their last acts need a home.
+            if scope.topic == TopicId::NONE && !(order.is_settled && order.standing.role == SiteRole::Home) {
+                self.coordinators().set_resting(now, scope.namespace, true);
+            }
         }
         self.journal.log(Entry::Note { which: SITES, note: scope.note(Some(&order)) });
         if self.journal.state().site_role(scope.namespace) != before {
@@ -320,6 +342,10 @@ impl Shard {
 
     /// Follows each change of the role that this shard obeys. `order.cell` tells whether this shard is the cell.
     fn role_changed(&mut self, now: Now, namespace: NamespaceId, before: SiteRole, _order: &Order) {
+        if self.journal.state().site_role(namespace) == SiteRole::Home {
+            self.follows(now).wake_queues(namespace);
+            self.coordinators().set_resting(now, namespace, false);
+        }
         if before == SiteRole::Home {
             self.leases(now).turn_away(namespace);
             for waiting in self.joins.take_of(namespace) {

@@ -109,6 +109,15 @@ impl Placements {
         self.catch_up.note_confirmation(shard);
     }
 
+    pub(super) fn cell_of(&self, namespace: NamespaceId) -> Option<ShardId> {
+        self.cells.get(namespace)
+    }
+
+    /// True until every owner has confirmed the topic's latest change.
+    pub(super) fn is_pending(&self, topic: TopicId) -> bool {
+        self.pending.contains_key(&topic)
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }

@@ -527,18 +527,23 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn start_queues(&mut self, now: Now) {
         self.queues.clock = Clock::from(now, self.journal.state().queue_ms);
         for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
-            self.register_interval(id);
-            let Some(live) = self.queue_uncaptured(id) else { continue };
-            live.ledger.recovered();
-            live.used_us = now.mono_us;
-            self.count(id);
-            let Some(live) = self.queue_uncaptured(id) else { continue };
-            // Delayed records become ready only during a turn.
-            let has_delayed = live.ledger.depth().held > 0;
-            if live.queue.settings.unused_ms_max.is_some() || has_delayed || needs_head(live) {
-                live.has_turn = true;
-                self.queues.turns.push_back(id);
-            }
+            self.start_queue(now, id);
+        }
+    }
+
+    pub(super) fn start_queue(&mut self, now: Now, id: PartitionId) {
+        self.register_interval(id);
+        let Some(live) = self.queue_uncaptured(id) else { return };
+        live.ledger.recovered();
+        live.used_us = now.mono_us;
+        self.count(id);
+        let Some(live) = self.queue_uncaptured(id) else { return };
+        // Delayed records become ready only during a turn.
+        let has_delayed = live.ledger.depth().held > 0;
+        let has_work =
+            live.queue.settings.unused_ms_max.is_some() || has_delayed || needs_head(live) || delays::is_spent(live);
+        if has_work && !std::mem::replace(&mut live.has_turn, true) {
+            self.queues.turns.push_back(id);
         }
     }
 }

@@ -35,6 +35,7 @@ mod figures;
 mod intake;
 mod leased;
 mod logs;
+mod mirrored;
 mod moves;
 mod moving;
 mod owed;
@@ -612,6 +613,7 @@ impl QueueOps<'_> {
             self.journal.unbind_queue(id, Vec::new())
         } else {
             let mut entries = vec![Entry::QueueDelete(id)];
+            entries.extend(self.lineage_removal(id));
             if delayed != DelayCount::default() {
                 entries.push(DelayCount::default().entry(id));
             }

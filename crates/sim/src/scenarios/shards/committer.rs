@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use kernel::command::Origin;
-use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
 use kernel::queue::Route;
 use kernel::{Command, Ctx, Reply};
@@ -38,6 +38,10 @@ fn note(id: u64, is_kept: bool) -> Note {
 impl Coordinator for Committer {
     fn which(&self) -> u8 {
         COMMITTER
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

@@ -9,7 +9,7 @@ use super::scene::{Scene, Stray};
 use crate::checker::transactions::Marks;
 use bytes::Bytes;
 use kernel::command::{Isolation, Locate, LocateBy, Origin, Publish, Read};
-use kernel::coordinator::{Coordinator, Decision, Note};
+use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::error::{CoordinatorError, LocateError, PublishError, ReadError, WriterError};
 use kernel::live_state::Parting;
 use kernel::transaction::{self, InTransaction, Marker, TransactionError};
@@ -183,6 +183,10 @@ fn staging_key(producer: ProducerId) -> Bytes {
 impl Coordinator for Positions {
     fn which(&self) -> u8 {
         POSITIONS
+    }
+
+    fn mirroring(&self, _key: &[u8]) -> Mirroring {
+        Mirroring::Stays
     }
 
     fn hand_over(&self) -> Parting {

@@ -58,6 +58,15 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Sites 129",
     "logged note CopyPositions 0",
     "checkpointed note CopyPositions 0",
+    "entry 68",
+    "logged note Lineages 0",
+    "checkpointed note Lineages 0",
+    "logged note Lineages 1",
+    "checkpointed note Lineages 1",
+    "logged note Lineages 2",
+    "checkpointed note Lineages 2",
+    "logged note Lineages 3",
+    "checkpointed note Lineages 3",
     "logged note Links 0",
     "checkpointed note Links 0",
     "logged note Sqs 0",
@@ -89,10 +98,10 @@ const FLEETING: [&str; 3] = [
     "checkpointed note Outbox 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 18] = {
+pub const COORDINATORS: [CoordinatorNumber; 19] = {
     use CoordinatorNumber::{
-        Access, CopyPositions, DelayCounts, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, Links, MqttSessions,
-        Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Writers,
+        Access, CopyPositions, DelayCounts, Events, Holdings, Jobs, KafkaConfigs, KafkaGroups, Lineages, Links,
+        MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Writers,
     };
     [
         KafkaGroups,
@@ -112,6 +121,7 @@ pub const COORDINATORS: [CoordinatorNumber; 18] = {
         DelayCounts,
         Sites,
         CopyPositions,
+        Lineages,
         Links,
     ]
 };
@@ -125,7 +135,7 @@ pub fn note_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::RocketMq => Some(&[1, 2, 3, 4, 5, 6]),
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
-        CoordinatorNumber::Schemas => Some(&[0, 1, 2, 3]),
+        CoordinatorNumber::Schemas | CoordinatorNumber::Lineages => Some(&[0, 1, 2, 3]),
         CoordinatorNumber::Sqs => Some(&[0]),
         CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
