@@ -168,7 +168,7 @@ fn ahead(number: u64) -> String {
 
 impl Contents {
     /// A former home site keeps its orphans at offsets that the other sites skip.
-    fn compare(&self, mirror: &Contents, orphans: &Orphans) -> Checked {
+    fn compare(&self, mirror: &Contents, orphans: &Orphans, is_exact: bool) -> Checked {
         let by_offset = |partitions: &Vec<Vec<Seen>>| {
             let own = |records: &Vec<Seen>| {
                 let shared = records.iter().filter(|seen| !orphans.of_topics.contains(&seen.number));
@@ -178,7 +178,12 @@ impl Contents {
         };
         for (at, name) in [(0, "log"), (2, "brief")] {
             let (here, there) = (by_offset(&self.topics[at]), by_offset(&mirror.topics[at]));
-            if here != there {
+            // A mirror does not trim its orphans, nor the records behind them.
+            let may_begin_earlier = name == "brief" && !is_exact;
+            let agree = |(own, other): (&Vec<_>, &Vec<_>)| {
+                own == other || (may_begin_earlier && (own.ends_with(other) || other.ends_with(own)))
+            };
+            if here.len() != there.len() || !here.iter().zip(&there).all(agree) {
                 return Err(format!(
                     "a mirror's topic {name} differs: the home has {here:?}, and the mirror {there:?}"
                 ));
@@ -217,7 +222,8 @@ impl Run {
         self.book.borrow_mut().judge_home(&contents, &orphans, (committed, position.0 as usize))?;
         for mirror in (0..self.stage.site_count()).filter(|site| *site != home) {
             self.compare_catalogs(home, mirror)?;
-            contents.compare(&self.contents(mirror).await?, &orphans)?;
+            let is_exact = self.book.borrow().promotion_count == 0;
+            contents.compare(&self.contents(mirror).await?, &orphans, is_exact)?;
         }
         Ok(home)
     }
