@@ -28,11 +28,13 @@ pub async fn keep_running(node: Arc<Node>, host: Arc<dyn Host>, is_due: Arc<Noti
             let (runner, (namespace, id)) = (runner.clone(), job.clone());
             tasks.entry(job).or_insert_with(|| tokio::spawn(async move { runner.run(&namespace, id).await }));
         }
-        if is_complete && tasks.is_empty() && node.forwarding.get().is_none() {
-            is_due.notified().await;
-        } else {
-            // Both outcomes make a search due.
-            let _ = timeout(SEARCH_INTERVAL, is_due.notified()).await;
-        }
+        let is_calm = is_complete && tasks.is_empty() && node.forwarding.get().is_none();
+        while timeout(SEARCH_INTERVAL, is_due.notified()).await.is_err() && is_calm && !has_mirror(&node) {}
     }
+}
+
+/// The jobs of a mirrored namespace arrive with its home, and nobody announces them.
+fn has_mirror(node: &Node) -> bool {
+    let catalog = node.catalog.load();
+    catalog.access.namespaces().any(|(_, namespace)| catalog.standing(namespace.id).term > 0)
 }

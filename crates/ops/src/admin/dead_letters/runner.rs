@@ -59,15 +59,18 @@ impl Runner {
         (due, is_complete)
     }
 
-    /// Returns when the job has ended, or when another node serves the job's cell.
+    /// Returns when the job has ended, or when another node or another site serves the job's cell.
     pub async fn run(&self, namespace: &str, id: u64) {
         self.metrics.jobs_running.add(1);
         while let Ok(system) = Scope::system(&self.host, namespace)
             && self.served_shards().contains(&system.shard())
+            && is_at_home(&system)
         {
             match self.step(&system, id).await {
                 Ok(Some(pause)) => (self.sleep)(pause).await,
                 Ok(None) => break,
+                // The job goes on at the new home.
+                Err(_) if !is_at_home(&system) => break,
                 Err(error) => {
                     self.report(&system, id, &error).await;
                     (self.sleep)(RETRY_PAUSE).await;
@@ -163,6 +166,10 @@ impl Runner {
         let pause_us = (began_us + batch_us).saturating_sub(self.host.now().mono_us);
         Ok(Some(Duration::from_micros(if is_finished && batch.next.is_none() { 0 } else { pause_us })))
     }
+}
+
+fn is_at_home(scope: &Scope) -> bool {
+    scope.catalog().site_role(scope.ctx.namespace).refusal().is_none()
 }
 
 /// Marks the records of a topic that wait no longer, and tells the protocol where the waiting records begin.

@@ -37,7 +37,7 @@ impl Admin {
     /// Orders a planned switch of a mirror, or the cut-over of an import. The link's `order` is null once that is over.
     ///
     /// # Errors
-    /// `Conflict` if the link does not work, or if the home is moving the other way.
+    /// `Conflict` if the link is paused, or if the home is moving the other way. A broken link keeps the order.
     pub async fn switch_link(&self, namespace: &str, name: &str, switch: LinkSwitch) -> Result<Link> {
         let scope = self.enter_changing_links(namespace)?;
         let (shown, is_away) = (find(&scope, name).await?, switch.away == Some(true));
