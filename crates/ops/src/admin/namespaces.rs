@@ -158,6 +158,10 @@ impl Admin {
                 "the vhost is a mirror here: delete its link, run `polylog link promote --force`, and then delete it",
             ));
         }
+        // The mirror would follow each deletion of a queue or a user.
+        if let Some(link) = super::links::links_of(&scope).await?.iter().find(|link| link.role.is_some()) {
+            return Err(AdminError::conflict(format!("the vhost has a mirror: delete the link {:?} first", link.name)));
+        }
         let close = super::connections::CloseNamespace(name.to_owned());
         self.ask_all(&close).await?;
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
