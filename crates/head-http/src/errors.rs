@@ -249,6 +249,7 @@ impl From<QueueError> for Refusal {
             | QueueError::Bind(_)
             | QueueError::ConsumerExists
             | QueueError::ConsumerExclusive
+            | QueueError::Ordered
             | QueueError::LeaseEnded => Refusal::unexpected(),
         }
     }

@@ -499,8 +499,13 @@ pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&
     catalog.alike(who, name)
 }
 
-/// Refuses a new pool before its format. A cell of the previous version would store the pool without checking a right.
-pub fn check_pool(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
+/// Refuses a wait or a new pool before their format.
+///
+/// A cell of the previous version would store the pool without checking a right.
+pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
+    if kernel::overload::wait_ms(config.given()).is_some() {
+        format.require(Format::V4, kernel::overload::WAIT)?;
+    }
     let pool = pools::named_in(config.given());
     if pool.is_none() || pool == current.and_then(|settings| pools::named_in(&settings.stored)) {
         return Ok(());

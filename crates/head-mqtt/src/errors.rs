@@ -13,6 +13,8 @@ use kernel::queue::{QueueError, Routed};
 /// The outcome of a queue command.
 pub fn of_reply(reply: &Reply) -> Reason {
     match reply {
+        // An acknowledgement cannot say that the server is busy.
+        _ if kernel::overload::is_refusal(reply) => Reason::QUOTA_EXCEEDED,
         Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) => Reason::NO_MATCHING_SUBSCRIBERS,
         // One full queue among several is that subscriber's loss. A refusal would make the publisher send duplicates.
         Reply::Routed(Ok(Routed { queues: 0, .. })) => Reason::QUOTA_EXCEEDED,
@@ -68,6 +70,7 @@ fn of_outcome<T>(outcome: &Result<T, QueueError>) -> Reason {
         | QueueError::NoQueue
         | QueueError::Locked
         | QueueError::Leased
+        | QueueError::Ordered
         | QueueError::Unsupported
         | QueueError::InUse
         | QueueError::NotEmpty

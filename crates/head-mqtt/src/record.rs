@@ -20,7 +20,7 @@ use crate::wire::{Fault, Qos, Reader, as_text};
 use crate::{ORIGIN, events, topic};
 use bytes::Bytes;
 use kernel::origin::Origin;
-use kernel::queue::{Delivery, Route};
+use kernel::queue::{Delivery, Promise, Route};
 use model::batch::{self, Builder, Record};
 use model::cloud_event::{Attribute, CloudEvent, Spelling};
 use std::borrow::Cow;
@@ -156,10 +156,10 @@ impl Writer {
 
     /// Routes the records, of which there must be one at least, to the subscribers of their key.
     pub fn publish(self, key: Bytes, timing: Timing) -> Route {
-        let Timing { ttl_ms, delay_ms, is_expendable } = timing;
+        let Timing { ttl_ms, delay_ms, promise } = timing;
         let batch = self.records.finish(ORIGIN.numbering());
         let route = Route::plain(topic::exchange(&key).into(), vec![key], batch, ORIGIN);
-        Route { ttl_ms, delay_ms, insists_on_delay: delay_ms.is_some(), is_expendable, ..route }
+        Route { ttl_ms, delay_ms, insists_on_delay: delay_ms.is_some(), promise, ..route }
     }
 
     /// Routes the records, of which there must be one at least, to one queue.
@@ -174,7 +174,7 @@ impl Writer {
 pub struct Timing {
     ttl_ms: Option<u64>,
     delay_ms: Option<u64>,
-    is_expendable: bool,
+    promise: Promise,
 }
 
 impl Timing {
@@ -182,7 +182,8 @@ impl Timing {
     pub fn of(message: &Message<'_>, delay_s: u32) -> Timing {
         let ttl_ms = message.lifetime_ms().filter(|_| message.qos != Qos::ExactlyOnce);
         let delay_ms = (delay_s > 0).then_some(u64::from(delay_s) * 1000);
-        Timing { ttl_ms, delay_ms, is_expendable: message.qos == Qos::AtMostOnce }
+        let promise = if message.qos == Qos::AtMostOnce { Promise::Nothing } else { Promise::Storage };
+        Timing { ttl_ms, delay_ms, promise }
     }
 }
 

@@ -258,6 +258,7 @@ impl From<QueueError> for Error {
             | QueueError::Leased
             | QueueError::Unsupported
             | QueueError::LeaseEnded
+            | QueueError::Ordered
             | QueueError::InUse
             | QueueError::NotEmpty
             | QueueError::Bind(_)

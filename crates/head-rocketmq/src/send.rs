@@ -18,8 +18,8 @@ use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::command::Publish;
 use kernel::error::PublishError;
-use kernel::queue::{Attributes, Recall, Route};
-use kernel::{Command, Ctx, Reply};
+use kernel::queue::{Attributes, Promise, Recall, Route};
+use kernel::{Command, Ctx, Reply, overload};
 use model::batch::Builder;
 use model::planted::{Bug, planted};
 use model::{PartitionId, base64};
@@ -75,18 +75,12 @@ impl Timing {
     }
 }
 
-/// The command that appends the builder's records.
-pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Command {
+/// The command that appends the builder's records. `wait_ms` limits the wait under overload.
+pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool, wait_ms: Option<u32>) -> Command {
     let batch = builder.finish(ORIGIN.numbering());
-    Command::Publish(Publish {
-        partition,
-        leader_epoch: None,
-        batch,
-        has_keys,
-        origin: ORIGIN,
-        feeds_queues: true,
-        writer: None,
-    })
+    let publish =
+        Publish { partition, leader_epoch: None, batch, has_keys, origin: ORIGIN, feeds_queues: true, writer: None };
+    overload::publish_within(publish, wait_ms)
 }
 
 /// Reads the reply to a [`publish`].
@@ -161,8 +155,9 @@ impl Broker {
             check_labels(topic, message)?;
             has_keys &= writer.push(&mut builder, message, store_ms);
         }
-        let reply = self.acting_as(topic.ctx.clone()).ask(at.shard, publish(at.partition, builder, has_keys)).await;
-        first_offset(reply)
+        let wait_ms = overload::wait_ms(&topic.stored.settings.stored).filter(|_| topic.is_answered);
+        let command = publish(at.partition, builder, has_keys, wait_ms);
+        first_offset(self.acting_as(topic.ctx.clone()).ask(at.shard, command).await)
     }
 
     /// Cancels a delayed message. Returns the message's id.
@@ -235,7 +230,8 @@ impl Broker {
         let route = delayed_route(topic.name(), queue, &mut message, delay, self.now().wall_ms);
         check_storable(topic, &message, route.batch.bytes().len())?;
         let sender = topic.sender(&message).map(Box::new);
-        let route = Route { id, sender, ..route };
+        let promise = if topic.is_answered { Promise::Answer } else { Promise::Storage };
+        let route = Route { id, sender, promise, ..route };
         match self.acting_as(topic.ctx.clone()).ask(self.cell(), Command::Route(Box::new(route))).await {
             Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),
             Reply::Routed(Ok(_)) => {

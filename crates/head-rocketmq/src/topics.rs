@@ -60,6 +60,8 @@ pub struct Topic {
     /// The caller, if the topic mixes messages of several topics and each message needs its own question.
     pub asker: Option<Arc<Ctx>>,
     pub shape: Shape,
+    /// A producer waits for the answer, so the topic may limit the wait under overload.
+    pub is_answered: bool,
 }
 
 /// The settings that every create or update states in full.
@@ -107,7 +109,7 @@ impl Topic {
                 _ => {}
             }
         }
-        Topic { stored, ctx, asker, shape }
+        Topic { stored, ctx, asker, shape, is_answered: false }
     }
 
     pub fn name(&self) -> &str {

@@ -345,6 +345,8 @@ pub enum Condition {
     /// Every record has a key. The batch is too expensive to decompress in the head, so the shard checks it in the
     /// background. To keep order, the head must hold the sender's later batches until the reply arrives.
     Keyed,
+    /// The batch finds room within this time. Otherwise fails with [`crate::overload::refusal`].
+    Within { wait_ms: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

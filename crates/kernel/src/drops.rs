@@ -47,7 +47,7 @@ reasons! {
     Refused "refused" "overflow",
     /// The memory for volatile queues had no room for an arriving record.
     NoMemory "no_memory" "memory.bytes_max",
-    /// An expendable record gave way: see [`crate::queue::Route::is_expendable`].
+    /// An expendable record gave way: see [`crate::queue::Promise::Nothing`].
     Shed "shed" "max-length",
     Expired "expired" "message-ttl",
     DeliveryLimit "delivery_limit" "delivery-limit",

@@ -27,7 +27,7 @@ use model::{HolderId, Lsn, NamespaceId, NodeId, ShardEpoch, Ticket};
 use std::{fmt, io};
 
 /// Raise the version with every change of a type in the body, also in a coordinator's part.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Both owners hold the state twice for a moment. A larger state falls back.
 pub(crate) const BYTES_MAX: usize = 1 << 30;
 /// Sessions wait 10 s for the next owner. The rest allows for clocks that disagree.

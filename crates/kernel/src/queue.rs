@@ -15,8 +15,9 @@ use crate::auth::{Principal, Sender};
 use crate::check::{KeyCheck, Rejection};
 use crate::drops::DropReason;
 use crate::error::Full;
+use crate::extension;
 use crate::origin::Origin;
-use crate::queue_ledger::{self, ConsumerId, Handle, RecordState, SettleReason};
+use crate::queue_ledger::{self, Batching, ConsumerId, Handle, RecordState, SettleReason};
 use crate::routing::{self, BindError, Kind};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -223,9 +224,19 @@ pub struct Route {
     pub sender: Option<Box<Sender>>,
     /// The publisher's own name in its protocol, for [`crate::coordinator::Coordinator::convert`].
     pub client: Option<Arc<str>>,
-    /// The publisher was promised nothing. A queue with a [`Shedding`] rule stores such records only behind a small
-    /// backlog or for an absent consumer. A full disk stores none.
-    pub is_expendable: bool,
+    pub promise: Promise,
+}
+
+/// The promise that a protocol makes to a publisher.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Promise {
+    /// The records wait for room as long as necessary.
+    Storage,
+    /// The records are *expendable*. A queue with a [`Shedding`] rule stores such records only behind a small backlog
+    /// or for an absent consumer. A full disk stores none.
+    Nothing,
+    /// The publisher learns of a refusal, so the destinations may limit the wait for room (`overload.rs`).
+    Answer,
 }
 
 /// The condition under which a coordinator's queue leaves out expendable records.
@@ -252,10 +263,15 @@ impl Route {
             insists_on_delay: false,
             partition: None,
             id: None,
-            is_expendable: false,
+            promise: Promise::Storage,
             sender: None,
             client: None,
         }
+    }
+
+    #[inline]
+    pub fn is_expendable(&self) -> bool {
+        self.promise == Promise::Nothing
     }
 }
 
@@ -416,6 +432,8 @@ pub enum Credit {
     Pool(Pool),
     /// Moves the consumer and its current leases into this pool.
     Join { consumer: ConsumerId, pool: Pool },
+    /// Makes the consumer get batches, and adds byte credit. The consumer starts without byte credit for that purpose.
+    Batches { consumer: ConsumerId, batching: Batching, room_bytes: u64 },
 }
 
 /// A holder's reference to an unsettled delivery.
@@ -466,7 +484,7 @@ pub struct Peek {
 }
 
 /// A record delivered to a consumer or returned by a take.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// `None` for a take.
     pub consumer: Option<ConsumerId>,
@@ -486,6 +504,50 @@ pub struct Delivery {
     pub topic: Option<Arc<str>>,
     /// Set if the record has been dead-lettered.
     pub deaths: Option<Arc<Deaths>>,
+    /// In a batch, the number of deliveries that follow this delivery.
+    pub remaining: Option<u16>,
+}
+
+impl BorshSerialize for Delivery {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        let Delivery {
+            consumer,
+            lease,
+            redelivered,
+            failures,
+            timestamp_ms,
+            record,
+            room_bytes,
+            origin,
+            topic,
+            deaths,
+            remaining,
+        } = self;
+        extension::write(*remaining, writer)?;
+        (consumer, lease, redelivered, failures, timestamp_ms, record, room_bytes, origin, topic, deaths)
+            .serialize(writer)
+    }
+}
+
+impl BorshDeserialize for Delivery {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Delivery> {
+        let (remaining, consumer) = extension::read(reader)?;
+        let (lease, redelivered, failures, timestamp_ms, record, room_bytes, origin, topic, deaths) =
+            BorshDeserialize::deserialize_reader(reader)?;
+        Ok(Delivery {
+            consumer,
+            lease,
+            redelivered,
+            failures,
+            timestamp_ms,
+            record,
+            room_bytes,
+            origin,
+            topic,
+            deaths,
+            remaining,
+        })
+    }
 }
 
 /// A record's dead-letter history. Stored beside the record, which stays as published.
@@ -634,6 +696,8 @@ pub enum QueueError {
     LeaseEnded,
     /// A check has refused records.
     Invalid(Box<Rejection>),
+    /// A queue with order by key has no priorities, and delivers nothing without acknowledgement.
+    Ordered,
 }
 
 /// The object and action that were denied.

@@ -44,6 +44,9 @@ pub enum Survey {
     Usage,
     /// The latest window of traffic in all namespaces. Any shard answers for itself, and only to the broker.
     Traffic,
+    /// The wait of a publish under overload. Replies at once with [`crate::Reply::Done`] and the milliseconds, or with
+    /// [`crate::overload::FOREVER`].
+    Wait(Box<crate::overload::Probe>),
 }
 
 impl Survey {

@@ -193,6 +193,12 @@ fn settings(view: &View, queue: &Queue) -> Markup {
         (("Exclusive", "独占"), parts::yes_no(view, queue.owner.is_some())),
         (("Arguments", "参数"), pairs(&arguments, "")),
     ];
+    if queue.order_by_key {
+        facts.push((("Order by key", "按键保序"), parts::yes_no(view, true)));
+    }
+    if let Some(wait_ms) = queue.overload_wait_ms {
+        facts.push((("Longest wait under overload", "过载时最长等待"), html! { (wait_ms) " ms" }));
+    }
     if !attributes.is_empty() || !tags.is_empty() {
         facts.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
         facts.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));

@@ -58,6 +58,11 @@ impl Consumers {
         }
     }
 
+    /// The credit that a consumer has got at its start.
+    pub fn room_bytes_of(&self, id: ConsumerId) -> u64 {
+        self.by_id.get(&id).map_or(0, |consumer| consumer.room_bytes)
+    }
+
     pub fn queue(&self, id: ConsumerId) -> Option<ShortString> {
         self.by_id.get(&id).map(|consumer| consumer.queue.clone())
     }

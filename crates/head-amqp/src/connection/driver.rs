@@ -250,7 +250,7 @@ impl Connection {
         if let Principal::User(user) = &ctx.principal {
             self.session.set_user((&*user.name).into());
         }
-        self.ctx = ctx;
+        (self.ctx, self.format) = (ctx, Some(catalog.format().clone()));
         if let Some(vhost) = catalog.access.namespace(&self.session.virtual_host().to_string()) {
             self.tracer.is_on = vhost.settings.get("tracing").is_some_and(|value| &**value == "true");
             // The node logs unreadable policies when it applies them.

@@ -291,6 +291,7 @@ impl Connection {
                 origin,
                 topic: None,
                 deaths: None,
+                remaining: None,
             };
             let Some(message) = map::record::of_log(&delivery, offset, &mut self.properties) else { continue };
             let map::record::Message { exchange, routing_key, content } = message;

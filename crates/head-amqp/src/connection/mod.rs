@@ -44,11 +44,12 @@ use kernel::check::{Check, Rejection};
 use kernel::command::{self};
 use kernel::drops::DropReason;
 use kernel::error::PublishError;
-use kernel::queue::{self, Atomic, Credit, Lease, QueueError, Routed, Settle, SettleAction};
+use kernel::queue::{self, Atomic, Credit, Lease, Promise, QueueError, Routed, Settle, SettleAction};
 use kernel::queue_ledger::ConsumerId;
-use kernel::{Catalog, Command, Ctx, Reply};
+use kernel::{Catalog, Command, Ctx, Reply, overload};
 use logs::Logs;
 use model::batch::Batch;
+use model::format::{Format, FormatGate};
 use model::random::Random;
 use model::{HolderId, Now, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -119,6 +120,8 @@ pub struct Connection {
     has_entered: bool,
     cell: ShardId,
     random: Random,
+    /// Known once the client has opened its vhost.
+    format: Option<FormatGate>,
     policies: Arc<Policies>,
     policy_cache: Arc<PolicyCache>,
     names: BTreeMap<ChannelKey, Names>,
@@ -162,6 +165,7 @@ impl Connection {
             has_entered: false,
             cell: ShardId::META,
             random,
+            format: None,
             policies: Arc::default(),
             names: BTreeMap::new(),
             asked: Tickets::default(),
@@ -315,11 +319,30 @@ impl Connection {
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         match verbs::start(&mut cx, self.names.entry(channel).or_default(), method) {
             Ok(Started::Asked(command, running)) => {
-                self.ask(command, PendingReply::Method { channel, method: id, is_nowait, running });
+                self.ask_for_method(now, command, (channel, id, is_nowait), running)
             }
             Ok(Started::Answered(answer)) => self.say(now, channel, id, is_nowait, &answer),
             Err(refusal) => self.refuse(now, channel, id, refusal),
         }
+    }
+
+    fn ask_for_method(
+        &mut self,
+        now: Now,
+        command: Command,
+        (channel, method, is_nowait): (ChannelKey, MethodId, bool),
+        running: Box<dyn Running>,
+    ) {
+        match self.check_format(overload::newer_feature(&command)) {
+            Ok(()) => self.ask(command, PendingReply::Method { channel, method, is_nowait, running }),
+            Err(refusal) => self.refuse(now, channel, method, refusal),
+        }
+    }
+
+    /// Refuses a feature of format 4 while an older node may own the vhost.
+    fn check_format(&self, feature: Option<&str>) -> Result<(), Refusal> {
+        let Some((feature, format)) = feature.zip(self.format.as_ref()) else { return Ok(()) };
+        format.require(Format::V4, feature).map_err(|reason| Refusal::Format { reason })
     }
 
     fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_nowait: bool, answer: &Method) {
@@ -334,7 +357,9 @@ impl Connection {
         let consumer = self.consumers.add(channel, number, limits.room_bytes);
         let names = self.names.entry(channel).or_default();
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
-        match basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits) {
+        let started = basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits);
+        let feature = basic_consume::batching(&method.arguments).ok().flatten().map(|_| "delivery in batches");
+        match started.and_then(|started| self.check_format(feature).map(|()| started)) {
             Ok((declare, consume)) => {
                 if let Some(declare) = declare {
                     self.ask(declare, PendingReply::Nothing);
@@ -424,7 +449,10 @@ impl Connection {
     }
 
     fn send_route(&mut self, returned: Option<Box<(BasicPublish, Content)>>) {
-        let (Some(ticket), Some(route)) = (self.open.take(), self.writer.finish()) else { return };
+        let (Some(ticket), Some(mut route)) = (self.open.take(), self.writer.finish()) else { return };
+        if ticket.confirm.is_some() {
+            route.promise = Promise::Answer;
+        }
         let log = self.open_topic.take().map(|topic| Box::new((topic, route.batch.clone())));
         let asked = PendingReply::Publish { ticket, exchange: route.topic.clone(), returned, log };
         self.ask(Command::Route(Box::new(route)), asked);
@@ -447,7 +475,9 @@ impl Connection {
             feeds_queues: false,
             writer: None,
         };
-        self.ask_of(placement.shard, Command::Publish(publish), PendingReply::Log(ticket, topic.name.clone()));
+        let wait_ms = ticket.confirm.and_then(|_| overload::wait_ms(&topic.settings.stored));
+        let command = overload::publish_within(publish, wait_ms);
+        self.ask_of(placement.shard, command, PendingReply::Log(ticket, topic.name.clone()));
     }
 
     fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
@@ -514,7 +544,7 @@ impl Connection {
                     Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_nowait, &answer),
                     Ok(Finished::Got(queue, taken)) => self.got(now, channel, &queue, taken),
                     Ok(Finished::Asked(command, running)) => {
-                        self.ask(command, PendingReply::Method { channel, method, is_nowait, running });
+                        self.ask_for_method(now, command, (channel, method, is_nowait), running);
                     }
                     Err(refusal) => self.refuse(now, channel, method, refusal),
                 }
@@ -522,11 +552,19 @@ impl Connection {
             PendingReply::Consume { channel, consumer, number, method, prefetch } => {
                 let about = ErrorContext { queue: method.queue.clone(), ..self.about() };
                 let log = method.queue.as_str().and_then(|name| catalog.by_name(&self.ctx, name));
+                let batching = basic_consume::batching(&method.arguments).ok().flatten();
                 let consumed = match (reply, log) {
                     (Reply::Done(Ok(_)), _) => {
+                        if let Some(batching) = batching {
+                            let room_bytes = self.consumers.room_bytes_of(consumer);
+                            self.tell(Command::Credit(Credit::Batches { consumer, batching, room_bytes }));
+                        }
                         let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
                         self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
                         Ok(())
+                    }
+                    (Reply::Done(Err(QueueError::NoQueue)), Some(_)) if batching.is_some() => {
+                        Err(basic_consume::batches_of_stream(&about))
                     }
                     (Reply::Done(Err(QueueError::NoQueue)), Some(topic)) => {
                         self.read_log(now, topic, consumer, (channel, number), method, prefetch)

@@ -393,6 +393,14 @@ pub enum Refusal {
         received: Compared,
         current: Compared,
     },
+    /// A consumer or a `basic.get` without acknowledgements met `x-order-by-key`.
+    Ordered {
+        queue: Box<Object>,
+    },
+    /// An argument needs a newer stored format.
+    Format {
+        reason: String,
+    },
     Leased {
         queue: Box<Object>,
     },
@@ -532,6 +540,8 @@ impl Refusal {
             | Refusal::TooMany { .. }
             | Refusal::TooCostly
             | Refusal::Schema { .. }
+            | Refusal::Ordered { .. }
+            | Refusal::Format { .. }
             | Refusal::QueueLimit { .. }
             | Refusal::ConsumerTimeout { .. }
             | Refusal::Inequivalent { .. }
@@ -693,7 +703,10 @@ impl fmt::Display for Refusal {
             Refusal::StreamName { queue, why } => write!(f, "stream {queue}: {why}"),
             Refusal::NotOwner => f.write_str("this node does not serve the vhost or stream; connect again"),
             Refusal::TooMany { what, max } => write!(f, "exceeded the limit of {max} {what}"),
-            Refusal::Schema { reason } => f.write_str(reason),
+            Refusal::Schema { reason } | Refusal::Format { reason } => f.write_str(reason),
+            Refusal::Ordered { queue } => {
+                write!(f, "{queue} has 'x-order-by-key', which needs manual acknowledgements")
+            }
             Refusal::TooCostly => f.write_str("routing this message through the bindings is too expensive"),
             Refusal::ConsumerTimeout { channel, ms } => write!(
                 f,

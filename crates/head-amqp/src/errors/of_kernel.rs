@@ -52,6 +52,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::Leased => Refusal::Leased { queue: about.queue() },
         QueueError::Unsupported if about.exchange.is_empty() => Refusal::DefaultExchange,
         QueueError::Unsupported => Refusal::InternalExchange { exchange: about.exchange() },
+        QueueError::Ordered => Refusal::Ordered { queue: about.queue() },
         QueueError::LeaseEnded => Refusal::DeliveryEnded,
         QueueError::InUse => Refusal::InUse { object: about.subject() },
         QueueError::NotEmpty => Refusal::NotEmpty { queue: about.queue() },

@@ -20,7 +20,7 @@ use kernel::queue::{QueueSettings, RoutedTopicSettings};
 use std::sync::Arc;
 
 /// Arguments where the lowest value wins.
-const LIMITS: [&str; 7] = [
+const LIMITS: [&str; 8] = [
     "x-message-ttl",
     "x-expires",
     "x-max-length",
@@ -28,6 +28,7 @@ const LIMITS: [&str; 7] = [
     "x-max-in-memory-length",
     "x-max-in-memory-bytes",
     "x-delivery-limit",
+    queue::OVERLOAD_WAIT_MS,
 ];
 
 /// An operator policy may set these arguments besides the limits, and wins over a regular policy.
@@ -127,7 +128,9 @@ fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
         ALTERNATE | "x-dead-letter-routing-key" => queue::text(value, &Table::EMPTY),
         "x-consumer-timeout" | "x-target-group-size" => queue::positive(value, &Table::EMPTY),
         // Only a declaration can set these arguments.
-        "x-queue-type" | "x-max-priority" | "x-single-active-consumer" => Err(BadArgument::Word("not_by_policy")),
+        "x-queue-type" | "x-max-priority" | "x-single-active-consumer" | queue::ORDER_BY_KEY => {
+            Err(BadArgument::Word("not_by_policy"))
+        }
         _ => queue::check(argument, value),
     }
 }
@@ -338,6 +341,25 @@ mod tests {
         let by_others = TopicSettings { retention_ms: Some(5), stored: Arc::from([]), ..free };
         let untouched = Policies::default().renewed_stream("events", &by_others);
         assert_eq!(untouched.map(|settings| settings.retention_ms), Some(Some(5)));
+    }
+
+    #[test]
+    fn a_policy_caps_the_wait_of_a_stream_until_it_is_removed() {
+        let object = Object { kind: Kind::Queue, name: "events".into(), vhost: "/".into() };
+        let limited = policies(&[written("limits", "", table(&[("overload-wait-ms", 5)]))]);
+        for own_ms in [None, Some(2), Some(9)] {
+            let own = table(Vec::from_iter(own_ms.map(|ms| ("x-overload-wait-ms", ms))).as_slice());
+            let arguments = TableWriter::new().string("x-queue-type", "stream").fields(own.as_bytes()).table();
+            let declare = QueueDeclare { queue: "events".into(), durable: true, arguments, ..QueueDeclare::default() };
+            let made = |policies: &Policies| match queue::settings(&declare, &object, HolderId(1), policies) {
+                Ok(queue::DeclaredSettings::Log(settings)) => settings,
+                other => panic!("{other:?}"),
+            };
+            let (free, bound) = (made(&Policies::default()), made(&limited));
+            let wait_ms = |settings: &TopicSettings| kernel::overload::wait_ms(&settings.stored).map(i64::from);
+            assert_eq!((wait_ms(&free), wait_ms(&bound)), (own_ms, Some(own_ms.map_or(5, |ms| ms.min(5)))));
+            assert_eq!(Policies::default().renewed_stream("events", &bound).unwrap_or(bound), free);
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
 use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::command::TopicSettings;
+use kernel::overload;
 use kernel::queue::{DeadLetter, Lifetime, QueueSettings};
 use kernel::queue_ledger::{self, Overflow};
 use model::HolderId;
@@ -23,6 +24,8 @@ use std::sync::Arc;
 pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// A second TTL, which a declaration need not repeat. Other heads set this argument (`guests.rs`).
 pub(super) const RETENTION_MS: &str = "x-retention-ms";
+pub(super) const ORDER_BY_KEY: &str = "x-order-by-key";
+pub(super) const OVERLOAD_WAIT_MS: &str = "x-overload-wait-ms";
 /// Default delivery limit of a quorum queue.
 const DELIVERY_LIMIT: u32 = 20;
 /// Default acknowledgement timeout: RabbitMQ's 30 minutes.
@@ -35,7 +38,7 @@ const STREAM: u8 = 4;
 type Check = fn(&Value, &Table) -> Result<(), BadArgument>;
 
 /// Each known argument: name, queue types, validator.
-static KNOWN: [(&str, u8, Check); 23] = [
+static KNOWN: [(&str, u8, Check); 25] = [
     ("x-expires", CLASSIC | QUORUM, expires),
     ("x-message-ttl", CLASSIC | QUORUM, not_negative),
     ("x-dead-letter-exchange", CLASSIC | QUORUM, text),
@@ -65,6 +68,8 @@ static KNOWN: [(&str, u8, Check); 23] = [
         one_of(value, &["client-local", "balanced", "random", "least-leaders"], "invalid_queue_locator_arg")
     }),
     ("x-queue-master-locator", CLASSIC, text),
+    (ORDER_BY_KEY, CLASSIC | QUORUM, order_by_key),
+    (OVERLOAD_WAIT_MS, CLASSIC | QUORUM | STREAM, milliseconds),
 ];
 
 /// Validates one argument in isolation.
@@ -89,13 +94,36 @@ fn not_negative(value: &Value, _: &Table) -> Result<(), BadArgument> {
     }
 }
 
-pub(super) fn positive(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+pub(crate) fn positive(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     not_negative(value, arguments)?;
     if integer(value)? == 0 { Err(BadArgument::Zero) } else { Ok(()) }
 }
 
 fn expires(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     positive(value, arguments)
+}
+
+/// A time that a topic's setting can hold too.
+pub(crate) fn milliseconds(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+    not_negative(value, arguments)?;
+    match integer(value)? {
+        above if above > i64::from(i32::MAX) => Err(BadArgument::AboveMax(above)),
+        _ => Ok(()),
+    }
+}
+
+/// A record with a higher priority would overtake the earlier records of its key.
+fn order_by_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+    boolean(value, arguments)?;
+    let has_priorities = arguments.get("x-max-priority").and_then(|max| max.as_integer()).is_some_and(|max| max > 0);
+    match *value == Value::Bool(true) && has_priorities {
+        true => Err(BadArgument::Word("not_with_x_max_priority")),
+        false => Ok(()),
+    }
+}
+
+fn wait_ms(arguments: &Table) -> Option<u32> {
+    u32::try_from(arguments.get(OVERLOAD_WAIT_MS)?.as_integer()?).ok()
 }
 
 fn priority(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
@@ -314,6 +342,10 @@ pub(super) fn made(
             single_active,
             takes_over: is_quorum,
             lease_ms_max: Some(number("x-consumer-timeout").unwrap_or(CONSUMER_TIMEOUT_MS)),
+            // An earlier version has stored this argument without a check.
+            order_by_key: arguments.get(ORDER_BY_KEY) == Some(Value::Bool(true))
+                && number("x-max-priority").unwrap_or(0) == 0,
+            overload_wait_ms: wait_ms(&arguments),
         }),
         dead_letter,
         stored: declared.detached().into_bytes(),
@@ -361,6 +393,8 @@ impl Retention {
 
 const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 const DECLARED: [&str; 2] = ["declared.retention.ms", "declared.retention.bytes"];
+/// The stream's own wait under overload, while a policy lowers that wait.
+const DECLARED_WAIT: &str = "declared.overload.wait.ms";
 /// The known arguments of the declaration in base64, because tools compare a stream's arguments with their own.
 const ARGUMENTS: &str = "declared.arguments";
 
@@ -372,6 +406,7 @@ fn log_settings(arguments: &Table, applied: &Applied<'_>) -> TopicSettings {
     if known.raw().count() > 1 {
         stored.push((ARGUMENTS.into(), base64::write(known.as_bytes()).into()));
     }
+    stored.extend(wait_ms(arguments).map(|wait_ms| (overload::WAIT.into(), wait_ms.to_string().into())));
     let settings = TopicSettings {
         retention_ms: None,
         retention_bytes: None,
@@ -393,8 +428,23 @@ fn kept(settings: &TopicSettings, declared: Retention, applied: &Applied<'_>) ->
     if kept != declared {
         stored.extend(DECLARED.map(Arc::from).into_iter().zip(declared.told()));
     }
+    cap_wait(&mut stored, wait_ms(&applied.settings()));
     let (retention_ms, retention_bytes) = (kept.age_ms, kept.bytes);
     TopicSettings { retention_ms, retention_bytes, stored: stored.into_iter().collect(), ..settings.clone() }
+}
+
+/// Lowers a stream's wait under overload to that of its policies, or restores the stream's own wait.
+fn cap_wait(stored: &mut BTreeMap<Arc<str>, Arc<str>>, by_policy_ms: Option<u32>) {
+    let current = stored.remove(overload::WAIT);
+    let own = stored.remove(DECLARED_WAIT).or(current).filter(|own| !own.is_empty());
+    let own_ms = own.as_ref().and_then(|own| own.parse::<u32>().ok());
+    match by_policy_ms.filter(|by_policy_ms| own_ms.is_none_or(|own_ms| *by_policy_ms < own_ms)) {
+        Some(wait_ms) => {
+            stored.insert(overload::WAIT.into(), wait_ms.to_string().into());
+            stored.insert(DECLARED_WAIT.into(), own.unwrap_or_default());
+        }
+        None => stored.extend(own.map(|own| (overload::WAIT.into(), own))),
+    }
 }
 
 /// A stream's settings under the current policies.

@@ -514,7 +514,7 @@ fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut
     (exchange.unwrap_or_default(), routing_key)
 }
 
-/// The headers that the broker adds: delivery count, stream offset and death history.
+/// The headers that the broker adds: delivery count, stream offset, the rest of a batch, and death history.
 #[derive(Clone, Copy)]
 struct BrokerHeaders<'a> {
     delivery: &'a Delivery,
@@ -526,7 +526,10 @@ struct BrokerHeaders<'a> {
 
 impl BrokerHeaders<'_> {
     fn is_any(&self) -> bool {
-        self.delivery.failures > 0 || self.delivery.deaths.is_some() || self.offset.is_some()
+        self.delivery.failures > 0
+            || self.delivery.deaths.is_some()
+            || self.offset.is_some()
+            || self.delivery.remaining.is_some()
     }
 
     /// Whether the broker overrides the publisher's header of this name.
@@ -535,6 +538,7 @@ impl BrokerHeaders<'_> {
             || name == b"x-death" || name.starts_with(b"x-first-death-") || name.starts_with(b"x-last-death-");
         (self.delivery.failures > 0 && name == b"x-delivery-count")
             || (self.offset.is_some() && name == b"x-stream-offset")
+            || (self.delivery.remaining.is_some() && name == b"x-batch-remaining")
             || (self.delivery.deaths.is_some() && is_death())
     }
 
@@ -545,6 +549,9 @@ impl BrokerHeaders<'_> {
         }
         if let Some(offset) = self.offset {
             RawField { name: b"x-stream-offset", tag: b'l', value: &offset.0.to_be_bytes() }.put(out);
+        }
+        if let Some(remaining) = self.delivery.remaining {
+            RawField { name: b"x-batch-remaining", tag: b'I', value: &i32::from(remaining).to_be_bytes() }.put(out);
         }
         let Some(deaths) = &self.delivery.deaths else { return };
         let (Some(last), Some(first)) = (deaths.rows.first(), deaths.rows.iter().rev().min_by_key(|row| row.first_ms))

@@ -397,6 +397,7 @@ impl PlainKernel {
                 redelivered: false,
                 failures: 0,
                 deaths: None,
+                remaining: None,
                 sent: DeadLetterRoute { topic: route.topic.clone(), keys: route.keys.clone() },
                 dies_ms: route.ttl_ms.map(|ttl_ms| self.now_ms + ttl_ms),
             };
@@ -578,6 +579,7 @@ impl PlainKernel {
             Credit::Records { consumer, records_max } => {
                 find(&mut self.lines, consumer, &mut |known| known.consume.records_max = records_max);
             }
+            Credit::Batches { .. } => unreachable!("the real kernel's tests cover batches"),
             Credit::Pool(pool) => drop(self.pools.insert((me, pool.id), pool.records_max)),
             Credit::Join { consumer, pool } => {
                 find(&mut self.lines, consumer, &mut |known| known.consume.pool = Some(pool));

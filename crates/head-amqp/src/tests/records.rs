@@ -40,6 +40,7 @@ fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
         origin,
         topic: None,
         deaths: None,
+        remaining: None,
     }
 }
 

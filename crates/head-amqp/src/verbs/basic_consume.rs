@@ -7,17 +7,22 @@
 
 use super::context::Cx;
 use super::names::Names;
-use crate::errors::{BadArgument, Refusal};
+use crate::errors::{BadArgument, ErrorContext, Refusal};
 use crate::map;
 use crate::map::queue::REPLY_TO;
 use crate::session::prefetch::Shared;
-use crate::wire::ShortString;
 use crate::wire::methods::{BasicConsume, QueueDeclare};
+use crate::wire::{ShortString, Table};
 use kernel::Command;
 use kernel::queue::{Consume, DeclareQueue, Pool};
-use kernel::queue_ledger::ConsumerId;
+use kernel::queue_ledger::{Batching, ConsumerId};
 use std::num::NonZeroU16;
 use std::sync::Arc;
+
+const BATCH_SIZE: &str = "x-batch-size";
+const BATCH_WAIT_MS: &str = "x-batch-wait-ms";
+/// The wait for a consumer that names only a size.
+const BATCH_WAIT_MS_DEFAULT: u32 = 100;
 
 /// The limits that a channel sets for a new consumer.
 pub struct Limits {
@@ -62,6 +67,9 @@ pub fn start(
             priority.clamp(i64::from(i32::MIN), i64::from(i32::MAX)) as i32
         }
     };
+    let has_batches = batching(&consume.arguments)
+        .map_err(|(argument, why)| Refusal::Argument { argument, queue: cx.about_queue(&consume.queue).queue(), why })?
+        .is_some();
     let command = Command::Consume(Consume {
         queue: map::name(&consume.queue)?,
         consumer: consumer.0,
@@ -71,9 +79,35 @@ pub fn start(
         records_max: limits.prefetch.map(|max| u32::from(max.get())),
         // A worker that waits for a reply often holds the last place of its channel.
         pool: limits.shared.filter(|_| declare.is_none()).map(|(id, shared)| pool(id, shared)),
-        room_bytes: limits.room_bytes,
+        // The credit follows with the size of the batches, so no single delivery can come first.
+        room_bytes: if has_batches { 0 } else { limits.room_bytes },
     });
     Ok((declare, command))
+}
+
+/// The batches that a consumer's arguments ask for.
+///
+/// # Errors
+/// The invalid argument, with the reason.
+pub fn batching(arguments: &Table) -> Result<Option<Batching>, (&'static str, BadArgument)> {
+    let wait = arguments.get(BATCH_WAIT_MS);
+    let Some(size) = arguments.get(BATCH_SIZE) else {
+        return wait.map_or(Ok(None), |_| Err((BATCH_WAIT_MS, BadArgument::Word("needs_x_batch_size"))));
+    };
+    map::queue::positive(&size, arguments).map_err(|why| (BATCH_SIZE, why))?;
+    let size = size.as_integer().unwrap_or(0);
+    let records =
+        u16::try_from(size).ok().and_then(NonZeroU16::new).ok_or((BATCH_SIZE, BadArgument::AboveMax(size)))?;
+    if let Some(wait) = &wait {
+        map::queue::milliseconds(wait, arguments).map_err(|why| (BATCH_WAIT_MS, why))?;
+    }
+    let wait_ms = wait.and_then(|wait| u32::try_from(wait.as_integer()?).ok()).unwrap_or(BATCH_WAIT_MS_DEFAULT);
+    Ok(Some(Batching { records, wait_ms }))
+}
+
+/// The error for a consumer of a stream that asks for batches.
+pub fn batches_of_stream(about: &ErrorContext) -> Refusal {
+    Refusal::Argument { argument: BATCH_SIZE, queue: about.queue(), why: BadArgument::Word("not_for_streams") }
 }
 
 /// Only this head creates such queues, and each is exclusive to its connection.

@@ -16,8 +16,8 @@ use kernel::auth::{Action, Sender};
 use kernel::catalog::Topic;
 use kernel::command::Publish;
 use kernel::error::PublishError;
-use kernel::queue::{Atomic, Attributes, QueueError, Route, Routed};
-use kernel::{Command, Reply};
+use kernel::queue::{Atomic, Attributes, Promise, QueueError, Route, Routed};
+use kernel::{Command, Reply, overload};
 use model::partitioner::place_of;
 use serde_json::json;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) async fn publish(
         let batch = record::batch_of(std::slice::from_ref(message), now_ms);
         let attributes = if topic.is_empty() { None } else { Attributes::of_first(&batch).map(Box::new) };
         let plain = Route::plain(topic, vec![key], batch, ORIGIN);
-        Route { attributes, delay_ms, insists_on_delay: delay_ms.is_some(), ..plain }
+        Route { attributes, delay_ms, insists_on_delay: delay_ms.is_some(), promise: Promise::Answer, ..plain }
     };
     let routes: Vec<Route> = match to {
         Destination::Topic => {
@@ -168,7 +168,7 @@ async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>
         feeds_queues: true,
         writer: None,
     };
-    let Reply::Published(published) = call.ask(at.shard, Command::Publish(publish)).await else {
+    let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, &topic.settings)).await else {
         return Err(Refusal::unexpected());
     };
     Ok(Response::json(202, &json!({ "count": count, "partition": index, "offset": published?.base_offset.0 })))

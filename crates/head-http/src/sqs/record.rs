@@ -23,7 +23,7 @@ use bytes::Bytes;
 use kernel::auth::Sender;
 use kernel::find::ID_HEADER;
 use kernel::origin::Origin;
-use kernel::queue::Route;
+use kernel::queue::{Promise, Route};
 use model::batch::{self, Builder, Record};
 use model::varint;
 use std::sync::Arc;
@@ -159,7 +159,8 @@ impl Envelope {
         let (keys, batch) = (vec![Bytes::copy_from_slice(self.queue.as_bytes())], records.finish(ORIGIN.numbering()));
         let delay_ms = (self.delay_ms > 0).then_some(self.delay_ms);
         let sender = self.client.clone().map(Box::new);
-        Route { sender, delay_ms, insists_on_delay: true, ..Route::plain("".into(), keys, batch, ORIGIN) }
+        let plain = Route::plain("".into(), keys, batch, ORIGIN);
+        Route { sender, delay_ms, insists_on_delay: true, promise: Promise::Answer, ..plain }
     }
 }
 

@@ -101,6 +101,12 @@ pub const TABLE: &[Definition] = &[
     ),
     Definition::kept("min.insync.replicas", Some("1"), Kind::Int(1, INT)),
     Definition::new(
+        "overload.wait.ms",
+        Some("-1"),
+        Kind::Int(-1, INT),
+        "Acts on every protocol. Under overload, a publish is refused after this time; -1 waits without a limit.",
+    ),
+    Definition::new(
         "placement.pool",
         Some(""),
         Kind::Word,
@@ -447,7 +453,7 @@ mod tests {
     #[test]
     fn all_settings_are_listed_with_where_they_come_from() {
         let config = check("retention.ms", "5").unwrap();
-        assert_eq!(config.all().count(), 38);
+        assert_eq!(config.all().count(), 39);
         assert!(config.all().any(|row| row == ("retention.ms", "5", Source::Topic)));
         assert!(config.all().any(|row| row == ("retention.bytes", "-1", Source::Default)));
     }

@@ -86,7 +86,7 @@ fn a_topic_is_described_with_overrides_and_defaults() {
     for mut client in clients() {
         client.make_topic_with("t", 1, &[("retention.bytes", "5")]);
         let result = describe(&mut client, TOPIC, "t", None);
-        assert_eq!((result.error_code, result.configs.len()), (0, 38));
+        assert_eq!((result.error_code, result.configs.len()), (0, 39));
         let row = |name: &str| result.configs.iter().find(|row| row.name.as_str() == name).unwrap();
         let given = row("retention.bytes");
         assert_eq!((given.value.as_deref(), given.config_source, given.config_type), (Some("5"), 1, 5));
@@ -118,7 +118,7 @@ fn only_requested_keys_are_described() {
             assert!(answer.results[0].configs[1].documentation.as_ref().unwrap().starts_with("Kept and listed."));
         }
     }
-    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 38, "no key is every key");
+    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 39, "no key is every key");
 }
 
 #[test]
@@ -461,12 +461,12 @@ fn repeated_broker_resources_hit_the_row_limit() {
 #[test]
 fn the_head_refuses_a_new_pool_before_its_format() {
     use crate::config::TopicConfig;
-    use crate::map::{check_pool, topic_settings};
+    use crate::map::{check_format, topic_settings};
     use model::format::{Format, FormatGate};
 
     let config = TopicConfig::check([("placement.pool", Some("payments"))].into_iter()).unwrap();
     let previous = FormatGate::new(Format::V3);
-    assert!(check_pool(&previous, &config, None).unwrap_err().contains("upgrade finalize"));
-    assert_eq!(check_pool(&previous, &config, Some(&topic_settings(&config, None))), Ok(()));
-    assert_eq!(check_pool(&FormatGate::default(), &config, None), Ok(()));
+    assert!(check_format(&previous, &config, None).unwrap_err().contains("upgrade finalize"));
+    assert_eq!(check_format(&previous, &config, Some(&topic_settings(&config, None))), Ok(()));
+    assert_eq!(check_format(&FormatGate::default(), &config, None), Ok(()));
 }

@@ -232,7 +232,7 @@ impl Running {
         let given = topic.settings.stored.iter().cloned().collect();
         let given = change::apply(&given, &changes, self.is_complete, &topic::RULES)?;
         let config = TopicConfig::of(&given).map_err(|message| (ErrorCode::InvalidConfig, message))?;
-        let allowed = map::check_pool(cx.catalog.format(), &config, Some(&topic.settings));
+        let allowed = map::check_format(cx.catalog.format(), &config, Some(&topic.settings));
         allowed.map_err(|message| (ErrorCode::InvalidConfig, message))?;
         let config = config.under(&self.defaults);
         Ok(map::alter(cx.catalog, cx.who, topic, &config, self.validate_only))

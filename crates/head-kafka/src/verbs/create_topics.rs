@@ -101,7 +101,7 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
     }
     let pairs = topic.configs.iter().map(|config| (config.name.as_str(), config.value.as_ref().map(Text::as_str)));
     let config = TopicConfig::check(pairs).map_err(|message| Refusal::new(ErrorCode::InvalidConfig, message))?;
-    map::check_pool(cx.catalog.format(), &config, None).map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
+    map::check_format(cx.catalog.format(), &config, None).map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
     if !topic.assignments.is_empty() {
         return Ok((assigned(cx, topic)?, config));
     }

@@ -15,11 +15,11 @@ use crate::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
-use kernel::Command;
 use kernel::auth::Action;
 use kernel::command::Condition;
 use kernel::error::PublishError;
 use kernel::reply::Published;
+use kernel::{Command, overload};
 use model::batch::{self, Header};
 use std::sync::Arc;
 
@@ -111,6 +111,8 @@ impl Running {
             let publishing = match publishing {
                 Err(code) => Err(Refusal::new(code, "")),
                 Ok((topic, place)) => {
+                    // A producer without acknowledgements would not learn of a refusal, so its batch always waits.
+                    let wait_ms = overload::wait_ms(&topic.settings.stored).filter(|_| self.acks != 0);
                     let (records, left) = (partition.records.as_ref(), &mut self.inflated_left);
                     let left_before = *left;
                     let prepared =
@@ -120,12 +122,16 @@ impl Running {
                         let object = format_args!("topic {}", topic.name);
                         cx.who.refused(object, "max.message.bytes", "refused: the batch is too large");
                     }
-                    prepared.map(|publishing| (place, publishing))
+                    prepared.map(|publishing| (place, publishing, wait_ms))
                 }
             };
             match publishing {
-                Ok((place, publishing)) => {
+                Ok((place, publishing, wait_ms)) => {
                     let PreparedPublish { command, log_append_time_ms, refusal } = publishing;
+                    let command = match command {
+                        Command::Publish(publish) if wait_ms.is_some() => overload::publish_within(publish, wait_ms),
+                        command => command,
+                    };
                     self.holds_back |= matches!(command, Command::PublishIf { condition: Condition::Keyed, .. });
                     let at =
                         ResponseSlot { topic_at, partition_at: responses.len() as u32, log_append_time_ms, refusal };

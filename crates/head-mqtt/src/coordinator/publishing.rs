@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::wire::Reason;
 use crate::{errors, record};
 use kernel::coordinator::{Note, PaidBy};
-use kernel::queue::Route;
+use kernel::queue::{Promise, Route};
 use kernel::refusal::Requester;
 use kernel::room::{Bound, Room};
 use kernel::{Command, Reply};
@@ -34,7 +34,9 @@ pub(super) fn retained_note(namespace: NamespaceId, message: &Message<'_>) -> No
 }
 
 pub(super) fn route_of(now_ms: u64, publish: &Publish<'_>) -> Route {
-    Route { client: Some(publish.client.into()), ..record::route(now_ms, &publish.message, publish.delay_s) }
+    let route = record::route(now_ms, &publish.message, publish.delay_s);
+    let promise = if publish.is_answered { Promise::Answer } else { route.promise };
+    Route { client: Some(publish.client.into()), promise, ..route }
 }
 
 impl Sessions {

@@ -107,6 +107,8 @@ pub struct Publish<'a> {
     /// See [`crate::topic::client`]. The verb may outlive its connection, so the session cannot tell.
     pub client: &'a str,
     pub message: Message<'a>,
+    /// The acknowledgement can carry a refusal. Needs format 4.
+    pub is_answered: bool,
 }
 
 /// The state that a connection takes over.
@@ -155,6 +157,7 @@ const SUBSCRIBE: u8 = 7;
 const UNSUBSCRIBE: u8 = 8;
 const REPLAY: u8 = 9;
 const PURGE: u8 = 10;
+const PUBLISH_ANSWERED: u8 = 11;
 const LEAVE: u8 = 20;
 const INSPECT: u8 = 21;
 const REMOVE: u8 = 22;
@@ -189,6 +192,7 @@ impl<'a> Verb<'a> {
             Verb::Watch => WATCH,
             Verb::Amend { .. } => AMEND,
             Verb::Report(_) => REPORT,
+            Verb::Publish(Publish { is_answered: true, .. }) => PUBLISH_ANSWERED,
             Verb::Publish(_) => PUBLISH,
             Verb::Release { .. } => RELEASE,
             Verb::Subscribe(_) => SUBSCRIBE,
@@ -221,7 +225,7 @@ impl<'a> Verb<'a> {
                 out.extend(expiry_s.into_iter().flat_map(u32::to_be_bytes));
             }
             Verb::Report(mut traffic) => traffic.counters().for_each(|counter| out.put_u64(*counter)),
-            Verb::Publish(Publish { packet_id, delay_s, client, message }) => {
+            Verb::Publish(Publish { packet_id, delay_s, client, message, is_answered: _ }) => {
                 out.reserve(8 + client.len() + message.bytes());
                 out.put_u16(packet_id);
                 out.put_u32(delay_s);
@@ -259,7 +263,8 @@ impl<'a> Verb<'a> {
                 }
                 Verb::Report(traffic)
             }
-            PUBLISH => Verb::Publish(Publish {
+            tag @ (PUBLISH | PUBLISH_ANSWERED) => Verb::Publish(Publish {
+                is_answered: tag == PUBLISH_ANSWERED,
                 packet_id: reader.u16()?,
                 delay_s: reader.u32()?,
                 client: reader.text()?,

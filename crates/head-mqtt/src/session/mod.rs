@@ -121,6 +121,8 @@ pub struct Connection {
     keep_alive_s: u16,
     expiry_s: u32,
     is_durable: bool,
+    /// The stored format allows waits under overload.
+    has_waits: bool,
     is_bridge: bool,
 
     /// The end of the greeting, of the keep alive or of the closing phase.
@@ -165,6 +167,7 @@ impl Connection {
             keep_alive_s: 0,
             expiry_s: 0,
             is_durable: false,
+            has_waits: false,
             is_bridge: false,
             deadline_us: peer.now.mono_us_after_ms(GREETING_MS_MAX),
             throttled_until_us: 0,
@@ -603,7 +606,8 @@ impl Stream for Connection {
         self.keep_alive_s > 0
     }
 
-    fn handle_input(&mut self, now: Now, _catalog: &Catalog, input: &mut BytesMut) {
+    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
+        self.has_waits = catalog.format().allows(model::format::Format::V4);
         let (mut rest, mut batch) = (&input[..], None);
         let outcome = self.read_packets(now, &mut rest, &mut batch);
         self.send_batch(now, &mut batch);

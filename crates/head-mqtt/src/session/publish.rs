@@ -21,7 +21,7 @@ use crate::wire::properties::TOPIC_ALIAS;
 use crate::wire::{AckKind, Fault, Qos, Reason};
 use crate::{Settings, errors, topic};
 use kernel::check::Rejection;
-use kernel::queue::Routed;
+use kernel::queue::{Promise, Routed};
 use kernel::{Command, Reply};
 use model::Now;
 use model::planted::{Bug, planted};
@@ -160,7 +160,8 @@ impl Connection {
         self.inbound.expect_ack(publish, None, 0);
         let packet_id = if needs_receipt { publish.packet_id } else { 0 };
         let client = &topic::client(&self.client_id);
-        let input = Verb::Publish(verb::Publish { packet_id, delay_s, client, message }).encode();
+        let is_answered = self.hears_refusals() && publish.qos != Qos::AtMostOnce;
+        let input = Verb::Publish(verb::Publish { packet_id, delay_s, client, message, is_answered }).encode();
         let pending = self.track(now, first_ack, 1, input.len());
         self.ask(Command::PublishVia { which: WHICH, input }, pending);
         Ok(())
@@ -228,7 +229,15 @@ impl Connection {
         let pending = self.track(now, first_ack, records.count() as u32, records.bytes());
         let mut route = Box::new(records.publish(key.into(), timing));
         route.client = Some(topic::client(&self.client_id));
+        if route.promise == Promise::Storage && self.hears_refusals() {
+            route.promise = Promise::Answer;
+        }
         self.ask(Command::Route(route), pending);
+    }
+
+    /// Only the acknowledgements of MQTT 5 have a reason code, so only those publishes may fail fast.
+    fn hears_refusals(&self) -> bool {
+        self.has_waits && self.encoder.is_v5()
     }
 
     fn track(&mut self, now: Now, first_ack: u64, count: u32, bytes: usize) -> Pending {

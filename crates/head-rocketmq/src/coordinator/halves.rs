@@ -26,7 +26,7 @@ use bytes::Bytes;
 use kernel::auth::{Action, Principal, Sender};
 use kernel::coordinator::{Act, Acted, Note};
 use kernel::drops::{DropReason, Dropped};
-use kernel::queue::Route;
+use kernel::queue::{Promise, Route};
 use kernel::room::Bound;
 use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
@@ -193,7 +193,9 @@ impl Registry {
             }
             _ => return None,
         };
-        Some(send::route(&half.topic, half.queue, &message, now.wall_ms))
+        // A decision is one-way, and its message is stored already.
+        let promise = if matches!(verb, Verb::Prepare(_)) { Promise::Answer } else { Promise::Storage };
+        Some(Route { promise, ..send::route(&half.topic, half.queue, &message, now.wall_ms) })
     }
 
     pub(super) fn take_published(&mut self, results: Vec<Acted>) {

@@ -18,7 +18,7 @@ use crate::traffic::{Event, Stored, Tally};
 use contract::{Served, Submission, Tickets};
 use core::net::SocketAddr;
 use kernel::auth::Action;
-use kernel::{Catalog, Ctx, Reply};
+use kernel::{Catalog, Ctx, Reply, overload};
 use model::batch::Builder;
 use model::{Now, PartitionId, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +47,8 @@ struct Open {
     shard: ShardId,
     builder: Builder,
     has_keys: bool,
+    /// The longest wait under overload. A batch with a one-way send has none, because nobody would learn of its loss.
+    wait_ms: Option<u32>,
     senders: Senders,
 }
 
@@ -81,8 +83,10 @@ impl Appends {
         let open = self.open.entry(at.partition).or_insert_with(|| {
             let (partition, began_us) = (at.partition, now.mono_us);
             let senders = Senders { partition, queue, began_us, bytes: 0, inflated_bytes: 0, each: Vec::new() };
-            Open { ctx: ctx.clone(), shard: at.shard, builder: Builder::default(), has_keys: true, senders }
+            let wait_ms = overload::wait_ms(&settings.stored);
+            Open { ctx: ctx.clone(), shard: at.shard, builder: Builder::default(), has_keys: true, wait_ms, senders }
         });
+        open.wait_ms.take_if(|_| send.from.is_one_way);
         for message in &send.messages {
             open.has_keys &= self.writer.push(&mut open.builder, message, now.wall_ms);
         }
@@ -97,10 +101,10 @@ impl Appends {
     pub fn poll_command(&mut self) -> Option<Submission> {
         (self.topic, self.writer) = (None, Writer::default());
         let next = self.closed.pop_front().or_else(|| self.open.pop_first().map(|(_, open)| open));
-        let Open { ctx, shard, builder, has_keys, senders } = next?;
+        let Open { ctx, shard, builder, has_keys, wait_ms, senders } = next?;
         let partition = senders.partition;
         let ticket = self.in_flight.put((senders, ctx.clone(), builder.bytes()));
-        Some(Submission { shard, ctx, ticket, command: send::publish(partition, builder, has_keys) })
+        Some(Submission { shard, ctx, ticket, command: send::publish(partition, builder, has_keys, wait_ms) })
     }
 
     pub fn handle_reply(

@@ -11,6 +11,9 @@
 //! Parked commands leave in FIFO order. Beyond half of the tail limit, their senders must pause (`senders.rs`). Only a
 //! sender that cannot pause is refused, with a retry delay. Acknowledged data is never dropped.
 //!
+//! A publish with a deadline (`overload.rs`) leaves the line at that time, and is refused. Such publishes have a room of
+//! their own before their senders pause, because a paused sender's next publish would wait in its socket.
+//!
 //! Queue changes also wait for space. The holder's later commands wait behind them, because they may depend on the
 //! change. Requests to coordinators wait only for the extra room of notes, and so pass the parked records.
 
@@ -22,11 +25,12 @@ pub use senders::{Senders, Share};
 use crate::command::{Command, Ctx};
 use crate::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
 use crate::mirror::MirrorError;
+use crate::overload;
 use crate::queue::QueueError;
 use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, Now, PartitionId, ShardId, Ticket};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum pacing delay. A full tail can make publishes wait longer.
 pub const DELAY_MS_MAX: u64 = 50;
@@ -90,11 +94,14 @@ pub enum Refusal {
 impl Refusal {
     /// The tail has no room, and the command cannot wait.
     pub const BUSY: Refusal = Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 };
+    /// A publish has waited as long as its destinations allow.
+    pub const TIMED_OUT: Refusal = Refusal::Overloaded { retry_after_ms: overload::RETRY_MS };
 
     /// Writes the refusal's log line.
     pub fn report(self, ctx: &Ctx, shard: ShardId) {
         let (setting, outcome) = match self {
             Refusal::StorageFull => ("data_dir", "the request is refused: the disk is full"),
+            Refusal::TIMED_OUT => (overload::WAIT, "the records are refused: the tail had no room in time"),
             Refusal::Overloaded { .. } => {
                 ("memory.tail_bytes_max", "the request is refused: the tail is full, and the request cannot wait")
             }
@@ -129,7 +136,7 @@ impl Refusal {
             Refusal::LogFailed => QueueError::LogFailed,
         };
         match command {
-            Command::Publish(_) => Reply::Published(Err(error!(PublishError))),
+            Command::Publish(_) | Command::PublishIf { .. } => Reply::Published(Err(error!(PublishError))),
             Command::PublishVia { .. } | Command::Coordinator { .. } => {
                 Reply::Coordinated(Err(error!(CoordinatorError)))
             }
@@ -156,7 +163,11 @@ pub struct Parked {
     pub ctx: Ctx,
     pub ticket: Ticket,
     pub command: Command,
+    /// The monotonic time at which the command is refused.
+    pub deadline_us: Option<u64>,
     due_us: u64,
+    /// Ascends in the line.
+    number: u64,
 }
 
 /// The FIFO of parked commands, and its limits.
@@ -167,6 +178,11 @@ pub struct Admission {
     /// The requests to coordinators, which leave before all other parked commands.
     notes: VecDeque<Parked>,
     parked_bytes: u64,
+    parked_count: u64,
+    /// The deadline and the number of each command that has a deadline.
+    deadlines: BTreeSet<(u64, u64)>,
+    /// The part of `parked_bytes` with a deadline.
+    deadline_bytes: u64,
     pub senders: Senders,
 }
 
@@ -184,8 +200,17 @@ pub enum Admit {
 
 impl Admission {
     pub fn new(tail_bytes_max: u64) -> Admission {
-        let (parked, notes, senders) = Default::default();
-        Admission { tail_bytes_max, parked, notes, parked_bytes: 0, senders }
+        let (parked, notes, deadlines, senders) = Default::default();
+        Admission {
+            tail_bytes_max,
+            parked,
+            notes,
+            parked_bytes: 0,
+            parked_count: 0,
+            deadlines,
+            deadline_bytes: 0,
+            senders,
+        }
     }
 
     /// True if `bytes` more fit into a tail that holds `tail_bytes`. An empty tail accepts any size.
@@ -230,12 +255,49 @@ impl Admission {
         self.parked_bytes > self.tail_bytes_max / 2
     }
 
-    /// Appends a command to the FIFO.
-    pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>) {
+    /// True while the senders of commands with a deadline need not pause.
+    pub fn has_deadline_room(&self) -> bool {
+        self.deadline_bytes <= (self.tail_bytes_max / 2).max(UNPACED_BYTES_MIN)
+    }
+
+    /// Appends a command to the FIFO. Only a command with records may have a deadline.
+    pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>, deadline_us: Option<u64>) {
+        self.parked_count += 1;
+        let number = self.parked_count;
+        if let Some(deadline_us) = deadline_us {
+            self.deadlines.insert((deadline_us, number));
+            self.deadline_bytes += parked_bytes(&command);
+        }
         self.parked_bytes += parked_bytes(&command);
         self.senders.count(ctx.holder, &command);
         let line = if let Command::Coordinator { .. } = command { &mut self.notes } else { &mut self.parked };
-        line.push_back(Parked { ctx, ticket, command, due_us: due_us.unwrap_or(0) });
+        line.push_back(Parked { ctx, ticket, command, deadline_us, due_us: due_us.unwrap_or(0), number });
+    }
+
+    /// The earliest time at which a command is refused.
+    pub fn deadline_us(&self) -> Option<u64> {
+        self.deadlines.first().map(|(deadline_us, _)| *deadline_us)
+    }
+
+    /// Removes a command that has reached its deadline.
+    pub fn take_overdue(&mut self, now: Now) -> Option<Parked> {
+        let (_, number) = self.deadlines.first().filter(|(deadline_us, _)| *deadline_us <= now.mono_us)?;
+        self.take_at(self.parked.binary_search_by_key(number, |parked| parked.number).ok()?)
+    }
+
+    /// Removes a holder's barrier that no command of that holder precedes any more.
+    pub fn take_lone_barrier(&mut self, holder: HolderId) -> Option<Parked> {
+        if !self.senders.is_paused(holder) || self.senders.share(holder).bytes != PARKED_OVERHEAD_BYTES {
+            return None;
+        }
+        let is_barrier = |parked: &Parked| parked.ctx.holder == holder && matches!(parked.command, Command::Barrier);
+        self.take_at(self.parked.iter().rposition(is_barrier)?)
+    }
+
+    fn take_at(&mut self, index: usize) -> Option<Parked> {
+        let parked = self.parked.remove(index)?;
+        self.uncount(&parked);
+        Some(parked)
     }
 
     /// The parked command that leaves next.
@@ -259,6 +321,10 @@ impl Admission {
     /// Updates the counters for a command that has left the FIFO.
     fn uncount(&mut self, parked: &Parked) {
         self.parked_bytes -= parked_bytes(&parked.command);
+        if let Some(deadline_us) = parked.deadline_us {
+            self.deadlines.remove(&(deadline_us, parked.number));
+            self.deadline_bytes -= parked_bytes(&parked.command);
+        }
         self.senders.uncount(parked.ctx.holder, &parked.command);
     }
 

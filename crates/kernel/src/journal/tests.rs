@@ -74,6 +74,7 @@ fn a_delivery_that_does_not_wait_for_its_record_panics() {
             origin: Origin::VERBATIM,
             topic: None,
             deaths: None,
+            remaining: None,
         };
         let place = RecordPlace { fields: RecordBytes::Open(0..1), lsn, has_record_meta: false };
         journal.pack(HolderId(1), journal.durable_lsn(), delivery, place);

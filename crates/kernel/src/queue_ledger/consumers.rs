@@ -205,6 +205,11 @@ impl Consumers {
         None
     }
 
+    /// The consumers that can take a record, in the order of the rotation.
+    pub(super) fn with_credit(&self) -> impl Iterator<Item = ConsumerId> {
+        self.row.values().copied().filter(|id| self.by_id.get(id).is_some_and(Consumer::can_take))
+    }
+
     /// Charges a delivery to a consumer and moves the consumer to the back.
     pub(super) fn given(&mut self, id: ConsumerId, bytes: u32) {
         let Some(consumer) = self.by_id.get_mut(&id) else { return };

@@ -11,7 +11,7 @@
 //!           leased, waiting, ...       or held back
 //! ```
 //! Ready keys take no memory: from the frontier on, every key without another state is ready. Below the frontier,
-//! `returned` holds the requeued keys.
+//! `returned` holds the requeued keys, and the keys that later keys have overtaken.
 //!
 //! Invariants (`invariants::ledger`):
 //!   1. Every key in `floor..end` is in exactly one state. The floor itself is not settled.
@@ -69,6 +69,8 @@ pub(super) struct KeyStates {
     pub(super) due: BTreeMap<u64, (u64, u32)>,
     pub(super) half: BTreeMap<u64, (u64, u32)>,
     pub(super) returned: KeySet,
+    /// The part of `returned` that was overtaken, and never delivered.
+    passed: KeySet,
     pub(super) leases: BTreeMap<u64, Lease>,
     /// The entries of `due` that are not due yet, sorted by time.
     pub(super) waiting: BTreeSet<(u64, u64)>,
@@ -101,7 +103,34 @@ impl Lane {
 
     /// True if a ready key may have been delivered before, also before a restart.
     pub(super) fn was_given(&self, key: u64) -> bool {
-        key < self.frontier || key < self.granted_before
+        let is_passed = || self.busy.as_ref().is_some_and(|busy| busy.passed.contains(key));
+        (key < self.frontier && !is_passed()) || key < self.granted_before
+    }
+
+    pub(super) fn is_ready(&self, key: u64) -> bool {
+        self.ready_from(key) == Some(key)
+    }
+
+    pub(super) fn is_leased(&self, key: u64) -> bool {
+        self.busy.as_ref().is_some_and(|busy| busy.leases.contains_key(&key))
+    }
+
+    /// The lowest unsettled key at or after `from`.
+    pub(super) fn unsettled_from(&self, from: u64) -> Option<u64> {
+        let from = from.max(self.floor);
+        Some(self.busy.as_ref().map_or(from, |busy| busy.settled.next_out(from))).filter(|key| *key < self.end)
+    }
+
+    /// Moves the frontier past the ready keys below `key`, which stay ready. [`Lane::take`] may then take `key`.
+    pub(super) fn pass_before(&mut self, key: u64) {
+        while self.frontier < key
+            && let Some(ready) = self.ready_from(self.frontier).filter(|ready| *ready < key)
+        {
+            self.frontier = ready + 1;
+            let busy = self.busy();
+            busy.returned.insert(ready, ready + 1);
+            busy.passed.insert(ready, ready + 1);
+        }
     }
 
     /// The lowest ready key. Requeued keys come first, because they are below the frontier.
@@ -151,7 +180,7 @@ impl Lane {
         if key >= self.frontier {
             self.frontier = key + 1;
         } else if let Some(busy) = &mut self.busy {
-            busy.returned.remove(key, key + 1);
+            busy.unreturn(key, key + 1);
         }
     }
 
@@ -212,7 +241,7 @@ impl Lane {
         }
         busy.held_bytes -= take_range(&mut busy.half, first, end).map(|(_, (_, bytes))| u64::from(bytes)).sum::<u64>();
         take_range(&mut busy.failed, first, end).for_each(drop);
-        busy.returned.remove(first, end);
+        busy.unreturn(first, end);
         if first == floor {
             // The floor also skips keys that were settled earlier.
             let floor = busy.settled.next_out(end).min(whole_end);
@@ -250,7 +279,7 @@ impl Lane {
                 busy.held_bytes -= u64::from(lease.bytes);
                 ended(&lease);
             }
-            None => drop(busy.returned.remove(key, key + 1)),
+            None => busy.unreturn(key, key + 1),
         }
         // Advance the frontier, so that `head` need not scan past waiting keys.
         let is_next = key == self.frontier;
@@ -338,6 +367,14 @@ impl Lane {
 }
 
 impl KeyStates {
+    #[inline]
+    fn unreturn(&mut self, first: u64, end: u64) {
+        if !self.returned.is_empty() {
+            self.returned.remove(first, end);
+            self.passed.remove(first, end);
+        }
+    }
+
     pub(super) fn held_count(&self) -> u64 {
         (self.leases.len() + self.waiting.len() + self.half.len()) as u64
     }

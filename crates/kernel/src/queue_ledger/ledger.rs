@@ -29,6 +29,8 @@
 //! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
 use crate::arrival::Arrival;
+use crate::extension;
+use crate::queue_ledger::arranged::Arranged;
 use crate::queue_ledger::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::queue_ledger::lane::{Lane, Lease, LeaseOwner};
 use crate::queue_ledger::outcome::{Outcome, SettleReason, push_settled};
@@ -36,6 +38,7 @@ use crate::small_map::SmallMap;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, Now};
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::Arc;
 
 /// Maximum leases per ledger. The table at the top of this file explains each bound.
@@ -62,7 +65,7 @@ pub enum Overflow {
 }
 
 /// A queue's delivery rules. Equal settings are shared, and they may change while the queue holds records.
-#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Record TTL, counted from arrival.
     pub ttl_ms: Option<u64>,
@@ -82,6 +85,69 @@ pub struct Settings {
     pub takes_over: bool,
     /// Acknowledgement timeout. Applies to leases granted while it is set.
     pub lease_ms_max: Option<u64>,
+    /// A record waits while an earlier record with the same key is unsettled. Records without a key share one key.
+    /// Such a queue has no priorities, and delivers nothing without acknowledgement.
+    pub order_by_key: bool,
+    /// The longest wait of a publish under overload (`overload.rs`). `None` is unlimited.
+    pub overload_wait_ms: Option<u32>,
+}
+
+impl Settings {
+    /// Names a setting that needs format 4.
+    pub fn newer_feature(&self) -> Option<&'static str> {
+        if self.order_by_key { Some("order by key") } else { self.overload_wait_ms.map(|_| "a wait under overload") }
+    }
+}
+
+impl BorshSerialize for Settings {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        let Settings {
+            ttl_ms,
+            records_max,
+            bytes_max,
+            overflow,
+            counts_failures,
+            failures_max,
+            gone_counts,
+            has_dead_letters,
+            single_active,
+            takes_over,
+            lease_ms_max,
+            order_by_key,
+            overload_wait_ms,
+        } = self;
+        extension::write(self.newer_feature().map(|_| (order_by_key, overload_wait_ms)), writer)?;
+        (ttl_ms, records_max, bytes_max, overflow, counts_failures, failures_max).serialize(writer)?;
+        (gone_counts, has_dead_letters, single_active, takes_over, lease_ms_max).serialize(writer)
+    }
+}
+
+impl BorshDeserialize for Settings {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Settings> {
+        let (newer, ttl_ms) = extension::read::<(bool, Option<u32>), u64>(reader)?;
+        let (order_by_key, overload_wait_ms) = newer.unwrap_or_default();
+        let settings = Settings {
+            ttl_ms,
+            records_max: BorshDeserialize::deserialize_reader(reader)?,
+            bytes_max: BorshDeserialize::deserialize_reader(reader)?,
+            overflow: BorshDeserialize::deserialize_reader(reader)?,
+            counts_failures: BorshDeserialize::deserialize_reader(reader)?,
+            failures_max: BorshDeserialize::deserialize_reader(reader)?,
+            gone_counts: BorshDeserialize::deserialize_reader(reader)?,
+            has_dead_letters: BorshDeserialize::deserialize_reader(reader)?,
+            single_active: BorshDeserialize::deserialize_reader(reader)?,
+            takes_over: BorshDeserialize::deserialize_reader(reader)?,
+            lease_ms_max: BorshDeserialize::deserialize_reader(reader)?,
+            order_by_key,
+            overload_wait_ms,
+        };
+        // Each value has one encoding.
+        if newer.is_some() == settings.newer_feature().is_some() {
+            Ok(settings)
+        } else {
+            Err(io::ErrorKind::InvalidData.into())
+        }
+    }
 }
 
 /// The facts about a record that a ledger needs.
@@ -111,6 +177,16 @@ pub trait Records {
     /// Pays the fetch memory for giving the record of the last lookup to this consumer, or to a take.
     fn pay(&self, _consumer: Option<ConsumerId>) -> bool {
         true
+    }
+
+    /// A hash of the record's own key, for a record that a lookup has found. All nodes compute the same hash.
+    fn key_hash(&self, _key: u64) -> u64 {
+        0
+    }
+
+    /// True if a read of the cold record `key` can keep the records from `from` on in memory.
+    fn can_extend(&self, _from: u64, _key: u64) -> bool {
+        false
     }
 }
 
@@ -142,6 +218,8 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Deliver(Grant),
+    /// Deliver the grants of [`Ledger::take_batch`] together.
+    Batch,
     /// Dead-letter the record, and call [`Ledger::left`] within the same frame.
     Leave {
         handle: Handle,
@@ -213,8 +291,9 @@ pub struct Depth {
 
 /// Volatile state that an idle ledger does not allocate.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
-struct ActiveState {
-    consumers: Consumers,
+pub(super) struct ActiveState {
+    pub(super) consumers: Consumers,
+    pub(super) arranged: Option<Box<Arranged>>,
     /// Number of leases per holder.
     holders: SmallMap<HolderId, u32>,
     /// Grant time and handle of each lease, oldest first. May include ended leases.
@@ -222,7 +301,7 @@ struct ActiveState {
     leaving: VecDeque<(Handle, SettleReason)>,
     /// Pending dead letters: those in `leaving`, plus those that `step` returned and `left` has not settled.
     leaving_count: usize,
-    leases: usize,
+    pub(super) leases: usize,
 }
 
 /// The delivery state machine of one queue.
@@ -232,11 +311,11 @@ pub struct Ledger {
     settings: Arc<Settings>,
     /// Highest priority first. Most queues have one lane.
     pub(super) lanes: Vec<(u8, Lane)>,
-    busy: Option<Box<ActiveState>>,
+    pub(super) busy: Option<Box<ActiveState>>,
     number_next: u64,
-    wanted: Option<(u8, u64)>,
+    pub(super) wanted: Option<(u8, u64)>,
     /// Wall-clock deadline of the head's TTL, as of the last step.
-    head_expires_ms: Option<u64>,
+    pub(super) head_expires_ms: Option<u64>,
 }
 
 impl Ledger {
@@ -251,6 +330,7 @@ impl Ledger {
     /// Replaces the settings.
     pub fn set_settings(&mut self, settings: Arc<Settings>) {
         self.settings = settings;
+        self.rearrange();
     }
 
     pub fn depth(&self) -> Depth {
@@ -345,7 +425,7 @@ impl Ledger {
         self.lanes.iter().find(|(known, _)| *known == priority).map(|(_, lane)| lane)
     }
 
-    fn lane_mut(&mut self, priority: u8) -> &mut Lane {
+    pub(super) fn lane_mut(&mut self, priority: u8) -> &mut Lane {
         let at = self.lanes.partition_point(|(known, _)| *known > priority);
         if self.lanes.get(at).is_none_or(|(known, _)| *known != priority) {
             if self.lanes.is_empty() {
@@ -356,7 +436,7 @@ impl Ledger {
         &mut self.lanes[at].1
     }
 
-    fn busy(&mut self) -> &mut ActiveState {
+    pub(super) fn busy(&mut self) -> &mut ActiveState {
         self.busy.get_or_insert_default()
     }
 
@@ -399,6 +479,9 @@ impl Ledger {
             Outcome::Half { lane, key, bytes, tag } => self.lane_mut(*lane).is_half(*key, *bytes, *tag, &mut take),
         }
         ended.iter().for_each(|lease| self.ended(lease));
+        if let Some((order, lane)) = self.order() {
+            order.follow(outcome, lane);
+        }
     }
 
     /// Takes the durable state of another ledger. Leases and consumers end, and no old handle fits a later lease.
@@ -412,7 +495,7 @@ impl Ledger {
         out.push(outcome);
     }
 
-    fn settle(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) {
+    pub(super) fn settle(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) {
         let bytes = u64::from(bytes);
         self.apply(&Outcome::Settled { lane, why, ranges: vec![(key, key + 1)], bytes });
         push_settled(out, lane, why, key, bytes);
@@ -452,6 +535,7 @@ impl Ledger {
     /// Removes a consumer. Its records stay leased to its holder.
     pub fn detach(&mut self, consumer: ConsumerId) -> bool {
         let detached = self.busy.as_mut().is_some_and(|busy| busy.consumers.detach(consumer));
+        self.rearrange();
         self.shrink_if_idle();
         detached
     }
@@ -480,7 +564,12 @@ impl Ledger {
     /// Stops the consumer whose turn has come. Returns `None` if a consumer starves already for each ready record.
     #[cold]
     pub fn starve_next(&mut self) -> Option<Starving> {
-        let (consumer, depth) = (self.turn()?, self.depth());
+        let consumer = self.turn()?;
+        self.starve(consumer)
+    }
+
+    pub(super) fn starve(&mut self, consumer: ConsumerId) -> Option<Starving> {
+        let depth = self.depth();
         let consumers = &mut self.busy.as_mut()?.consumers;
         let unclaimed = depth.ready.saturating_sub(consumers.starving_count().into());
         let next = consumers.get(consumer).filter(|_| unclaimed > 0)?;
@@ -517,6 +606,7 @@ impl Ledger {
                 self.release_lease(handle, release, out);
             }
         }
+        self.rearrange();
         self.shrink_if_idle();
     }
 
@@ -565,12 +655,12 @@ impl Ledger {
         self.is_over(depth.ready, depth.ready_bytes)
     }
 
-    fn is_over(&self, ready: u64, ready_bytes: u64) -> bool {
+    pub(super) fn is_over(&self, ready: u64, ready_bytes: u64) -> bool {
         self.settings.records_max.is_some_and(|max| ready > max)
             || self.settings.bytes_max.is_some_and(|max| ready_bytes > max)
     }
 
-    fn turn(&mut self) -> Option<ConsumerId> {
+    pub(super) fn turn(&mut self) -> Option<ConsumerId> {
         let Settings { single_active, takes_over, .. } = *self.settings;
         let busy = self.busy.as_mut().filter(|busy| busy.leases < LEASES_MAX)?;
         busy.consumers.turn(single_active, takes_over)
@@ -586,10 +676,7 @@ impl Ledger {
         while let Some((lane, key, meta)) = self.head(records, out) {
             let expires_ms = self.expires_ms(&meta);
             let is_due = expires_ms.is_some_and(|expires_ms| expires_ms <= now.wall_ms);
-            // A TTL of 0 lets a new record reach an idle consumer. A record that returns has had that chance.
-            let is_past =
-                is_due && (expires_ms != Some(now.wall_ms) || self.lane(lane).is_some_and(|lane| lane.was_given(key)));
-            if !is_past
+            if !(is_due && self.is_past(now, lane, key, &meta))
                 && self.can_deliver(lane, key)
                 && let Some(consumer) = self.turn()
             {
@@ -621,6 +708,12 @@ impl Ledger {
             }
         }
         None
+    }
+
+    /// True if the record has expired. A TTL of 0 lets a new record reach an idle consumer, but not a returned record.
+    pub(super) fn is_past(&self, now: Now, lane: u8, key: u64, meta: &Meta) -> bool {
+        let was_given = || self.lane(lane).is_some_and(|lane| lane.was_given(key));
+        self.expires_ms(meta).is_some_and(|at_ms| at_ms < now.wall_ms || (at_ms == now.wall_ms && was_given()))
     }
 
     /// The next action that needs no record lookup.
@@ -689,7 +782,7 @@ impl Ledger {
     }
 
     /// Leases a ready record.
-    fn give(
+    pub(super) fn give(
         &mut self,
         now: Now,
         priority: u8,
@@ -744,6 +837,9 @@ impl Ledger {
         let held = self.lane_mut(lane).busy();
         held.leases.insert(key, Lease { by, number, bytes: grant.bytes });
         held.held_bytes += u64::from(grant.bytes);
+        if let Some((order, _)) = self.order() {
+            order.note_leased(key);
+        }
         let ages = self.settings.lease_ms_max.is_some();
         let busy = self.busy();
         busy.leases += 1;
@@ -792,7 +888,10 @@ impl Ledger {
             return Taken::First(step);
         }
         self.wanted = None;
-        while let Some((priority, key, meta)) = self.head(records, out) {
+        while let Some((priority, key, meta)) = match self.settings.order_by_key {
+            true => self.head_in_order(now, records, out),
+            false => self.head(records, out),
+        } {
             if self.expires_ms(&meta).is_some_and(|expires_ms| expires_ms <= now.wall_ms) {
                 if !self.discard(priority, key, meta.bytes, SettleReason::Expired, out) {
                     return Taken::Empty;
@@ -818,7 +917,13 @@ impl Ledger {
             }
             return Taken::Grant(grant);
         }
-        if self.wanted.is_some() { Taken::Cold } else { Taken::Empty }
+        if self.wanted.is_some() {
+            return Taken::Cold;
+        }
+        if self.settings.order_by_key {
+            self.shrink_if_idle();
+        }
+        Taken::Empty
     }
 
     // Ending leases.
@@ -895,6 +1000,9 @@ impl Ledger {
                 held.held_bytes -= u64::from(lease.bytes);
                 lane.give_back(key);
                 self.ended(&lease);
+                if let Some((order, lane)) = self.order() {
+                    order.note_released(key, lane);
+                }
             }
         }
     }
@@ -920,7 +1028,14 @@ impl Ledger {
     }
 
     /// Discards a ready record. Returns false if too many dead letters are pending.
-    fn discard(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) -> bool {
+    pub(super) fn discard(
+        &mut self,
+        lane: u8,
+        key: u64,
+        bytes: u32,
+        why: SettleReason,
+        out: &mut Vec<Outcome>,
+    ) -> bool {
         if self.settings.has_dead_letters {
             if self.busy.as_ref().is_some_and(|busy| busy.leaving_count >= LEAVING_MAX) {
                 return false;
@@ -1094,6 +1209,9 @@ impl Ledger {
         if (leases, leaving) != (busy.leases, busy.leaving_count) || !busy.holders.iter().eq(&holders) {
             return Err(format!("found {leases} leases and {leaving} dead letters; the counters differ"));
         }
+        if let Some((order, (_, lane))) = self.arranged().and_then(|it| it.order.as_ref()).zip(self.lanes.last()) {
+            order.check_invariants(lane)?;
+        }
         busy.consumers.check_invariants()
     }
 
@@ -1106,7 +1224,7 @@ impl Ledger {
         let oldest = self.busy.as_ref().and_then(|busy| busy.by_age.front());
         let by_lease =
             oldest.zip(lease_ms_max).map(|((since_us, _), ms)| since_us.saturating_add(ms.saturating_mul(1_000)));
-        by_wall.into_iter().chain(by_lease).min()
+        by_wall.into_iter().chain(by_lease).chain(self.arranged().and_then(|arranged| arranged.due_us)).min()
     }
 }
 

@@ -68,11 +68,6 @@ impl Ledger {
 }
 
 impl Lane {
-    fn unsettled_from(&self, from: u64) -> Option<u64> {
-        let from = Some(from.max(self.floor)).filter(|from| *from < self.end)?;
-        Some(self.busy.as_ref().map_or(from, |busy| busy.settled.next_out(from))).filter(|key| *key < self.end)
-    }
-
     fn first_in(&self, state: RecordState, from: u64) -> Option<u64> {
         match (state, &self.busy) {
             (RecordState::Ready, _) => self.ready_from(from),

@@ -174,10 +174,11 @@ impl Gate {
         ticket: Ticket,
         command: Command,
         due_us: Option<u64>,
+        deadline_us: Option<u64>,
     ) {
         self.parked_count += u64::from(batch_bytes(&command).is_some());
-        self.line.park(ctx.clone(), ticket, command, due_us);
-        if self.line.is_long() {
+        self.line.park(ctx.clone(), ticket, command, due_us, deadline_us);
+        if self.line.is_long() && (deadline_us.is_none() || !self.line.has_deadline_room()) {
             self.pause(journal, ctx.holder, 0);
         }
     }
@@ -250,6 +251,18 @@ impl Gate {
             self.set_alarm(now, journal);
         }
         Some((parked?, None))
+    }
+
+    /// The next deadline of a parked publish.
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.line.deadline_us()
+    }
+
+    /// Takes a publish that has reached its deadline, with its sender's barrier if that barrier may now leave.
+    pub(super) fn take_overdue(&mut self, now: Now) -> Option<(Parked, Option<Parked>)> {
+        let overdue = self.line.take_overdue(now)?;
+        let barrier = self.line.take_lone_barrier(overdue.ctx.holder);
+        Some((overdue, barrier))
     }
 
     /// Answers every parked command with `NotOwner`, in order. A parked command has had no effect.

@@ -215,7 +215,15 @@ impl Shard {
         }
     }
 
-    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, mut command: Command) {
+    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        self.admit_within(now, ctx, ticket, command, None);
+    }
+
+    /// `wait_ms` limits the wait of a [`Command::Publish`] for room.
+    fn admit_within(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, mut command: Command, wait_ms: Option<u32>) {
+        if let Command::PublishIf { condition: Condition::Within { wait_ms }, publish } = command {
+            return self.admit_within(now, ctx, ticket, Command::Publish(*publish), Some(wait_ms));
+        }
         if let Command::Publish(publish) = &mut command {
             crate::provenance::clear_forged(&mut publish.batch);
         }
@@ -231,7 +239,9 @@ impl Shard {
             Verdict::Pass => self.carry_out(now, ctx, ticket, command),
             Verdict::Park { .. } if self.passes_line(ctx, &command) => self.carry_out(now, ctx, ticket, command),
             Verdict::Park { due_us } => {
-                self.gate.park(&mut self.journal, ctx, ticket, command, due_us);
+                let wait_ms = wait_ms.or_else(|| self.queues().wait_of(now, ctx, &command));
+                let deadline_us = wait_ms.map(|wait_ms| now.mono_us_after_ms(wait_ms.into()));
+                self.gate.park(&mut self.journal, ctx, ticket, command, due_us, deadline_us);
                 self.gate.set_alarm(now, &mut self.journal);
             }
             Verdict::Refuse(Refusal::StorageFull) if self.passes_full_disk(ctx, &command) => {
@@ -397,7 +407,7 @@ impl Shard {
     /// True if a command with records stores none of them, or belongs to a consumer.
     fn passes_full_disk(&mut self, ctx: &Ctx, command: &Command) -> bool {
         match command {
-            Command::Route(route) if !route.is_expendable && self.gate.is_fenced(ctx.holder, command) => false,
+            Command::Route(route) if !route.is_expendable() && self.gate.is_fenced(ctx.holder, command) => false,
             Command::Route(route) => self.queues().stores_nothing(ctx, route),
             Command::Atomic(atomic) => self.queues().commit_passes_full_disk(ctx, atomic),
             Command::PublishVia { which, input } => self.coordinators().passes_full_disk(*which, input),
@@ -423,6 +433,9 @@ impl Shard {
                 if let Some(publish) = self.producers().check_keys(ctx, ticket, *publish) {
                     self.admit(now, ctx, ticket, Command::Publish(publish));
                 }
+            }
+            Command::PublishIf { condition: Condition::Within { wait_ms }, publish } => {
+                self.admit_within(now, ctx, ticket, Command::Publish(*publish), Some(wait_ms));
             }
             Command::InitProducer => self.producers().init_producer(ctx, ticket),
             Command::Read(read) => self.journal.read(now, ctx, ticket, read),
@@ -555,7 +568,8 @@ impl Shard {
         self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
         refusal.report(ctx, self.journal.config().shard);
         // Only a sender that cannot pause meets a full line, and its earlier records keep their place there.
-        if let Some(stream) = Stream::of(command).filter(|_| refusal != Refusal::BUSY) {
+        // A deadline concerns one publish, and must not refuse the sender's records for other destinations.
+        if let Some(stream) = Stream::of(command).filter(|_| ![Refusal::BUSY, Refusal::TIMED_OUT].contains(&refusal)) {
             self.gate.fence(&mut self.journal, ctx.holder, stream, refusal, Lsn(0));
         }
     }
@@ -572,6 +586,16 @@ impl Shard {
                     self.carry_out(now, &ctx, ticket, command);
                 }
                 Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
+            }
+        }
+    }
+
+    /// Refuses the publishes that have reached their deadlines.
+    fn refuse_overdue(&mut self, now: Now) {
+        while let Some((overdue, barrier)) = self.gate.take_overdue(now) {
+            self.refuse(&overdue.ctx, overdue.ticket, &overdue.command, Refusal::TIMED_OUT);
+            if let Some(Parked { ctx, ticket, command, .. }) = barrier {
+                self.carry_out(now, &ctx, ticket, command);
             }
         }
     }
@@ -693,6 +717,7 @@ impl Shard {
                 Alarm::Queue(id) => self.queues().queue_due(now, id),
             }
         }
+        self.refuse_overdue(now);
         self.coordinators().handle_timeout(now);
         self.transactions(now).handle_timeout();
         if !self.journal.state().sites().has_no_orders() {
@@ -806,6 +831,7 @@ impl Shard {
         coordinators
             .chain(self.journal.poll_timeout())
             .chain(turns)
+            .chain(self.gate.poll_timeout())
             .chain(self.transactions.poll_timeout(&self.journal))
             .chain(self.joins.poll_timeout())
             .chain(self.mirrors.poll_timeout(&self.journal))

@@ -246,7 +246,12 @@ impl Shard {
         while let Some((ctx, ticket, command)) = waiting_room.pop() {
             carry(ctx, ticket, command);
         }
-        while let Some(Parked { ctx, ticket, command, .. }) = gate.take() {
+        while let Some(Parked { ctx, ticket, command, deadline_us, .. }) = gate.take() {
+            let left_ms = deadline_us.map(|deadline_us| (deadline_us.saturating_sub(now.mono_us) / 1000) as u32);
+            let command = match command {
+                Command::Publish(publish) => crate::overload::publish_within(publish, left_ms),
+                command => command,
+            };
             carry(ctx, ticket, command);
         }
         let state = LiveState {

@@ -2,6 +2,7 @@
 //! Tests of whole shards through their public interface: text scripts, randomized model checks and measurements.
 
 mod acts;
+mod arranged;
 mod blob_names;
 mod cells;
 mod client;

@@ -8,7 +8,8 @@ use crate::auth::Principal;
 use crate::backpressure::Refusal;
 use crate::command::{Command, Ctx, Publish};
 use crate::config::ShardConfig;
-use crate::queue::{Atomic, Lifetime, Notice, QueueSettings, Route};
+use crate::overload;
+use crate::queue::{Atomic, Lifetime, Notice, Promise, QueueSettings, Route};
 use crate::reply::Reply;
 use model::ShardId;
 
@@ -88,6 +89,73 @@ fn a_long_line_pauses_its_sender_and_refuses_nothing() {
         assert_eq!(last_notice(&system), Some(Notice::Resume { shard: ShardId::META }));
         assert_eq!(outcomes(&mut system), [true; 10]);
     }
+}
+
+/// Like `congested`, with the queues `fast` and `slow`, which wait for 0 ms and for 100 ms.
+fn congested_with_waits() -> System {
+    let mut system = congested();
+    system.hold_blobs = false;
+    system.advance(100);
+    for (name, wait_ms) in [("fast", 0), ("slow", 100)] {
+        let ledger = crate::queue_ledger::Settings { overload_wait_ms: Some(wait_ms), ..Default::default() };
+        system.call_all([queue(name, QueueSettings { ledger: ledger.into(), ..QueueSettings::default() })]);
+    }
+    system.crash(usize::MAX);
+    system.checkpoint();
+    system.pump();
+    system.hold_blobs = true;
+    system.call_all([send(to_queue(2 * TAIL_BYTES as usize))]);
+    system.out.clear();
+    system
+}
+
+fn promised(queues: &[&'static str], promise: Promise) -> Command {
+    send(Route { keys: queues.iter().map(|name| (*name).into()).collect(), promise, ..route("", "small") })
+}
+
+fn refused(system: &mut System) -> Vec<u64> {
+    let replies = replies(system);
+    assert!(replies.iter().all(|(_, reply)| overload::is_refusal(reply)), "{replies:?}");
+    replies.into_iter().map(|(ticket, _)| ticket).collect()
+}
+
+#[test]
+fn a_publish_is_refused_after_the_longest_wait_of_its_destinations_and_is_never_stored() {
+    let mut system = congested_with_waits();
+    let Command::Publish(publish) = CARRIERS[0](&system, 10) else { unreachable!() };
+    let commands = [
+        Command::Pipeline,
+        promised(&["fast", "slow"], Promise::Answer),
+        promised(&["fast"], Promise::Answer),
+        overload::publish_within(publish, Some(50)),
+        promised(&["fast"], Promise::Storage),
+        promised(&["fast", "q"], Promise::Answer),
+    ];
+    submit_all(&mut system, 2, commands);
+    for (ms, tickets) in [(1, &[2][..]), (48, &[]), (1, &[3]), (49, &[]), (1, &[1]), (10_000, &[])] {
+        system.advance(ms);
+        assert_eq!(refused(&mut system), tickets);
+    }
+    system.hold_blobs = false;
+    system.advance(100);
+    assert_eq!(outcomes(&mut system), [true, true]);
+    assert_eq!([system.take_all("fast").len(), system.take_all("slow").len()], [2, 0]);
+    assert!(system.read_all("t", 0).is_empty());
+}
+
+#[test]
+fn a_long_line_of_other_senders_neither_pauses_nor_keeps_a_sender_that_fails_fast() {
+    let mut system = congested_with_waits();
+    submit_all(&mut system, 2, [Command::Pipeline, send(to_queue(MIB))]);
+    system.out.clear();
+    let large = |bytes| send(Route { keys: vec!["slow".into()], promise: Promise::Answer, ..to_queue(bytes) });
+    submit_all(&mut system, 3, [Command::Pipeline, large(MIB)]);
+    assert_eq!(last_notice(&system), None);
+    submit_all(&mut system, 3, [large(4 * MIB), Command::Barrier]);
+    assert!(matches!(last_notice(&system), Some(Notice::Pause { .. })));
+    system.advance(100);
+    assert_eq!(last_notice(&system), Some(Notice::Resume { shard: ShardId::META }));
+    assert_eq!(refused(&mut system).len(), 2);
 }
 
 #[test]

@@ -99,7 +99,7 @@ impl Script {
             client: None,
             partition: None,
             id: None,
-            is_expendable: false,
+            promise: crate::queue::Promise::Storage,
         }
     }
 

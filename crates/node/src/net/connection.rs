@@ -727,12 +727,13 @@ impl<S: Stream> Connection<S> {
 
     fn mailbox_full(&self) -> bool {
         self.node.shards.has_full_mailbox()
-            || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
+            || self.node.forwarding.get().is_some_and(|it| it.is_congested() && !self.driver.is_hurried())
     }
 
     /// A reply ends this wait, so the connection need not poll.
     fn has_backlog(&self) -> bool {
-        self.node.forwarding.get().is_some_and(|forwarding| forwarding.must_pause(self.driver.session.ctx().holder))
+        let holder = self.driver.session.ctx().holder;
+        self.node.forwarding.get().is_some_and(|forwarding| !self.driver.is_hurried() && forwarding.must_pause(holder))
     }
 
     fn next_timeout_us(&self) -> u64 {
@@ -884,7 +885,7 @@ mod tests {
             size_of::<F>()
         }
         let sizes = [future_bytes(Device::run), size_of::<Device>() - size_of::<head_mqtt::Connection>()];
-        assert!(sizes[0] <= 384 && sizes[1] <= 1_248, "{sizes:?}");
+        assert!(sizes[0] <= 384 && sizes[1] <= 1_264, "{sizes:?}");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! Invariant: dropping the driver releases everything that the client holds in the shards, even after a panic.
 
 use crate::access::gate::{Gate, Step};
+use crate::net::deadlines::{Deadlines, Delay, Next};
 use crate::net::fetches::{Appetite, Fetches, Holder};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
@@ -21,6 +22,7 @@ use kernel::find::FindError;
 use kernel::lease::LeaseError;
 use kernel::refusal::Requester;
 use kernel::{Catalog, Command, Reply};
+use model::format::Format;
 use model::{Now, ShardId, Ticket};
 use ops::admin::labels::Label;
 use ops::metrics::ProtocolMetrics;
@@ -59,6 +61,8 @@ pub struct Driver<S: Session> {
     pub flow: Flow,
     node: Arc<Node>,
     meter: Meter,
+    /// Only for a connection that has met a brake.
+    deadlines: Option<Box<Deadlines>>,
     counts: MessageCounts,
     /// The end of the throttle that the session last heard of.
     throttled_until_us: u64,
@@ -105,6 +109,7 @@ impl<S: Session> Driver<S> {
             flow: Flow::default(),
             node,
             meter: Meter::default(),
+            deadlines: None,
             counts: MessageCounts::default(),
             throttled_until_us: 0,
             arrival,
@@ -152,6 +157,14 @@ impl<S: Session> Driver<S> {
     /// Handles one entry of the mailbox.
     pub fn deliver(&mut self, now: Now, catalog: &Catalog, mail: ConnectionMail) {
         let Some(mail) = self.fetches.intercept(mail) else { return };
+        if let (Some(deadlines), ConnectionMail::Reply(ticket, reply)) = (&mut self.deadlines, &mail)
+            && deadlines.take_answer(*ticket, reply)
+        {
+            if deadlines.is_hurried() {
+                self.meter.read_on();
+            }
+            return;
+        }
         self.renew_access(now, catalog);
         self.meter_mail(now, &mail);
         self.counts.note_mail(&self.metrics, now, &mail);
@@ -193,6 +206,7 @@ impl<S: Session> Driver<S> {
     /// the lost commands, and must not overtake their resends.
     pub fn release_held(&mut self) {
         self.meter.release_held();
+        self.deadlines.iter_mut().for_each(|deadlines| deadlines.flush());
     }
 
     /// Returns the error replies that the transport must deliver ahead of a [`ConnectionMail::Lost`].
@@ -261,9 +275,16 @@ impl<S: Session> Driver<S> {
         let mut admitted = self.meter.poll_deferred(now.mono_us).map(|waited| self.with_present_rights(waited));
         while admitted.is_none() {
             let Some(submission) = self.session.poll_command() else {
+                if self.deadlines.is_some() {
+                    return self.poll_line(now);
+                }
                 // A barrier must also follow the commands that wait for a debt.
                 return if self.meter.held_bytes().is_none() { self.flow.poll_command(&self.session) } else { None };
             };
+            if self.deadlines.is_some() || self.meets_brake() {
+                self.deadlines.get_or_insert_default().push(now.mono_us, submission);
+                return self.poll_line(now);
+            }
             if self.meter.identify(&submission.ctx) {
                 self.select_quotas(now, &self.node.catalog.load());
             }
@@ -271,6 +292,68 @@ impl<S: Session> Driver<S> {
             admitted = self.meter.admit(now.mono_us, &self.node.usage, submission, message_bytes);
         }
         admitted
+    }
+
+    /// True if a quota, the fair share or the cluster's window may delay publishes, and topics may have waits.
+    #[inline]
+    fn meets_brake(&self) -> bool {
+        let has_backlog = || self.node.forwarding.get().is_some_and(|forwarding| forwarding.has_backlog());
+        (self.meter.has_brakes() || has_backlog()) && self.node.catalog.load().format().allows(Format::V4)
+    }
+
+    /// Like [`Driver::poll_command`], for a connection whose commands pass the line of `deadlines.rs`.
+    #[inline(never)]
+    fn poll_line(&mut self, now: Now) -> Option<Submission> {
+        loop {
+            let (until_us, has_held) = self.meter.publish_delay(now.mono_us, self.is_hurried());
+            let holder = self.session.ctx().holder;
+            let forwarding = self.node.forwarding.get();
+            let is_window_full = forwarding.is_some_and(|it| it.is_congested() || it.must_pause(holder));
+            let deadlines = self.deadlines.as_mut()?;
+            let has_waited = deadlines.has_waited(now.mono_us);
+            match deadlines.poll(now.mono_us, Delay { until_us, has_held, is_window_full }) {
+                Some(Next::Submit(submission)) => return Some(self.with_present_rights(submission)),
+                Some(Next::Charge { submission, has_read_on }) => {
+                    let submission = if has_waited { self.with_present_rights(submission) } else { submission };
+                    if let Some(admitted) = self.charge(now, submission, has_read_on) {
+                        return Some(admitted);
+                    }
+                }
+                Some(Next::Refuse(ticket, reply)) => {
+                    if kernel::overload::is_refusal(&reply) {
+                        self.node.metrics.overload_refusals.add(1);
+                        let outcome = "the records are refused: a quota or a slow node would delay them too long";
+                        self.report_quota(kernel::overload::WAIT, outcome);
+                    }
+                    self.session.handle_event(now, &self.node.catalog.load(), Event::Reply(ticket, reply));
+                }
+                None => match self.session.poll_command() {
+                    Some(submission) => deadlines.push(now.mono_us, submission),
+                    None if self.held_input_bytes().is_none() => return self.flow.poll_command(&self.session),
+                    None => return None,
+                },
+            }
+        }
+    }
+
+    fn charge(&mut self, now: Now, submission: Submission, has_read_on: bool) -> Option<Submission> {
+        if self.meter.identify(&submission.ctx) {
+            self.select_quotas(now, &self.node.catalog.load());
+        }
+        if has_read_on {
+            self.meter.wait_for_debt(now.mono_us);
+        }
+        let message_bytes = |input: &[u8]| self.session.message_bytes(input);
+        let admitted = self.meter.admit(now.mono_us, &self.node.usage, submission, message_bytes);
+        if has_read_on && self.is_hurried() {
+            self.meter.read_on();
+        }
+        admitted
+    }
+
+    /// True if the client's publishes fail fast. The transport then goes on reading behind a full window.
+    pub fn is_hurried(&self) -> bool {
+        self.deadlines.as_ref().is_some_and(|deadlines| deadlines.is_hurried())
     }
 
     /// A user chooses the length of its debt, so a command that has waited must not keep the rights of its arrival.
@@ -290,13 +373,16 @@ impl<S: Session> Driver<S> {
 
     /// True while the client is over a quota or over its fair share. The transport then reads nothing from the client.
     pub fn is_paused(&self, now: Now) -> bool {
-        self.meter.is_paused(now.mono_us)
+        self.meter.is_paused(now.mono_us) || self.deadlines.as_ref().is_some_and(|deadlines| deadlines.is_paused())
     }
 
     /// The bytes of the messages that wait for the client's debt. `None` if no command waits.
     /// The transport counts these bytes as input, and stays open for the commands after the client's goodbye.
     pub fn held_input_bytes(&self) -> Option<usize> {
-        self.meter.held_bytes()
+        let Some(line_bytes) = self.deadlines.as_ref().and_then(|deadlines| deadlines.held_bytes()) else {
+            return self.meter.held_bytes();
+        };
+        Some(line_bytes + self.meter.held_bytes().unwrap_or(0))
     }
 
     /// True if the client has quotas. The transport should then read in small steps, which keep the pauses short.
@@ -306,7 +392,8 @@ impl<S: Session> Driver<S> {
 
     /// The monotonic time at which the transport must run a throttled session again.
     pub fn resume_us(&self, now: Now) -> Option<u64> {
-        self.meter.resume_us(now.mono_us)
+        let by_line = self.deadlines.as_ref().and_then(|deadlines| deadlines.resume_us(now.mono_us));
+        self.meter.resume_us(now.mono_us).into_iter().chain(by_line).min()
     }
 
     /// Puts a command into its shard's mailbox. [`Driver::flush`] runs the command.
@@ -468,7 +555,11 @@ impl<S: Session> Driver<S> {
     }
 
     /// A shard keeps no identity with a waiting search or poll, so the driver reports those refusals.
-    fn report_overload(&self, reply: &Reply) {
+    fn report_overload(&mut self, reply: &Reply) {
+        if kernel::overload::is_refusal(reply) {
+            self.node.metrics.overload_refusals.add(1);
+            return self.deadlines.get_or_insert_default().hurry();
+        }
         let limit = match reply {
             Reply::Found(Err(FindError::Overloaded)) => "waiting searches",
             Reply::Acquired(Err(LeaseError::Overloaded))
@@ -536,7 +627,7 @@ impl<S: Session> Drop for Driver<S> {
         } else {
             self.note_departure();
             self.deliver_last_leases();
-            if self.meter.held_bytes().is_some() {
+            if self.held_input_bytes().is_some() {
                 self.report_quota(self.meter.cause(), "the connection ends, and its waiting requests have no effect");
             }
             self.session.handle_end().into_iter().for_each(|submission| self.submit(submission));

@@ -8,6 +8,7 @@ pub mod admission;
 mod certificate;
 mod client_hello;
 pub mod connection;
+mod deadlines;
 pub mod dial;
 pub mod driver;
 pub mod fetch_memory;

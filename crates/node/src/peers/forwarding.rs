@@ -122,13 +122,13 @@ impl Forwarding {
 
     /// Routes commands, and runs the commands for local shards.
     pub fn submit(&self, node: &Arc<Node>, submissions: impl IntoIterator<Item = Submission>) {
-        self.run(node, Drain::Here, |state, now| state.submit(now, submissions));
+        self.run(node, Drain::Here, |state, now| state.submit(node, now, submissions));
     }
 
     /// Routes a session's last commands, and ends its holder on every shard.
     pub fn leave(&self, node: &Arc<Node>, holder: HolderId, last: Vec<Submission>) {
         self.run(node, Drain::InTask, |state, now| {
-            state.submit(now, last);
+            state.submit(node, now, last);
             state.router.leave(now, holder);
         });
     }
@@ -163,6 +163,11 @@ impl Forwarding {
     /// See [`Router::grow`].
     pub fn grow(&self, shard_count: u32) {
         self.state.lock().router.grow(shard_count);
+    }
+
+    /// True while some senders must pause.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog.load(Ordering::Relaxed)
     }
 
     /// See [`Router::must_pause`].
@@ -346,8 +351,12 @@ impl LinkHandler for Forwarding {
 }
 
 impl State {
-    fn submit(&mut self, now: Now, submissions: impl IntoIterator<Item = Submission>) {
-        for Submission { shard, ctx, ticket, command } in submissions {
+    fn submit(&mut self, node: &Node, now: Now, submissions: impl IntoIterator<Item = Submission>) {
+        let has_older_peers = !node.format.allows(Format::V4);
+        for Submission { shard, ctx, ticket, mut command } in submissions {
+            if has_older_peers {
+                kernel::overload::forget_answer(&mut command);
+            }
             self.router.submit(now, shard, ctx, ticket, command);
         }
     }

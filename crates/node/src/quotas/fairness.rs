@@ -104,6 +104,13 @@ impl Publisher {
         }
     }
 
+    /// The time until which the user's fair share delays a publish.
+    pub fn paid_at_us(&self, now_us: u64) -> u64 {
+        let limited =
+            self.share.as_ref().filter(|it| it.bytes_per_s_max.load(Relaxed) > 0 && !it.is_forgotten.load(Relaxed));
+        limited.map_or(0, |share| share.rate.paid_at_us().min(now_us + PAUSE_US_MAX))
+    }
+
     pub fn note_reply(&mut self, now_us: u64, ticket: Ticket, is_pressing: impl FnOnce() -> bool) {
         if let Some((_, since_us)) = self.timed.take_if(|(timed, _)| *timed == ticket)
             && let Some(share) = &self.share

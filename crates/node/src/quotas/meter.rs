@@ -50,6 +50,8 @@ pub struct Meter {
     publisher: Publisher,
     /// Monotonic time at which the input resumes.
     input_at_us: u64,
+    /// The same time without the debts of published bytes.
+    other_at_us: u64,
     held: Option<Box<Held>>,
     /// The rate behind the latest wait. `None` stands for fairness.
     cause: Option<Measure>,
@@ -134,6 +136,41 @@ impl Meter {
     /// True if the connection has or had quotas.
     pub fn is_limited(&self) -> bool {
         self.limited.is_some()
+    }
+
+    /// True if the connection has or had quotas, or has been paused.
+    #[inline]
+    pub fn has_brakes(&self) -> bool {
+        self.limited.is_some() || self.input_at_us > 0
+    }
+
+    /// The time until which a publish would be held, and whether earlier commands are held.
+    ///
+    /// `has_read_on` says that no pause has stood in for that wait: see [`Meter::read_on`].
+    pub fn publish_delay(&self, now_us: u64, has_read_on: bool) -> (u64, bool) {
+        let held = self.held.as_ref().filter(|held| !held.commands.is_empty());
+        let has_turn = self.limited.as_ref().is_some_and(|it| now_us < it.turn_until_us[Measure::BytesIn as usize]);
+        let quota_us = if has_turn && !has_read_on { 0 } else { self.bytes_paid_at_us() };
+        let share_us = if has_read_on { self.publisher.paid_at_us(now_us) } else { 0 };
+        (quota_us.max(share_us).max(held.map_or(0, |held| held.until_us)), held.is_some())
+    }
+
+    /// Ends the pause for published bytes. The caller must call [`Meter::wait_for_debt`] before each further publish.
+    pub fn read_on(&mut self) {
+        self.input_at_us = self.input_at_us.min(self.other_at_us);
+        if let Some(limited) = &mut self.limited {
+            limited.turn_until_us[Measure::BytesIn as usize] = 0;
+        }
+    }
+
+    /// Holds the next commands until the earlier bytes are paid.
+    pub fn wait_for_debt(&mut self, now_us: u64) {
+        self.hold(now_us, self.publisher.paid_at_us(now_us), None);
+        self.hold(now_us, self.bytes_paid_at_us(), Some(Measure::BytesIn));
+    }
+
+    fn bytes_paid_at_us(&self) -> u64 {
+        self.accounts(Measure::BytesIn).map(|account| account.rate.paid_at_us()).max().unwrap_or(0)
     }
 
     /// The quotas that the session must enforce itself.
@@ -333,7 +370,7 @@ impl Meter {
     fn pause_input(&mut self, now_us: u64, until_us: u64, cause: Option<Measure>) {
         if until_us > now_us {
             self.input_at_us = self.input_at_us.max(until_us.min(now_us + PAUSE_US_MAX));
-            self.cause = cause;
+            self.note_cause(until_us.min(now_us + PAUSE_US_MAX), cause);
         }
     }
 
@@ -342,7 +379,15 @@ impl Meter {
         if until_us > now_us {
             let held = self.held.get_or_insert_default();
             held.until_us = held.until_us.max(until_us);
-            (self.input_at_us, self.cause) = (self.input_at_us.max(until_us), cause);
+            self.input_at_us = self.input_at_us.max(until_us);
+            self.note_cause(until_us, cause);
+        }
+    }
+
+    fn note_cause(&mut self, until_us: u64, cause: Option<Measure>) {
+        self.cause = cause;
+        if cause.is_some_and(|measure| measure != Measure::BytesIn) {
+            self.other_at_us = self.other_at_us.max(until_us);
         }
     }
 }

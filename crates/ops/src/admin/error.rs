@@ -107,6 +107,7 @@ impl From<QueueError> for AdminError {
             QueueError::Leased => AdminError::conflict("the queue has messages in flight over HTTP"),
             Locked | ConsumerExclusive => AdminError::conflict("a connection uses the queue exclusively"),
             InUse | ConsumerExists => AdminError::conflict("the object is in use"),
+            Ordered => AdminError::invalid("a queue with order by key has no priorities, and needs acknowledgements"),
             LeaseEnded => AdminError::conflict("the lease on the message has ended"),
             NotEmpty => AdminError::conflict("the queue is not empty"),
             Unsupported => AdminError::invalid("the exchange is internal, or the queue serves consumers only"),

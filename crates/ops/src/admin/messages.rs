@@ -18,7 +18,7 @@ use contract::tasks::Shared;
 use kernel::auth::Principal;
 use kernel::command::{Isolation, Publish, Read};
 use kernel::error::PublishError;
-use kernel::queue::{Lease, Peek, QueueError, Route, Settle, SettleAction, TakenRecord};
+use kernel::queue::{Lease, Peek, Promise, QueueError, Route, Settle, SettleAction, TakenRecord};
 use kernel::queue_ledger::RecordState;
 use kernel::{Command, Reply};
 use model::batch::{self, Header};
@@ -274,7 +274,7 @@ impl Admin {
             properties: message.properties.unwrap_or_default(),
             body: body.into(),
         };
-        let route = scope.dialect().encode_message(&scope, envelope)?;
+        let route = Route { promise: Promise::Answer, ..scope.dialect().encode_message(&scope, envelope)? };
         let Reply::Routed(routed) = scope.ask(Command::Route(Box::new(route.clone()))).await? else {
             return Err(AdminError::wrong_reply());
         };
@@ -488,7 +488,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
         feeds_queues: false,
         writer: None,
     };
-    match scope.ask_shard(placement.shard, Command::Publish(publish)).await? {
+    match scope.ask_shard(placement.shard, kernel::overload::publish(publish, &topic.settings)).await? {
         Reply::Published(Ok(_)) => Ok(true),
         Reply::Published(Err(PublishError::NotFound)) => Ok(false),
         Reply::Published(Err(PublishError::Denied)) => Err(denied("write to")),

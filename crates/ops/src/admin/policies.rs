@@ -103,6 +103,9 @@ impl Admin {
 
     pub async fn set_policy(&self, namespace: &str, kind: PolicyKind, name: &str, new: NewPolicy) -> Result<Saved> {
         let dialect = self.enter_as_policymaker(namespace, kind)?.dialect();
+        if new.definition.contains_key("overload-wait-ms") {
+            self.require_format(model::format::Format::V4, "a wait under overload")?;
+        }
         let value = dialect.encode_policy(&Policy {
             namespace: namespace.to_owned(),
             name: name.to_owned(),

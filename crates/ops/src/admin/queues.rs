@@ -41,6 +41,12 @@ pub struct Queue {
     pub arguments: Fields,
     /// The policies that apply.
     pub policies: AppliedPolicies,
+    /// A message waits until the earlier messages of its key are settled.
+    #[serde(default)]
+    pub order_by_key: bool,
+    /// The longest wait of a publish under overload, after policies; null waits without a limit.
+    #[serde(default)]
+    pub overload_wait_ms: Option<u32>,
     /// Messages that wait for a consumer. A stream counts all its records here.
     pub ready: u64,
     /// Messages that are delivered or held, and not yet settled.
@@ -291,6 +297,8 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         owner: if let Lifetime::Holder(holder) = queue.settings.life { Some(holder.0) } else { None },
         arguments: declaration.arguments,
         policies: declaration.policies,
+        order_by_key: queue.settings.ledger.order_by_key,
+        overload_wait_ms: queue.settings.ledger.overload_wait_ms,
         ready: depth.ready,
         unacknowledged: depth.leased + depth.held,
         leased: depth.leased,
@@ -323,6 +331,8 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         owner: None,
         arguments: declaration.arguments,
         policies: declaration.policies,
+        order_by_key: false,
+        overload_wait_ms: kernel::overload::wait_ms(&stream.settings.stored),
         ready: depth.ready,
         unacknowledged: 0,
         leased: 0,

@@ -87,6 +87,9 @@ impl Scope {
     /// # Errors
     /// `Unavailable` if a shard does not reply in time.
     pub async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
+        if let Some(feature) = commands.iter().find_map(|(_, command)| kernel::overload::newer_feature(command)) {
+            self.host.catalog().format().require(model::format::Format::V4, feature).map_err(AdminError::conflict)?;
+        }
         let mut replies = Vec::with_capacity(commands.len());
         for chunk in commands.chunks(LINK_COMMANDS_MAX) {
             replies.extend(self.host.connect(&self.ctx).ask(chunk).await?);

@@ -216,6 +216,8 @@ pub struct Metrics {
     pub trace_dropped: Counter,
     /// Times that a quota or the fair share delayed a connection.
     pub throttles: Counter,
+    /// Publishes that were refused, because their topic or queue limits the wait under overload.
+    pub overload_refusals: Counter,
     /// Bytes of records that operators' searches examined.
     pub searched_bytes: Counter,
     /// Requests to Confluent's API of the schema registry, and the failures among them other than "not found".

@@ -215,6 +215,8 @@ impl Scrape {
         page.counts("memory_refusals", Measure::Count, help, one(levels.session_refusals))?;
         let help = "Times that a quota or the fair share delayed a connection";
         page.counts("throttles", Measure::Count, help, one(metrics.throttles.get()))?;
+        let help = "Batches refused because their topic or queue limits the wait under overload";
+        page.counts("overload_refusals", Measure::Count, help, one(metrics.overload_refusals.get()))?;
         page.counts("searched", Measure::Bytes, "Records that searches examined", one(metrics.searched_bytes.get()))?;
         let help = "Requests to the schema registry's own API";
         page.counts("registry_requests", Measure::Count, help, one(metrics.registry_requests.get()))?;

@@ -37,7 +37,7 @@ impl Caller {
     pub(super) async fn send(&self, request: SendMessageRequest) -> Outcome {
         let first = request.messages.first().ok_or_else(|| Code::MessageCorrupted.because("no message to send"))?;
         topics::check_sendable(&first.topic.name)?;
-        let topic = self.topic(&first.topic, Action::Write)?;
+        let topic = Topic { is_answered: true, ..self.topic(&first.topic, Action::Write)? };
         if MessageType::of(&first.system_properties) == MessageType::Transaction {
             self.offer_to_decide(topic.name()).await?;
         }

@@ -164,7 +164,8 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
         return Ok(frame);
     }
     topics::check_sendable(&send.topic)?;
-    let topic = broker.topic_or_create(&send.topic, Action::Write, send.new_topic_queues).await?;
+    let mut topic = broker.topic_or_create(&send.topic, Action::Write, send.new_topic_queues).await?;
+    topic.is_answered = !send.from.is_one_way;
     // A producer with the template's route, or with an old route, may name a queue that the topic lacks.
     let [low, high, ..] = broker.random();
     let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.write_queues;

@@ -10,8 +10,10 @@
 //!           | [owner text] | priority max u8 | unused ms max opt
 //!           | ledger | dead letter: u8 0, or 1 | topic text | key: u8 0, or 1 | bytes } | stored bytes
 //! ledger:   flags u8 (1 overflow rejects, 2 counts failures, 4 a disconnect is a failure, 8 dead letters,
-//!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record)
+//!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record,
+//!           128 has the settings of format 4)
 //!           | ttl ms opt | records max opt | bytes max opt | failures max opt | lease ms max opt
+//!           | [flags u8 (1 order by key) | overload wait ms opt]
 //!
 //! outcomes, as entries (object = queue, flags = lane):
 //! kind         aux                    payload
@@ -130,20 +132,32 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         single_active,
         takes_over,
         lease_ms_max,
+        order_by_key,
+        overload_wait_ms,
     } = *settings;
+    let is_newer = settings.newer_feature().is_some();
     let (rejects, sends_refused) = (overflow != Overflow::DropHead, overflow == Overflow::RejectToDeadLetters);
-    let flags = [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused];
+    let flags =
+        [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused, is_newer];
     put_flags(out, &flags);
     for limit in [ttl_ms, records_max, bytes_max, failures_max.map(u64::from), lease_ms_max] {
         put_optional_u64(out, limit);
+    }
+    if is_newer {
+        put_flags(out, &[order_by_key]);
+        put_optional_u64(out, overload_wait_ms.map(u64::from));
     }
 }
 
 fn read_ledger(fields: &mut Fields<'_>) -> Settings {
     let flags = read_flags(fields);
-    let [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused] = flags;
+    let [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused, is_newer] =
+        flags;
     let [ttl_ms, records_max, bytes_max, failures_max, lease_ms_max] = std::array::from_fn(|_| fields.optional_u64());
-    fields.require(failures_max.is_none_or(|max| u32::try_from(max).is_ok()));
+    let ([order_by_key], wait_ms) =
+        if is_newer { (read_flags(fields), fields.optional_u64()) } else { ([false], None) };
+    fields.require(is_newer == (order_by_key || wait_ms.is_some()));
+    fields.require([failures_max, wait_ms].into_iter().flatten().all(|value| u32::try_from(value).is_ok()));
     Settings {
         ttl_ms,
         records_max,
@@ -160,6 +174,8 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
         single_active,
         takes_over,
         lease_ms_max,
+        order_by_key,
+        overload_wait_ms: wait_ms.map(|ms| ms as u32),
     }
 }
 
@@ -246,6 +262,8 @@ mod tests {
             failures_max: Some(20),
             gone_counts: true,
             takes_over: true,
+            order_by_key: true,
+            overload_wait_ms: Some(0),
             ..Settings::default()
         };
         let dead_letter = DeadLetter { topic: "dead".into(), key: Some(b"key".as_slice().into()) };

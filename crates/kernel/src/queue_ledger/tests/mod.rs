@@ -336,7 +336,7 @@ impl Check {
                 self.plain.number_leaving(handle);
                 self.grants.push(handle);
             }
-            Step::Late { .. } | Step::Pause | Step::Starve(_) => {}
+            Step::Batch | Step::Late { .. } | Step::Pause | Step::Starve(_) => {}
         }
     }
 

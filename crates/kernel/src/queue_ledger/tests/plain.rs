@@ -416,6 +416,7 @@ impl Plain {
             Step::Late { holder, consumer, handle } => {
                 Seen::Late { holder, consumer, lane: handle.lane, key: handle.key }
             }
+            Step::Batch => unreachable!("no consumer asks for batches"),
             Step::Starve(_) => unreachable!("these records cost nothing"),
             Step::Pause => unreachable!("not so many records are put away here"),
         }

@@ -242,7 +242,10 @@ impl LeaseOps<'_> {
             until_ms: self.now.wall_ms.saturating_add(acquire.lease_ms.max(1)),
             attempt: reply.attempt,
             first_ms: self.queue(target.id).map_or(0, |_| self.now.wall_ms),
-            order: acquire.order,
+            order: match self.queue(target.id).is_some_and(|live| live.ledger.settings().order_by_key) {
+                true if acquire.order == crate::lease::Order::None => crate::lease::Order::KeyAlone,
+                _ => acquire.order,
+            },
             filter: acquire.filter.as_ref(),
             limits: Limits { entries_max, leased_max, ..LIMITS },
             followers: BTreeSet::new(),

@@ -42,6 +42,7 @@ impl QueueOps<'_> {
         if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
             return Err(QueueError::ConsumerExists);
         }
+        self.check_acknowledgement(id, consume.no_ack)?;
         let number = self.queues.consumer_table.number();
         let attach = Attach {
             consumer: number,
@@ -80,6 +81,12 @@ impl QueueOps<'_> {
         Ok((0, after))
     }
 
+    /// Without an acknowledgement, nobody knows when the next record of a key may leave.
+    fn check_acknowledgement(&self, id: PartitionId, no_ack: bool) -> Result<(), QueueError> {
+        let is_ordered = || self.queue(id).is_some_and(|live| live.ledger.settings().order_by_key);
+        if no_ack && is_ordered() { Err(QueueError::Ordered) } else { Ok(()) }
+    }
+
     /// Stops a consumer. Its in-flight deliveries arrive before the reply.
     pub(super) fn cancel(&mut self, now: Now, ctx: &Ctx, consumer: ConsumerId) -> Outcome<u64> {
         if let Some(number) = self.queues.consumer_table.of(ctx.holder, consumer)
@@ -111,9 +118,10 @@ impl QueueOps<'_> {
     pub(super) fn credit(&mut self, ctx: &Ctx, credit: Credit) {
         let consumer_table = &mut self.queues.consumer_table;
         let number = match credit {
-            Credit::Room { consumer, .. } | Credit::Records { consumer, .. } | Credit::Join { consumer, .. } => {
-                consumer_table.of(ctx.holder, consumer)
-            }
+            Credit::Room { consumer, .. }
+            | Credit::Records { consumer, .. }
+            | Credit::Join { consumer, .. }
+            | Credit::Batches { consumer, .. } => consumer_table.of(ctx.holder, consumer),
             Credit::Pool(pool) => {
                 let pauses = consumer_table.set_pool(ctx.holder, pool);
                 return self.pause(&pauses);
@@ -133,6 +141,10 @@ impl QueueOps<'_> {
                 let pauses = consumer_table.join(number, pool.id, held);
                 self.pause(&pauses);
             }
+            Credit::Batches { batching, room_bytes, .. } => {
+                live.ledger.set_batching(number, batching);
+                live.ledger.add_room(number, room_bytes);
+            }
             Credit::Pool(_) => {}
         }
     }
@@ -150,7 +162,7 @@ impl QueueOps<'_> {
         let is_for_consumers =
             |id: &PartitionId| self.queue(*id).is_some_and(|live| live.queue.settings.consumers_only);
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });
-        match found {
+        match found.and_then(|id| self.check_acknowledgement(id, no_ack).map(|()| id)) {
             Ok(queue) => {
                 self.queues.consumer_table.holder(ctx.holder).queues.insert(queue, ());
                 self.take_one(now, Taker { queue, holder: ctx.holder, ticket, how: Taking::Head { no_ack } });

@@ -9,7 +9,7 @@
 //! pool are paused.
 
 use crate::queue::{Lease, Pool};
-use crate::queue_ledger::ConsumerId;
+use crate::queue_ledger::{ConsumerId, SharedCredit};
 use crate::small_map::SmallMap;
 use borsh::{BorshDeserialize, BorshSerialize};
 use foldhash::fast::FixedState;
@@ -150,6 +150,13 @@ impl ConsumerTable {
         shared.members.entry(number).or_default();
         shared.leases.extend(held);
         self.pauses(holder, pool)
+    }
+
+    /// The state of a consumer's pool.
+    pub(super) fn shared_credit(&self, number: ConsumerId) -> Option<SharedCredit> {
+        let ConsumerEntry { holder, pool, .. } = self.by_number.get(&number)?;
+        let pool = self.holders.get(holder)?.pools.get(&(*pool)?)?;
+        Some(SharedCredit { leases: pool.leases.len() as u32, leases_max: pool.records_max })
     }
 
     /// Counts a new lease. Returns the consumers to pause if the lease fills the pool.

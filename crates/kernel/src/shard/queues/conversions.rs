@@ -167,7 +167,12 @@ impl QueueOps<'_> {
         }
         if !queues.is_empty() {
             let batch = self.with_record_meta(now, &queues, route, self.names_topic(passing.namespace, route));
-            all.push(QueueCopy { queues, batch: batch.into_owned(), chosen: None, is_expendable: route.is_expendable });
+            all.push(QueueCopy {
+                queues,
+                batch: batch.into_owned(),
+                chosen: None,
+                is_expendable: route.is_expendable(),
+            });
         }
     }
 
@@ -177,7 +182,7 @@ impl QueueOps<'_> {
         if all.has_original(log) {
             return;
         }
-        let (name, is_expendable) = (self.converted_topic(binding), passing.route.is_expendable);
+        let (name, is_expendable) = (self.converted_topic(binding), passing.route.is_expendable());
         for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
             let fed = self.plain_copies(now, (passing.namespace, &name), origin, &batch);
             let chosen = self.partition_by_key(log, &batch);

@@ -25,6 +25,7 @@ use crate::queue_ledger::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step
 use crate::reply::Reply;
 use crate::shard::queues::clock::Clock;
 use crate::shard::queues::consume::Taker;
+use crate::shard::queues::consumer_table::{ConsumerTable, Pause};
 use crate::shard::queues::delays;
 use crate::shard::queues::purse::{PaidRecords, Purse};
 use crate::shard::queues::records::{ColdRecords, FoundRecord};
@@ -166,8 +167,13 @@ impl QueueOps<'_> {
         let paid_records = PaidRecords { records: &queue_records, purse: &purse };
         let mut inspects_head = needs_head(live) && !waits_for_delays;
         let (mut has_more, mut moved) = (true, Flow::default());
+        let (is_arranged, mut batch) = (live.ledger.is_arranged(), Vec::new());
         while granted.len() + starving.len() < records_max {
             let step = match inspects_head {
+                true if is_arranged => {
+                    let shared = |consumer| consumer_table.shared_credit(consumer);
+                    live.ledger.arranged_step(now, &paid_records, &shared, &mut live.decided)
+                }
                 true => live.ledger.step(now, &paid_records, &mut live.decided),
                 false => live.ledger.first_step(now),
             };
@@ -182,26 +188,23 @@ impl QueueOps<'_> {
             };
             match step {
                 Step::Deliver(grant) => {
-                    *(if grant.no_ack { &mut moved.delivered_no_ack } else { &mut moved.delivered }) += 1;
-                    moved.redelivered += u64::from(grant.redelivered);
-                    if let Some(consumer_entry) = grant.consumer.filter(|_| !grant.no_ack) {
-                        for pause in consumer_table.given(consumer_entry, Lease { queue: id, handle: grant.handle }) {
-                            if pause.queue == id {
-                                live.ledger.set_paused(pause.consumer_entry, pause.paused);
-                            } else {
-                                pauses.push(pause);
-                            }
-                        }
-                    }
+                    count_grant(id, &grant, (&mut *live, &mut *consumer_table), &mut moved, &mut pauses);
                     // The ledger has just inspected this record, so the lookup succeeds.
                     granted.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
+                }
+                Step::Batch => {
+                    for grant in live.ledger.take_batch() {
+                        count_grant(id, &grant, (&mut *live, &mut *consumer_table), &mut moved, &mut pauses);
+                        batch.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
+                    }
+                    break;
                 }
                 Step::Starve(consumer) => starving.push((consumer, purse.lacking_bytes())),
                 Step::Pause => break,
                 step => aside(step, &mut late, &mut given_up),
             }
         }
-        *records_left -= granted.len() + starving.len();
+        *records_left = records_left.saturating_sub(granted.len() + starving.len() + batch.len());
         // A queue whose head was not inspected needs no disk read.
         let wanted = live.ledger.wanted().filter(|_| inspects_head).map(|(_, key)| key);
         self.close_purse(id, purse, wanted.is_some());
@@ -218,6 +221,9 @@ impl QueueOps<'_> {
             self.journal.pack(grant.holder, found.lsn.max(deliver_after), delivery, found.place());
         }
         self.queues.granted = granted;
+        if !batch.is_empty() {
+            self.pack_batch(id, batch);
+        }
         self.notify_late(id, late);
         self.pause(&pauses);
         has_more |= self.send_dead_letters(now, id, records_left);
@@ -228,6 +234,19 @@ impl QueueOps<'_> {
             self.schedule_or_expire(now, id);
         }
         has_more
+    }
+
+    /// The deliveries of a batch wait for one frame, so they reach their consumer together.
+    fn pack_batch(&mut self, id: PartitionId, batch: Vec<(Grant, FoundRecord)>) {
+        let Some(live) = self.queue_uncaptured(id) else { return };
+        // The next batch must not overtake this batch, because its consumer acknowledges all deliveries up to a tag.
+        live.deliver_after = batch.iter().map(|(_, found)| found.lsn).fold(live.deliver_after, Lsn::max);
+        let after = live.deliver_after;
+        for (remaining, (grant, found)) in (0..batch.len()).rev().zip(batch) {
+            self.trace_delivery(id, &grant, &found.fields);
+            let delivery = Delivery { remaining: u16::try_from(remaining).ok(), ..self.delivery(id, &grant, &found) };
+            self.journal.pack(grant.holder, after, delivery, found.place());
+        }
     }
 
     pub(super) fn delivery(&self, queue: PartitionId, grant: &Grant, found: &FoundRecord) -> Delivery {
@@ -245,6 +264,7 @@ impl QueueOps<'_> {
             origin: found.origin,
             topic: None,
             deaths: None,
+            remaining: None,
         }
     }
 
@@ -446,7 +466,11 @@ impl QueueOps<'_> {
     pub(super) fn resume_with_records(&mut self, now: Now, id: PartitionId, piece: ColdRecords) {
         let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
-        if self.queue_with_turn(id).is_some() {
+        if let Some(live) = self.queue_with_turn(id) {
+            let piece = match live.ledger.batch_from().zip(self.queues.pieces.get(id)) {
+                Some((from, previous)) => piece.behind(&previous.borrow(), from),
+                None => piece,
+            };
             self.queues.pieces.put(id, piece, self.journal.config().queue_cache_bytes_max);
         }
         for taker in self.takers_of(id) {
@@ -553,6 +577,27 @@ impl QueueOps<'_> {
 fn needs_head(live: &LiveQueue) -> bool {
     let settings = live.ledger.settings();
     live.ledger.consumer_count() > 0 || settings.ttl_ms.is_some() || live.expires || live.ledger.exceeds_limit()
+}
+
+/// Counts a delivery in the queue's figures and in its consumer's pool. `pauses` gets the pauses of other queues.
+#[inline]
+fn count_grant(
+    id: PartitionId,
+    grant: &Grant,
+    (live, consumer_table): (&mut LiveQueue, &mut ConsumerTable),
+    moved: &mut Flow,
+    pauses: &mut Vec<Pause>,
+) {
+    *(if grant.no_ack { &mut moved.delivered_no_ack } else { &mut moved.delivered }) += 1;
+    moved.redelivered += u64::from(grant.redelivered);
+    let Some(consumer) = grant.consumer.filter(|_| !grant.no_ack) else { return };
+    for pause in consumer_table.given(consumer, Lease { queue: id, handle: grant.handle }) {
+        if pause.queue == id {
+            live.ledger.set_paused(pause.consumer_entry, pause.paused);
+        } else {
+            pauses.push(pause);
+        }
+    }
 }
 
 /// Collects a ledger step that is not a delivery.

@@ -154,6 +154,10 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn survey(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, survey: &Survey) {
+        if let Survey::Wait(probe) = survey {
+            let wait_ms = self.probe(now, ctx, probe);
+            return self.journal.reply_now(ctx.holder, ticket, Reply::Done(Ok(wait_ms)));
+        }
         let surveyed = self.surveyed(now, ctx, survey);
         // Like every reply, a survey shows only durable queues and routes.
         let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
@@ -189,6 +193,7 @@ impl QueueOps<'_> {
             }),
             Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
+            Survey::Wait(_) => Err(QueueError::Unsupported),
             Survey::Destinations(route) => self.would_reach(ctx, route),
             Survey::Conversions { converter } => {
                 let all = self.journal.state().routes.router().conversions_in(ctx.namespace);

@@ -164,7 +164,7 @@ impl QueueOps<'_> {
     /// Authorizes and routes a publish without appending it.
     pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
-        let Route { origin, priority, is_expendable, .. } = *route;
+        let (origin, priority, is_expendable) = (route.origin, route.priority, route.is_expendable());
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx, route)? {
             let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
@@ -212,7 +212,7 @@ impl QueueOps<'_> {
 
     /// True if a publish puts nothing into the log while the disk is full.
     pub(in crate::shard) fn stores_nothing(&mut self, ctx: &Ctx, route: &Route) -> bool {
-        (route.is_expendable && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
+        (route.is_expendable() && route.delay_ms.is_none()) || self.is_volatile(ctx, route)
     }
 
     /// A consumer's group only settles, or moves the settled records into named queues.

@@ -50,6 +50,7 @@ mod shedding;
 mod spread;
 mod trace;
 mod volatile_room;
+mod waits;
 
 pub(super) use consume::Taker;
 pub(super) use copies::Screened;
@@ -84,6 +85,7 @@ use fanout::Fanouts;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
+use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use payloads::Payloads;
@@ -454,6 +456,7 @@ impl QueueOps<'_> {
                     may_use_queue(ctx, &declare.name, Action::Read)?;
                     self.may_dead_letter(ctx, target)?;
                 }
+                self.check_settings(&settings)?;
                 self.has_memory_for(
                     ctx,
                     format_args!("queue {}", declare.name),
@@ -468,6 +471,15 @@ impl QueueOps<'_> {
             }
             (Err(error), _) => Err(error),
         }
+    }
+
+    fn check_settings(&self, settings: &QueueSettings) -> Result<(), QueueError> {
+        if settings.ledger.order_by_key && settings.priority_max > 0 {
+            return Err(QueueError::Ordered);
+        }
+        // The sender has explained the format to its client. This check only guards the stored data.
+        let is_too_new = settings.ledger.newer_feature().is_some() && !self.journal.config().format.allows(Format::V4);
+        if is_too_new { Err(QueueError::Unsupported) } else { Ok(()) }
     }
 
     fn make_queue(
@@ -524,6 +536,7 @@ impl QueueOps<'_> {
         if settings.life != seen.life {
             return Err(QueueError::Unsupported);
         }
+        self.check_settings(&settings)?;
         let id = self.queue_id(ctx.namespace, &name);
         let Some((id, live)) = id.and_then(|id| Some((id, self.queue(id)?))) else {
             return Ok((0, self.journal.state().queue_names.last_lsn));

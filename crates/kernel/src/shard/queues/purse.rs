@@ -75,6 +75,14 @@ impl Records for PaidRecords<'_, '_> {
         self.records.look(lane, key)
     }
 
+    fn key_hash(&self, key: u64) -> u64 {
+        self.records.key_hash(key)
+    }
+
+    fn can_extend(&self, from: u64, key: u64) -> bool {
+        self.records.can_extend(from, key)
+    }
+
     fn pay(&self, consumer: Option<ConsumerId>) -> bool {
         let (purse, bytes) = (self.purse, record_price(self.records.last_bytes()));
         if purse.funds.is_some() && purse.pay_from_funds(consumer, bytes) {

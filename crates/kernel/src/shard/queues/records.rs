@@ -18,12 +18,13 @@ use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
 use crate::origin::Origin;
-use crate::queue_ledger::{Meta, Outcome, RecordLookup, Records};
+use crate::queue_ledger::{BATCH_BYTES_MAX, Meta, Outcome, RecordLookup, Records};
 use crate::record_meta::Times;
 use crate::shard::queues::payloads::Payloads;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Header};
+use model::partitioner::stable_hash;
 use model::{LeaderEpoch, Lsn, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -244,6 +245,22 @@ impl Records for QueueRecords<'_> {
             Err(look) => look,
         }
     }
+
+    fn key_hash(&self, key: u64) -> u64 {
+        self.look(0, key);
+        let last = self.last.borrow();
+        let fields = match (last.as_ref().map(|(_, found)| &found.fields), &self.place) {
+            (Some(RecordBytes::Here(bytes)), _) => Some(&bytes[..]),
+            (Some(RecordBytes::Open(range)), RecordSource::Logged { open, .. }) => open.get(range.clone()),
+            _ => None,
+        };
+        stable_hash(fields.and_then(|fields| batch::Record::of(fields, 0)?.key).unwrap_or_default())
+    }
+
+    fn can_extend(&self, from: u64, key: u64) -> bool {
+        let (RecordSource::Logged { piece, .. } | RecordSource::Volatile { piece, .. }) = &self.place;
+        piece.is_some_and(|piece| piece.borrow().kept_bytes(from, key).is_some())
+    }
 }
 
 /// Whole batches read from disk for a queue, covering the keys `from..end`.
@@ -272,6 +289,21 @@ impl ColdRecords {
 
     fn holds(&self, key: u64) -> bool {
         self.from <= key && key < self.end
+    }
+
+    /// The batches from the record `from` on, if the next read begins at `next` and may keep those batches.
+    fn kept_bytes(&self, from: u64, next: u64) -> Option<&[u8]> {
+        let at = self.batches.partition_point(|(base, _)| *base <= from).checked_sub(1)?;
+        let kept = &self.bytes[self.batches[at].1..];
+        (self.holds(from) && self.end == next && kept.len() as u64 <= 2 * BATCH_BYTES_MAX).then_some(kept)
+    }
+
+    /// Puts the end of the previous read in front, so that a batch of deliveries can span both reads.
+    pub(super) fn behind(self, previous: &ColdRecords, from: u64) -> ColdRecords {
+        let Some(kept) = previous.kept_bytes(from, self.from) else { return self };
+        let own = self.batches.iter().find(|(base, _)| *base >= self.from);
+        let own = own.map_or(&[][..], |(_, pos)| &self.bytes[*pos..]);
+        ColdRecords::new(from, Some(self.end), [kept, own].concat().into())
     }
 
     fn find(&mut self, key: u64, mark: &Cell<BatchCursor>) -> Result<FoundRecord, RecordLookup> {

@@ -115,7 +115,8 @@ async fn append(
         feeds_queues: true,
         writer: None,
     };
-    let Reply::Published(published) = scope.ask_shard(place.shard, Command::Publish(publish)).await? else {
+    let command = kernel::overload::publish(publish, &topic.settings);
+    let Reply::Published(published) = scope.ask_shard(place.shard, command).await? else {
         return Err(AdminError::wrong_reply());
     };
     match published {

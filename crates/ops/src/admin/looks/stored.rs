@@ -154,6 +154,7 @@ pub(super) fn delivery_of(offset: u64, record: &Record<'_>, origin: Origin) -> D
         origin,
         topic: None,
         deaths: None,
+        remaining: None,
     }
 }
 
