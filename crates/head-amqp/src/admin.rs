@@ -79,9 +79,23 @@ pub fn built_in_exchanges(policies: &Policies, seed: u64) -> Vec<Command> {
 /// # Errors
 /// The refusal that a client would get.
 pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Refusal> {
+    encode(now, message, Some(&user_name(who)))
+}
+
+/// Translates a message that another broker has routed already, for one queue. The message keeps its exchange, its
+/// routing key and its properties. That broker has checked the `user-id`.
+///
+/// # Errors
+/// A property is malformed.
+pub fn encode_moved(now: Now, queue: &str, message: Message) -> Result<Route, Refusal> {
+    let Route { batch, origin, priority, ttl_ms, .. } = encode(now, message, None)?;
+    Ok(Route { priority, ttl_ms, ..Route::plain("".into(), vec![queue.to_owned().into()], batch, origin) })
+}
+
+fn encode(now: Now, message: Message, user: Option<&ShortString>) -> Result<Route, Refusal> {
     let Message { exchange, routing_key, content } = message;
     let method = BasicPublish { exchange, routing_key, mandatory: false, immediate: false };
-    let properties = publish_checks::check(&method, content.properties.clone(), Some(&user_name(who)))?;
+    let properties = publish_checks::check(&method, content.properties.clone(), user)?;
     if properties.reply_to.as_ref().is_some_and(|queue| *queue == map::queue::REPLY_TO) {
         return Err(Refusal::NoReplyConsumer);
     }

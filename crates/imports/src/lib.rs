@@ -3,6 +3,10 @@
 //!
 //! Must not know: how a node stores, starts or shows a link.
 
+mod backlog;
 pub mod kafka;
 mod logs;
+pub mod mqtt;
+pub mod rabbitmq;
 pub mod rocketmq;
+mod socket;

@@ -11,7 +11,7 @@ pub fn import(kind: &Kind) -> Option<Start> {
         Kind::Kafka(_) => Some(imports::kafka::start),
         Kind::RocketMq(_) => Some(imports::rocketmq::start),
 
-        Kind::RabbitMq(_) => None,
-        Kind::Mqtt(_) => None,
+        Kind::RabbitMq(_) => Some(imports::rabbitmq::start),
+        Kind::Mqtt(_) => Some(imports::mqtt::start),
     }
 }

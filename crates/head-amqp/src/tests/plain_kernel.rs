@@ -397,7 +397,6 @@ impl PlainKernel {
                 redelivered: false,
                 failures: 0,
                 deaths: None,
-                remaining: None,
                 sent: DeadLetterRoute { topic: route.topic.clone(), keys: route.keys.clone() },
                 dies_ms: route.ttl_ms.map(|ttl_ms| self.now_ms + ttl_ms),
             };
@@ -679,6 +678,7 @@ fn delivery(
         origin: kept.origin,
         topic: None,
         deaths: kept.deaths.clone(),
+        remaining: None,
     }
 }
 

@@ -87,6 +87,11 @@ impl Local {
         ticket
     }
 
+    /// Queues a command of a head's session, which has its own contexts and tickets. Do not mix this with `submit`.
+    pub fn pass(&mut self, submission: Submission) {
+        self.driver.session.commands.push_back(submission);
+    }
+
     /// Sends the queued commands without waiting for anything.
     pub fn flush(&mut self) -> Result<(), String> {
         self.step()
@@ -122,6 +127,15 @@ impl Local {
     /// Waits until [`Local::is_ready`].
     pub async fn ready(&mut self) -> Result<(), String> {
         self.until(|local| local.is_ready().then_some(())).await
+    }
+
+    /// Like [`Local::next`], but returns `None` as soon as the caller `has_work` and [`Local::is_ready`].
+    pub async fn next_or_ready(&mut self, has_work: bool) -> Result<Option<Event>, String> {
+        self.until(|local| match local.driver.session.take(0) {
+            None => (has_work && local.is_ready()).then_some(None),
+            event => Some(event),
+        })
+        .await
     }
 
     fn is_congested(&self) -> bool {

@@ -1,0 +1,365 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One direction of a bridge: the messages between their source and their target.
+//!
+//! Owns: the mapping of topics, the target's window, the answer to each refusal, and the order of acknowledgements.
+//! Must not know: sockets, or which of the two brokers is the local one.
+//!
+//! Invariant: the source gets its acknowledgements in order, each after the target has taken that message.
+//! The exception is a message that the target can never take. That message counts as missed.
+//! Bound: the caller stops reading the source while [`Flow::is_full`]. Beyond twice that size, QoS 0 is dropped.
+
+use super::packets::{Connack, Publish};
+use crate::socket::OUTPUT_BYTES_MAX;
+use bytes::BytesMut;
+use head_mqtt::topic;
+use head_mqtt::wire::encode::{Encoder, PublishHeader};
+use head_mqtt::wire::{AckKind, Fault, Qos, Reason, Version, as_text};
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub const HELD_BYTES_MAX: usize = 4 << 20;
+/// The price of a message besides its bytes.
+const MESSAGE_BYTES: usize = 256;
+/// A broker of MQTT 3 announces no window.
+const WINDOW_MAX: usize = 1_024;
+const RETRY_WAIT: Duration = Duration::from_secs(1);
+
+/// The topics of one direction. The filters begin with the source's prefix.
+#[derive(Clone, Debug, Default)]
+pub struct Mapping {
+    pub filters: Vec<String>,
+    pub from: String,
+    pub to: String,
+}
+
+/// The events since the last [`Flow::take_tally`].
+#[derive(Debug, Default, PartialEq)]
+pub struct Tally {
+    pub moved_count: u64,
+    pub moved_bytes: u64,
+    pub missed_count: u64,
+    /// The latest missed message, and the reason.
+    pub miss: Option<String>,
+}
+
+pub struct Flow {
+    mapping: Mapping,
+    target: Connack,
+    encoder: Encoder,
+    held: VecDeque<Held>,
+    held_bytes: usize,
+    /// The number of the first message of `held`, counted from the connection's start.
+    first: usize,
+    /// No message before this number waits to be sent.
+    next: usize,
+    /// The numbers of the messages that await the target's answer, by packet id.
+    sent: HashMap<u16, usize>,
+    last_id: u16,
+    /// The number of the latest message that the target has taken.
+    last_taken: Option<usize>,
+    retry: Option<Retry>,
+    /// The target's latest refusal, until the target takes a message.
+    refusal: Option<String>,
+    tally: Tally,
+}
+
+struct Held {
+    /// The topic has the target's prefix. The packet id and the QoS are those of the source.
+    message: Publish,
+    bytes: usize,
+    stage: Stage,
+    /// The target had taken a later message before this attempt began.
+    is_overtaken: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Waiting,
+    Sent,
+    Refused,
+    Done,
+}
+
+struct Retry {
+    at: Instant,
+    /// The target is busy, so no other message may go before the retry.
+    holds_all: bool,
+}
+
+impl Flow {
+    pub fn new(mapping: Mapping, version: Version, target: Connack) -> Flow {
+        Flow {
+            encoder: Encoder { packet_bytes_max: target.packet_bytes_max, ..Encoder::new(version) },
+            mapping,
+            target,
+            held: VecDeque::new(),
+            held_bytes: 0,
+            first: 0,
+            next: 0,
+            sent: HashMap::new(),
+            last_id: 0,
+            last_taken: None,
+            retry: None,
+            refusal: None,
+            tally: Tally::default(),
+        }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.held_bytes >= HELD_BYTES_MAX
+    }
+
+    pub fn awaits_target(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    pub fn held_count(&self) -> u64 {
+        self.held.len() as u64
+    }
+
+    pub fn retry_at(&self) -> Option<Instant> {
+        self.retry.as_ref().map(|retry| retry.at)
+    }
+
+    pub fn refusal(&self) -> Option<&str> {
+        self.refusal.as_deref()
+    }
+
+    pub fn take_tally(&mut self) -> Tally {
+        std::mem::take(&mut self.tally)
+    }
+
+    /// Takes a message from the source.
+    pub fn push(&mut self, mut message: Publish) {
+        let Mapping { filters, from, to } = &self.mapping;
+        let is_wanted = filters.iter().any(|filter| topic::matches(filter.as_bytes(), &message.topic));
+        // The session may still hold messages of an earlier definition.
+        let Some(rest) = message.topic.strip_prefix(from.as_bytes()).filter(|_| is_wanted) else {
+            return self.hold(message, Stage::Done);
+        };
+        message.topic = [to.as_bytes(), rest].concat().into();
+        let name = &message.topic;
+        let flaw = if message.payload.is_none() {
+            "the message is too large"
+        } else if name.len() > u16::MAX.into() || as_text(name).is_none() || !topic::is_name(name) {
+            "the topic is invalid"
+        } else if message.qos == Qos::AtMostOnce && self.held_bytes >= 2 * HELD_BYTES_MAX {
+            "the message has QoS 0, and the target is too slow"
+        } else {
+            return self.hold(message, Stage::Waiting);
+        };
+        self.tally.miss(&message, flaw);
+        self.hold(message, Stage::Done);
+    }
+
+    fn hold(&mut self, mut message: Publish, stage: Stage) {
+        if stage == Stage::Done {
+            if message.qos == Qos::AtMostOnce {
+                return;
+            }
+            message.payload = None;
+        }
+        let bytes = price(&message);
+        self.held_bytes += bytes;
+        self.held.push_back(Held { message, bytes, stage, is_overtaken: false });
+    }
+
+    /// Writes messages for the target, as far as its window and `out` have room.
+    pub fn send(&mut self, now: Instant, out: &mut BytesMut) {
+        if self.retry.take_if(|retry| retry.at <= now).is_some() {
+            let refused = self.held.iter_mut().filter(|held| held.stage == Stage::Refused);
+            refused.for_each(|held| held.stage = Stage::Waiting);
+            self.next = self.first;
+        }
+        if self.retry.as_ref().is_some_and(|retry| retry.holds_all) {
+            return;
+        }
+        let (window, mut head) = (usize::from(self.target.receive_max).min(WINDOW_MAX), Vec::new());
+        while out.len() < OUTPUT_BYTES_MAX
+            && self.sent.len() < window
+            && let Some(held) = self.held.get_mut(self.next - self.first)
+        {
+            let number = self.next;
+            self.next += 1;
+            let (Stage::Waiting, Some(payload)) = (held.stage, &held.message.payload) else { continue };
+            self.last_id = self.last_id % u16::MAX + 1;
+            while self.sent.contains_key(&self.last_id) {
+                self.last_id = self.last_id % u16::MAX + 1;
+            }
+            let header = PublishHeader {
+                dup: false,
+                qos: held.message.qos.min(self.target.qos_max),
+                retain: held.message.retain && self.target.has_retain,
+                packet_id: self.last_id,
+                topic: &held.message.topic,
+                properties: &held.message.properties,
+                payload_bytes: payload.len(),
+            };
+            head.clear();
+            held.stage = Stage::Done;
+            if !self.encoder.publish(&mut head, &header) {
+                self.tally.miss(&held.message, "the message is too large");
+                continue;
+            }
+            out.extend_from_slice(&head);
+            out.extend_from_slice(payload);
+            if header.qos == Qos::AtMostOnce {
+                self.tally.add(&held.message);
+            } else {
+                (held.stage, held.is_overtaken) = (Stage::Sent, self.last_taken > Some(number));
+                self.sent.insert(self.last_id, number);
+            }
+        }
+    }
+
+    /// Takes the target's PUBACK.
+    pub fn answered(&mut self, now: Instant, packet_id: u16, reason: Reason) {
+        let Some(number) = self.sent.remove(&packet_id) else { return };
+        let held = &mut self.held[number - self.first];
+        held.stage = Stage::Done;
+        let why = Fault::from(reason).text;
+        match reason {
+            _ if !reason.is_failure() => {
+                (self.last_taken, self.refusal) = (self.last_taken.max(Some(number)), None);
+                self.tally.add(&held.message);
+            }
+            Reason::TOPIC_NAME_INVALID | Reason::PAYLOAD_FORMAT_INVALID => self.tally.miss(&held.message, why),
+            // The target takes other messages, so it forbids this very topic. Waiting would stop all topics.
+            Reason::NOT_AUTHORIZED if held.is_overtaken => {
+                self.refusal = None;
+                self.tally.miss(&held.message, why);
+            }
+            _ => {
+                held.stage = Stage::Refused;
+                self.refusal = Some(format!("{}: {why}", String::from_utf8_lossy(&held.message.topic)));
+                let retry = self.retry.get_or_insert(Retry { at: now + RETRY_WAIT, holds_all: false });
+                retry.holds_all |= reason != Reason::NOT_AUTHORIZED;
+            }
+        }
+    }
+
+    /// Writes the acknowledgements that are due to the source.
+    pub fn acknowledge(&mut self, out: &mut BytesMut) {
+        while let Some(Held { message, bytes, .. }) = self.held.pop_front_if(|held| held.stage == Stage::Done) {
+            (self.held_bytes, self.first) = (self.held_bytes - bytes, self.first + 1);
+            match message.qos {
+                Qos::AtMostOnce => {}
+                Qos::AtLeastOnce => put_ack(out, AckKind::Puback, message.packet_id),
+                // Only a session that another client has left behind can hold such a message.
+                Qos::ExactlyOnce => put_ack(out, AckKind::Pubrec, message.packet_id),
+            }
+        }
+        self.next = self.next.max(self.first);
+    }
+}
+
+impl Tally {
+    fn add(&mut self, message: &Publish) {
+        self.moved_count += 1;
+        self.moved_bytes += message.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+    }
+
+    fn miss(&mut self, message: &Publish, why: &str) {
+        self.missed_count += 1;
+        self.miss = Some(format!("{}: {why}", String::from_utf8_lossy(&message.topic)));
+    }
+}
+
+pub fn price(message: &Publish) -> usize {
+    let payload_bytes = message.payload.as_ref().map_or(0, |payload| payload.len());
+    MESSAGE_BYTES + message.topic.len() + message.properties.len() + payload_bytes
+}
+
+pub fn put_ack(out: &mut BytesMut, kind: AckKind, packet_id: u16) {
+    let [high, low] = packet_id.to_be_bytes();
+    out.extend_from_slice(&[kind as u8, 2, high, low]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::packets::{Packet, Parser};
+    use super::*;
+
+    /// A flow from `edge/` to `all/`, which has got these topics with the packet ids 1, 2 and so on.
+    fn flow(receive_max: u16, topics: &[&'static str]) -> Flow {
+        let target = Connack {
+            has_session: false,
+            code: 0,
+            receive_max,
+            qos_max: Qos::AtLeastOnce,
+            has_retain: true,
+            packet_bytes_max: 30,
+            keep_alive_s: None,
+        };
+        let mapping = Mapping { filters: vec!["edge/#".into()], from: "edge/".into(), to: "all/".into() };
+        let mut flow = Flow::new(mapping, Version::V5, target);
+        for (packet_id, topic) in (1..).zip(topics) {
+            let (qos, topic, payload) = (Qos::AtLeastOnce, (*topic).into(), Some("x".into()));
+            flow.push(Publish { qos, retain: false, packet_id, topic, properties: Vec::new(), payload });
+        }
+        flow
+    }
+
+    fn packets(write: impl FnOnce(&mut BytesMut)) -> Vec<Packet> {
+        let (mut out, mut parser) = (BytesMut::new(), Parser::new(Version::V5));
+        write(&mut out);
+        std::iter::from_fn(|| parser.take(&mut out).unwrap()).collect()
+    }
+
+    /// Lets the target answer everything that the flow sends at `now`. Returns the topics.
+    fn round(flow: &mut Flow, now: Instant, answer: impl Fn(&str) -> Reason) -> Vec<String> {
+        let mut topics = Vec::new();
+        for packet in packets(|out| flow.send(now, out)) {
+            let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
+            let topic = as_text(&publish.topic).unwrap();
+            flow.answered(now, publish.packet_id, answer(topic));
+            topics.push(topic.to_owned());
+        }
+        topics
+    }
+
+    fn acknowledged(flow: &mut Flow) -> Vec<u16> {
+        let id = |packet| if let Packet::Puback(id, _) = packet { id } else { panic!("{packet:?}") };
+        packets(|out| flow.acknowledge(out)).into_iter().map(id).collect()
+    }
+
+    #[test]
+    fn the_source_is_acknowledged_in_order_and_after_the_target() {
+        let mut flow = flow(2, &["edge/a", "other", "edge/b", "edge/this-topic-makes-a-large-packet", "edge/c"]);
+        assert!(acknowledged(&mut flow).is_empty());
+        assert_eq!(round(&mut flow, Instant::now(), |_| Reason::SUCCESS), ["all/a", "all/b"]);
+        assert_eq!(acknowledged(&mut flow), [1, 2, 3]);
+        assert_eq!(round(&mut flow, Instant::now(), |_| Reason::NO_MATCHING_SUBSCRIBERS), ["all/c"]);
+        assert_eq!(acknowledged(&mut flow), [4, 5]);
+        let tally = flow.take_tally();
+        assert_eq!((tally.moved_count, tally.missed_count, flow.held_bytes()), (3, 1, 0));
+    }
+
+    #[test]
+    fn a_busy_target_gets_the_same_messages_after_a_pause() {
+        let (mut flow, start) = (flow(1, &["edge/a", "edge/b"]), Instant::now());
+        assert_eq!(round(&mut flow, start, |_| Reason::QUOTA_EXCEEDED), ["all/a"]);
+        assert!(round(&mut flow, start, |_| Reason::SUCCESS).is_empty() && acknowledged(&mut flow).is_empty());
+        assert!(flow.refusal().is_some());
+        assert_eq!(round(&mut flow, start + RETRY_WAIT, |_| Reason::SUCCESS), ["all/a"]);
+        assert_eq!((acknowledged(&mut flow), flow.refusal()), (vec![1], None));
+    }
+
+    #[test]
+    fn a_missing_right_drops_a_message_only_while_other_topics_pass() {
+        let (mut flow, start) = (flow(9, &["edge/secret", "edge/open"]), Instant::now());
+        for attempt in 0..3 {
+            assert_eq!(round(&mut flow, start + RETRY_WAIT * attempt, |_| Reason::NOT_AUTHORIZED).len(), 2);
+        }
+        let answer = |topic: &str| if topic == "all/open" { Reason::SUCCESS } else { Reason::NOT_AUTHORIZED };
+        round(&mut flow, start + RETRY_WAIT * 3, answer);
+        assert!(acknowledged(&mut flow).is_empty(), "the right may have come between the two messages");
+        assert_eq!(round(&mut flow, start + RETRY_WAIT * 4, answer), ["all/secret"]);
+        assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2], 1));
+    }
+}
