@@ -28,6 +28,9 @@ class Link:
     def await_state(self, state):
         self.until(lambda: self.status()["state"] == state, f"the link is {state}")
 
+    def delete(self):
+        self.operate("DELETE", "")
+
     def switch(self):
         self.operate("POST", "/switch", {})
         self.until(lambda: not self.status()["order"], "the cut-over ends")

@@ -13,7 +13,9 @@ import clients
 import every_method
 import features
 import in_cluster
+import linked
 import management
+import own_arguments
 import own_tests
 import perf_test
 from broker import Broker, Served
@@ -22,7 +24,7 @@ from case import Case, Refused, Skip, expect, run_all, selected
 from missing import FEATURES
 
 # Modules with their own cases, listed by `cases(shared)`.
-MORE = [across, every_method, management, applications, perf_test, own_tests, in_cluster]
+MORE = [across, every_method, management, applications, perf_test, own_tests, own_arguments, linked, in_cluster]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 

@@ -59,8 +59,9 @@ class Mosquitto(Served):
         self.process.wait(self.stop_s_max)
         self.start(more)
 
-    def start(self, more=""):
-        self.ports = {transport: free_port() for transport in ("tcp", "ws", "tls")}
+    def start(self, more="", keeps_ports=False):
+        if not (keeps_ports and self.process):
+            self.ports = {transport: free_port() for transport in ("tcp", "ws", "tls")}
         lines = [
             f"user {pwd.getpwuid(os.getuid()).pw_name}",
             f"allow_anonymous true\npassword_file {self.passwords}",

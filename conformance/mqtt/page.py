@@ -62,7 +62,7 @@ def main(results, peer_results):
         cell = f"{OUTCOMES[result['outcome']]} / {peer.get(result['case'], '?')}"
         if result["case"].startswith("mqtt/programs/"):
             programs.append(f"| {result['client']} | {result['feature']} | {cell} |")
-        else:
+        elif result["client"]:
             rows.setdefault(result["feature"], {})[f"{result['client']} {result['version']}"] = cell
     columns = list(dict.fromkeys(column for row in rows.values() for column in row))
     print(HEAD)

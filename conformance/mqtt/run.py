@@ -10,6 +10,7 @@ import os
 import shutil
 import threading
 
+import bridged
 import features
 import in_cluster
 import programs
@@ -54,8 +55,9 @@ LIBRARIES = [
 class Run:
     """The shared broker and the driver processes. The cases of one library run in sequence."""
 
-    def __init__(self, kind, paths, absent):
+    def __init__(self, kind, paths, absent, is_quick):
         self.kind = kind
+        self.is_quick = is_quick
         self.paths = {"": "", **paths}
         self.absent = absent
         self.drivers = {}
@@ -113,6 +115,8 @@ class Run:
             for case in cases if installed in known else []:
                 run = functools.partial(self.program, installed, case)
                 yield Case(f"mqtt/programs/{case.__name__}", title, "", case.__doc__, run)
+        for name, run in bridged.cases(self.is_quick) if self.kind is Polylog else []:
+            yield Case(name, "", "", "", run, "bridge")
         for case in in_cluster.ALL:
             name = f"mqtt/cluster/{case.__name__}"
             yield Case(name, "Paho Python", "", "", functools.partial(self.alone, case), ALONE)
@@ -136,7 +140,7 @@ def main():
     arguments.add_argument("--with", dest="paths", action="append", default=[], help="client=program")
     arguments.add_argument("--without", dest="absent", action="append", default=[], help="client=reason")
     arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
-    arguments.add_argument("--quick", action="store_true", help="no effect here: a quick run installs fewer clients")
+    arguments.add_argument("--quick", action="store_true", help="leave out the bridges to Mosquitto")
     arguments.add_argument("--peer", action="store_true", help="run against Mosquitto")
     arguments.add_argument("--list", action="store_true")
     given = arguments.parse_args()
@@ -144,7 +148,7 @@ def main():
     shutil.rmtree(Served.scratch, ignore_errors=True)
     os.makedirs(Served.scratch)
     paths, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
-    with contextlib.closing(Run(Mosquitto if given.peer else Polylog, paths, absent)) as run:
+    with contextlib.closing(Run(Mosquitto if given.peer else Polylog, paths, absent, given.quick)) as run:
         cases = selected(run.cases(), given.only)
         if given.list:
             print("\n".join(case.name for case in cases))

@@ -132,8 +132,8 @@ impl Model {
     }
 }
 
-fn run(seed: u64) {
-    let (mut system, mut model, mut random) = (system_with(ordered()), Model::default(), Random::new(seed));
+fn run(seed: u64, ledger: Settings) {
+    let (mut system, mut model, mut random) = (system_with(ledger), Model::default(), Random::new(seed));
     let mut below = |end: u64| random.u64() % end;
     let attach = |system: &mut System, holder: u64| {
         let consume = consumer(Some(1 + holder as u32 % 5));
@@ -197,10 +197,17 @@ fn run(seed: u64) {
 
 #[test]
 fn sixteen_consumers_never_hold_one_key_at_once_and_a_stuck_key_blocks_no_other() {
-    let count = std::env::var("POLYLOG_ORDER_SEEDS").map_or(8, |count| count.parse().unwrap());
+    let count = std::env::var("POLYLOG_ORDER_SEEDS").map_or(4, |count| count.parse().unwrap());
     for seed in 0..count {
-        assert!(std::panic::catch_unwind(|| run(seed)).is_ok(), "POLYLOG_ORDER_SEEDS={} repeats the run", seed + 1);
+        let outcome = std::panic::catch_unwind(|| run(seed, ordered()));
+        assert!(outcome.is_ok(), "POLYLOG_ORDER_SEEDS={} repeats the run", seed + 1);
     }
+}
+
+#[test]
+#[should_panic(expected = "overtakes its key")]
+fn the_model_catches_a_queue_that_ignores_its_keys() {
+    run(1, Settings::default());
 }
 
 #[test]

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Moves queues in and out with links, through a kill of either broker.
+
+A quick run takes a second Polylog for the other broker. A full run also takes RabbitMQ.
+"""
+
+import contextlib
+
+import pika
+from brokers import Polylog, RabbitMq
+from case import ALONE, Case, equal, expect
+from link import Link
+
+EVERYTHING = {
+    "content_type": "text/plain",
+    "content_encoding": "utf-8",
+    "headers": {"text": "a", "number": 7, "flag": True, "list": [1, "b"], "table": {"c": None}, "bytes": b"\xff"},
+    "delivery_mode": 2,
+    "priority": 3,
+    "correlation_id": "c-1",
+    "reply_to": "answers",
+    "expiration": "86400000",
+    "message_id": "m-1",
+    "timestamp": 1_700_000_000,
+    "type": "order",
+    "user_id": "guest",
+    "app_id": "shop",
+}
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+
+
+@contextlib.contextmanager
+def opened(broker):
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.host_port)) as connection:
+        yield connection.channel()
+
+
+def fill(broker, queue, bodies, arguments=None):
+    with opened(broker) as channel:
+        channel.queue_declare(queue, durable=True, arguments=arguments)
+        channel.tx_select()
+        for body in bodies:
+            channel.basic_publish("", queue, body, PERSISTENT)
+        channel.tx_commit()
+
+
+def length(broker, queue):
+    with contextlib.suppress(pika.exceptions.ChannelClosedByBroker), opened(broker) as channel:
+        return channel.queue_declare(queue, passive=True).method.message_count
+    return 0
+
+
+def drain(broker, queue):
+    """The deliveries of all ready messages."""
+    count = length(broker, queue)
+    with opened(broker) as channel:
+        return [delivery for _, delivery in zip(range(count), channel.consume(queue, auto_ack=True))]
+
+
+class Way:
+    """One direction between the two brokers."""
+
+    def __init__(self, direction, here, there):
+        self.direction, self.here, self.there = direction, here, there
+        self.source, self.target = (there, here) if direction == "in" else (here, there)
+
+    def link(self, queue, **more):
+        login = {"remote_user": "guest", "remote_password": "guest", "local_user": "guest"}
+        definition = {"kind": "rabbitmq", "direction": self.direction, "addresses": [self.there.address], **login}
+        return Link(self.here, queue, queues=[queue], **definition, **more)
+
+    def properties(self):
+        """A message keeps its properties and a large body, and the link creates the missing target."""
+        queue, body = f"whole-{self.direction}", bytes(range(256)) * 2_000
+        with opened(self.source) as channel:
+            channel.confirm_delivery()
+            channel.queue_declare(queue, durable=True)
+            channel.queue_bind(queue, "amq.topic", f"{queue}.*")
+            channel.basic_publish("amq.topic", f"{queue}.eu", body, pika.BasicProperties(**EVERYTHING))
+        link = self.link(queue)
+        link.until(lambda: length(self.target, queue), "the message arrives")
+        [(delivery, properties, arrived)] = drain(self.target, queue)
+        route = delivery.exchange, delivery.routing_key
+        if self.direction == "out":
+            route = properties.headers.pop("x-original-exchange"), properties.headers.pop("x-original-routing-key")
+        equal(route, ("amq.topic", f"{queue}.eu"), "the exchange and the routing key")
+        equal({name: getattr(properties, name) for name in EVERYTHING}, EVERYTHING, "the properties")
+        expect(arrived == body, "the body differs")
+        link.delete()
+
+    def full_target(self):
+        """A full target holds the link up. Nothing is lost, doubled or reordered."""
+        queue, bodies, arrived = f"full-{self.direction}", [b"%d" % number for number in range(12)], []
+        fill(self.source, queue, bodies)
+        fill(self.target, queue, [], {"x-max-length": 5, "x-overflow": "reject-publish"})
+        link = self.link(queue)
+        link.until(lambda: "full" in (link.status()["error"] or ""), "the link shows the refusal")
+        with opened(self.target) as channel:
+
+            def take():
+                arrived.extend(iter(lambda: channel.basic_get(queue, auto_ack=True)[2], None))
+                return len(arrived) >= len(bodies)
+
+            link.until(take, "the rest arrives")
+        equal(arrived, bodies, "the messages")
+        link.delete()
+
+    def oversized(self):
+        """A message that no local queue takes stays at the source, and the others pass."""
+        fill(self.source, "large", [b"first", bytes(12 << 20), b"last"])
+        link = self.link("large")
+        link.until(lambda: length(self.target, "large") == 2 and link.status()["warning"], "the small messages pass")
+        link.delete()
+        link.until(lambda: length(self.source, "large") == 1, "the large message is back at the source")
+
+    def kills(self, count):
+        """Every message arrives, and the first copies are in order."""
+        queue, prefetch = f"kills-{self.direction}", 20
+        bodies = [b"%d" % number for number in range(2 * count)]
+        fill(self.source, queue, [])
+        link = self.link(queue, prefetch=prefetch)
+        link.await_state("running")
+        for victim, part in ((self.there, bodies[:count]), (self.here, bodies[count:])):
+            before = length(self.target, queue)
+            fill(self.source, queue, part)
+            link.until(lambda before=before: length(self.target, queue) > before, "the first messages arrive")
+            victim.kill()
+            victim.start()
+            link.until(lambda: not length(self.source, queue) and link.status()["lag_records"] == 0, "the link catches up")
+        arrived = [body for _, _, body in drain(self.target, queue)]
+        equal(list(dict.fromkeys(arrived)), bodies, "the first copies")
+        link.delete()
+        return len(arrived) - len(bodies)
+
+
+def move(shared, kind, direction, count):
+    with shared.fresh() as here, kind() as there:
+        way = Way(direction, here, there)
+        way.properties()
+        way.full_target()
+        if direction == "in" and kind is RabbitMq:
+            way.oversized()
+        return {"duplicates": way.kills(count)}
+
+
+def cases(shared):
+    others = [(Polylog, 1_000)] + ([] if shared.quick else [(RabbitMq, 10_000)])
+    for kind, count in others if shared.kind is Polylog else []:
+        for direction in ("in", "out"):
+            name, lane = f"amqp/link/{kind.brand}/{direction}", "link" if kind is Polylog else ALONE
+            yield Case(name, "", "", "", lambda given=(kind, direction, count): move(shared, *given), lane)
