@@ -33,6 +33,6 @@ pub mod view;
 
 pub use flow::Flow;
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
-pub use outage::is_outage;
+pub use outage::{is_outage, site_refusal};
 pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};
 pub use tickets::Tickets;

@@ -14,10 +14,19 @@ use kernel::mirror::MirrorError;
 use kernel::queue::QueueError;
 use kernel::transaction::TransactionError;
 use kernel::{Catalog, Reply};
+use model::NamespaceId;
 
 /// True if a shard of a cluster could not serve the command. The command may or may not have had its effect.
 pub fn is_outage(catalog: &Catalog, reply: &Reply) -> bool {
     catalog.nodes().is_cluster() && is_unserved(reply)
+}
+
+/// The reason for the client, if the reply is an error because the namespace's home is another site.
+///
+/// The driver then closes the connection, so that the client looks for the home site again.
+#[inline]
+pub fn site_refusal(catalog: &Catalog, namespace: NamespaceId, reply: &Reply) -> Option<&'static str> {
+    if is_unserved(reply) { catalog.site_refusal(namespace) } else { None }
 }
 
 fn is_unserved(reply: &Reply) -> bool {

@@ -52,7 +52,9 @@ impl contract::Session for Connection {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
             Event::Reply(ticket, reply) => {
-                if contract::is_outage(catalog, &reply) {
+                if let Some(reason) = contract::site_refusal(catalog, self.ctx.namespace, &reply) {
+                    self.session.handle_forced_close(now, reason);
+                } else if contract::is_outage(catalog, &reply) {
                     self.session.handle_forced_close(now, MOVING);
                 }
                 return self.handle_reply(now, catalog, ticket, reply);

@@ -116,11 +116,16 @@ impl Running {
     ) -> Option<CommitTopic> {
         let mut asked = Vec::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic.partitions {
+        for mut partition in topic.partitions {
             let index = partition.partition_index;
             let placed = found.and_then(|topic| map::place(cx.catalog, topic, index));
             let error_code = match placed {
-                Ok(_) => {
+                Ok(placed) => {
+                    // librdkafka stays before a final gap, which every tool would show as lag.
+                    if let (Ok(topic), Ok(offset)) = (found, u64::try_from(partition.committed_offset)) {
+                        let moved = cx.catalog.past_gaps(topic.namespace, placed.partition, model::Offset(offset));
+                        partition.committed_offset = moved.0 as i64;
+                    }
                     self.asked.push((self.response.topics.len() as u32, partitions.len() as u32));
                     asked.push(committed(partition));
                     0

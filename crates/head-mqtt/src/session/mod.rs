@@ -470,7 +470,9 @@ impl Session for Connection {
         let mut outcome = Ok(());
         match event {
             Event::Reply(ticket, reply) => {
-                if contract::is_outage(catalog, &reply) {
+                if let Some(reason) = contract::site_refusal(catalog, self.ctx.namespace, &reply) {
+                    self.close(now, Some(Reason::SERVER_SHUTTING_DOWN.because(reason)));
+                } else if contract::is_outage(catalog, &reply) {
                     self.lose_cell(now);
                 }
                 outcome = self.handle_reply(now, ticket, reply);
@@ -481,7 +483,10 @@ impl Session for Connection {
             Event::Access(renewed) => outcome = self.renew(renewed.ok()),
             Event::Notice(Notice::ConsumerGone(consumer)) => outcome = self.queue_deleted(consumer),
             Event::Disconnect(_) => {
-                outcome = Err(Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"))
+                outcome = Err(match catalog.site_refusal(self.ctx.namespace) {
+                    Some(reason) => Reason::SERVER_SHUTTING_DOWN.because(reason),
+                    None => Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"),
+                })
             }
             Event::ShardLost(_) => self.lose_cell(now),
             Event::Notice(Notice::Late { .. } | Notice::Demand(_) | Notice::Pause { .. } | Notice::Resume { .. }) => {}

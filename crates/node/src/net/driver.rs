@@ -171,6 +171,12 @@ impl<S: Session> Driver<S> {
         let event = match mail {
             ConnectionMail::Reply(ticket, reply) => {
                 self.report_overload(&reply);
+                // A client that stayed would retry here for ever. A new connection may reach the home site.
+                if contract::site_refusal(catalog, self.session.ctx().namespace, &reply).is_some()
+                    && self.arrival.endpoint.protocol.name != kernel::mirror::PROTOCOL_NAME
+                {
+                    self.mailbox.ask_finish();
+                }
                 Event::Reply(ticket, reply)
             }
             ConnectionMail::Wake(watch) => Event::Wake(watch),

@@ -2,8 +2,10 @@
 //! Maps holder ids to mailboxes, so shards can address replies to connections.
 
 use crate::net::fetch_memory::FetchMemory;
-use crate::net::mailbox::ConnectionMailbox;
-use model::HolderId;
+use crate::net::mailbox::{ConnectionMail, ConnectionMailbox};
+use kernel::Catalog;
+use kernel::mirror::PROTOCOL_NAME;
+use model::{HolderId, NamespaceId};
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -56,5 +58,15 @@ impl Holders {
         // Release the lock first: `with` wakes tasks, which may call `leave`.
         let mailboxes: Vec<Arc<ConnectionMailbox>> = self.mailboxes.read().values().cloned().collect();
         mailboxes.iter().for_each(|mailbox| with(mailbox));
+    }
+
+    /// Closes the clients of the namespaces whose home has left this site, so that the clients find the new home.
+    pub fn close_clients(&self, catalog: &Catalog, namespaces: &[NamespaceId]) {
+        self.each(|mailbox| {
+            let label = mailbox.label().filter(|it| it.protocol != PROTOCOL_NAME && namespaces.contains(&it.namespace));
+            if let Some(reason) = label.and_then(|label| catalog.site_refusal(label.namespace)) {
+                mailbox.tell(ConnectionMail::Close(reason.into()));
+            }
+        });
     }
 }

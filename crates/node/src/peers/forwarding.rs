@@ -83,6 +83,8 @@ struct Deferred {
     shards: Vec<ShardId>,
     wires: Vec<Arc<Wire>>,
     has_new_access: bool,
+    /// The namespaces whose home has left this site.
+    left: Vec<model::NamespaceId>,
 }
 
 impl Forwarding {
@@ -407,6 +409,7 @@ impl State {
             Output::Disconnect(peer, why) => self.disconnect(peer, why),
             Output::Catalog(part) => {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                deferred.left.extend(before.namespaces_left_in(&part));
                 deferred.has_new_access |= !Arc::ptr_eq(&before.access, &node.catalog.load().access);
             }
         }
@@ -422,6 +425,9 @@ impl Deferred {
             let _encoder = wire.encoder.lock();
             let messages = std::mem::take(&mut *wire.unsent.lock());
             messages.into_iter().for_each(|message| wire.link.send(message.encode()));
+        }
+        if !self.left.is_empty() {
+            node.holders.close_clients(&node.catalog.load(), &self.left);
         }
         if self.has_new_access {
             node.holders.each(|mailbox| mailbox.tell(ConnectionMail::Access));

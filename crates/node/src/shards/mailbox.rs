@@ -209,6 +209,8 @@ struct DeferredWakeups {
     /// Other shards that received mail and need a drain.
     peers: Vec<ShardId>,
     timeout_earlier: bool,
+    /// The namespaces whose home has left this site.
+    left: Vec<model::NamespaceId>,
 }
 
 /// Why a drain stopped.
@@ -538,6 +540,7 @@ impl ShardMailbox {
             // Cells publish from different threads; `rcu` repeats a merge that lost the race.
             Effect::Catalog(part) => {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                after.left.extend(before.namespaces_left_in(&part));
                 if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
                     // A shard needs the tables only for its next command, and that command drains the mailbox.
                     node.shards.iter().for_each(|mailbox| mailbox.put(Mail::Access(part.access.clone())));
@@ -573,6 +576,9 @@ impl ShardMailbox {
             node.wal.wake();
         }
         node.loops.wake(after.sleepers);
+        if !after.left.is_empty() {
+            node.holders.close_clients(&node.catalog.load(), &after.left);
+        }
         if after.timeout_earlier {
             self.timeout_earlier.notify_one();
         }

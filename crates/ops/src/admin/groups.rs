@@ -240,8 +240,9 @@ type NamedCommits = BTreeMap<(Arc<str>, u32), Commit>;
 
 impl Commit {
     /// Counts the unfinished records. Trimmed records do not count, because the group can no longer read them.
-    fn lag(&self, figures: &Described) -> u64 {
-        figures.high.0.saturating_sub(self.offset.saturating_add(self.finished_count).max(figures.start.0))
+    fn lag(&self, scope: &Scope, figures: &Described) -> u64 {
+        let from = model::Offset(self.offset.saturating_add(self.finished_count)).max(figures.start);
+        scope.catalog().offsets_between(scope.ctx.namespace, self.placement.partition, from, figures.high)
     }
 
     /// Estimates the age of the oldest unfinished record. Each estimate is also a sample for later estimates.
@@ -249,7 +250,7 @@ impl Commit {
     /// Returns `None` if no record waits. Kafka's figure of the lag then still counts the markers of transactions.
     async fn age(&self, scope: &Scope, figures: &Described, reads_left: &mut usize) -> Option<Age> {
         let (offsets, now_ms) = (self.offset.max(figures.start.0)..figures.high.0, scope.host.now().wall_ms);
-        let oldest = (self.lag(figures) > 0).then_some(offsets.start);
+        let oldest = (self.lag(scope, figures) > 0).then_some(offsets.start);
         let age = scope.host.history().lock().sample_age(self.placement.partition, offsets.end, oldest, now_ms);
         let is_empty =
             oldest.is_none() || markers::hold_no_record(scope, self.placement, offsets, age.seconds, reads_left).await;
@@ -304,7 +305,7 @@ impl Admin {
                 committed_offset: commit.offset,
                 start_offset: figures.as_ref().map(|figures| figures.start.0),
                 end_offset: figures.as_ref().map(|figures| figures.high.0),
-                lag: figures.as_ref().map(|figures| commit.lag(figures)),
+                lag: figures.as_ref().map(|figures| commit.lag(&scope, figures)),
                 lag_seconds: age.map(|age| age.unwrap_or_default().seconds),
             });
         }
@@ -404,10 +405,10 @@ pub(crate) async fn count_lags(
     for (readers, figures) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
         let Some(figures) = figures else { continue };
         for (key, commit, at) in readers {
-            *records.entry(key.clone()).or_default() += commit.lag(&figures);
-            groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(&figures));
+            *records.entry(key.clone()).or_default() += commit.lag(scope, &figures);
+            groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(scope, &figures));
             let age = commit.age(scope, &figures, &mut reads_left).await;
-            let waiting_count = if age.is_some() { commit.lag(&figures) } else { 0 };
+            let waiting_count = if age.is_some() { commit.lag(scope, &figures) } else { 0 };
             groups[*at].progress.add(waiting_count, commit.placement.partition, commit.offset);
             ages[*at] = ages[*at].or_older(age.unwrap_or_default());
         }
@@ -429,7 +430,7 @@ pub(super) async fn whole_lag(scope: &Scope, name: GroupName<'_>) -> Result<(&'s
     }
     let placements: Vec<_> = commits.values().take(LAG_OFFSETS_MAX).map(|commit| commit.placement).collect();
     let figures = topics::describe(scope, &placements).await?;
-    let lags = commits.values().zip(figures).filter_map(|(commit, figures)| Some(commit.lag(&figures?)));
+    let lags = commits.values().zip(figures).filter_map(|(commit, figures)| Some(commit.lag(scope, &figures?)));
     Ok((dialect.protocol(), Some(lags.sum())))
 }
 
