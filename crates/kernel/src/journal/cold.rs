@@ -727,7 +727,8 @@ impl Journal {
         );
         self.figures.read_bytes += reply.bytes as u64;
         if reply.bytes > 0 {
-            self.count_read(read.partition, next.0.saturating_sub(read.from.0), reply.bytes);
+            let count = self.state.sites().offsets_between(read.partition, read.from, next);
+            self.count_read(read.partition, count, reply.bytes);
             self.trace(read.partition, trace::Step::of(trace::Event::Delivered, holder), read.from.0..next.0, None);
         }
         if let Some(watch) = read.watch

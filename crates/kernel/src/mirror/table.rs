@@ -44,7 +44,7 @@ pub struct Scope {
 pub struct Order {
     pub standing: Standing,
     pub cell: ShardId,
-    /// Counts the scope's orders, so that a shard ignores a repeat.
+    /// Grows with each order of the scope, so that a shard ignores a repeat.
     pub number: u64,
     /// Set if the order makes a mirror the home.
     pub promotion: Option<Promotion>,

@@ -148,8 +148,8 @@ impl Shard {
             if is_settled && to.role == SiteRole::Home && (1..to.term).contains(&standing.term) {
                 self.placements().raise_epochs(ctx.namespace, to.term);
             }
-            let cell = self.journal.config().shard;
-            self.give_order(now, scope, Order { standing: to, cell, number: before.number + 1, promotion, is_settled });
+            let (cell, number) = (self.journal.config().shard, next_number(now, Some(before)));
+            self.give_order(now, scope, Order { standing: to, cell, number, promotion, is_settled });
         }
         self.await_order(now, scope, (ctx.holder, ticket))
     }
@@ -168,8 +168,7 @@ impl Shard {
             self.check_log_room(self.journal.has_room_for_notes())?;
             ctx.audit(format_args!("topic {}", found.name), "promoted");
             let (cell, promotion) = (self.journal.config().shard, Some(promotion_with(gap_offsets)));
-            // A shard may still know an order about a deleted topic with the same id.
-            let number = before.map_or(0, |before| before.number + 1).max(now.wall_ms);
+            let number = next_number(now, before);
             self.give_order(now, scope, Order { cell, number, promotion, ..Order::default() });
         }
         self.await_order(now, scope, (ctx.holder, ticket))
@@ -402,6 +401,11 @@ impl Shard {
         let message = ShardMessage::Obeyed { scope, asked: duty.asked, histories };
         self.journal.emit_after(state.applied, Effect::Send { shard: duty.cell, message });
     }
+}
+
+/// The clock keeps a number above those of the orders that the cell has lost, to a sweep or to a salvage.
+fn next_number(now: Now, before: Option<Order>) -> u64 {
+    before.map_or(0, |before| before.number + 1).max(now.wall_ms)
 }
 
 fn promotion_with(gap_offsets: Option<u32>) -> Promotion {

@@ -16,7 +16,7 @@ use crate::log::lineage;
 use crate::mirror::kept::Label;
 use crate::mirror::logs::{Error, Kept, KeptFor, MIRROR_SETTING};
 use crate::mirror::table::visible;
-use crate::refusal::Values;
+use crate::refusal::{Requester, Values};
 use crate::reply::Reply;
 use crate::routing::{Binding, Destination};
 use crate::state::routes::RouteChange;
@@ -84,6 +84,12 @@ impl PlacementOps<'_> {
             return;
         };
         let name = Label { why, since_ms: now.wall_ms, first_index: 0, name: &topic.name }.hidden_name(id);
+        let vhost = self.journal.state().published_access.namespace_name(topic.namespace).map(|vhost| &**vhost);
+        let change = match why {
+            KeptFor::Orphans => "set aside: the new home has never had the topic; see `polylog link orphans`",
+            KeptFor::Deletion | KeptFor::Recopy => "set aside for a day: the home site has deleted the topic",
+        };
+        Requester { vhost, ..Requester::default() }.changed(format_args!("topic {}", topic.name), change);
         self.journal.begin_group(0);
         self.free_name(&topic);
         self.put_changed(
