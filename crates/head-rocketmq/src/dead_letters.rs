@@ -75,6 +75,13 @@ impl Broker {
         Ok(done.max(start).min(end)..end)
     }
 
+    /// The number of dead letters in a result of [`Broker::waiting_dead_letters`].
+    pub fn count_dead_letters(&self, group: &str, waiting: Range<u64>) -> u64 {
+        // Unchecked: only a count leaves this function, and the caller has got the offsets.
+        let topic = self.as_system().topic(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Describe);
+        topic.map(|topic| self.catalog().gaps_at(&topic.stored, 0)).unwrap_or_default().count_in(waiting)
+    }
+
     /// Sends the oldest waiting dead letters back, each with a fresh count of attempts.
     ///
     /// Needs the right to read the group, the group's dead-letter topic, and each of those dead letters.

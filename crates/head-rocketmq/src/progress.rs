@@ -47,13 +47,19 @@ impl Position {
     }
 }
 
-/// Counts a group's readable, unfinished messages. A queue without a position counts in full.
-pub fn lag(spans: &[Range<u64>], positions: &BTreeMap<u32, Position>) -> u64 {
-    let progress = |queue: u32| positions.get(&queue).map_or(0, |at| at.progress());
-    (0..).zip(spans).map(|(queue, span)| span.end.saturating_sub(progress(queue).max(span.start))).sum()
-}
-
 impl Broker {
+    /// Counts a group's readable, unfinished messages. A queue without a position counts in full.
+    pub fn lag(&self, topic: &Topic, spans: &[Range<u64>], positions: &BTreeMap<u32, Position>) -> u64 {
+        let catalog = self.catalog();
+        let lag = |(queue, span): (u32, &Range<u64>)| {
+            let at = positions.get(&queue).copied().unwrap_or_default();
+            // A group with leases counts the gaps of forced promotions as finished.
+            let gaps = (at.finished_count == 0).then(|| catalog.gaps_at(&topic.stored, queue));
+            gaps.unwrap_or_default().count_in(at.progress().max(span.start)..span.end)
+        };
+        (0..).zip(spans).map(lag).sum()
+    }
+
     /// `None` selects every group or topic that the caller may describe.
     pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
         let (offsets, mut positions) = (self.offsets(group, topic).await?, Positions::new());

@@ -365,7 +365,7 @@ fn to_text(topic: &TopicAnswer, node_id: i32) -> String {
             node_id.to_string(),
             partition.start_offset.to_string(),
             partition.end_offset.to_string(),
-            partition.end_offset.saturating_sub(partition.start_offset).to_string(),
+            partition.gap_list().count_in(partition.start_offset..partition.end_offset).to_string(),
             bytes(partition.stored_bytes),
         ]);
     }

@@ -25,7 +25,8 @@ pub async fn records(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
     let partition = number("partition")?.unwrap_or(filled.map_or(0, |it| it.partition.into()));
     let known = topic.partitions.iter().find(|it| u64::from(it.partition) == partition);
     let (start, end) = known.map_or((0, 0), |it| (it.start_offset, it.end_offset));
-    let offset = number("offset")?.unwrap_or(end.saturating_sub(ROWS_MAX)).max(start);
+    let gaps = known.map(|it| it.gap_list()).unwrap_or_default();
+    let offset = number("offset")?.unwrap_or(gaps.offset_before(end, ROWS_MAX)).max(start);
     let ask = view.ask("records").name(&topic.name).with("partition", partition).with("offset", offset);
     let read = ask.with("limit", ROWS_MAX).get::<Records>().await;
     let at = |offset: u64| view.here(&[("partition", &partition.to_string()), ("offset", &offset.to_string())]);
@@ -51,7 +52,7 @@ pub async fn records(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
                 @if offset > start || read.next_offset < read.end_offset {
                     div.pager {
                         @if offset > start {
-                            a.button href=(at(offset.saturating_sub(ROWS_MAX))) { (view.t(("Older", "更早"))) }
+                            a.button href=(at(gaps.offset_before(offset, ROWS_MAX))) { (view.t(("Older", "更早"))) }
                         }
                         @if read.next_offset < read.end_offset {
                             a.button href=(at(read.next_offset)) { (view.t(("Newer", "更新"))) }

@@ -17,7 +17,7 @@ use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
 use crate::coordinator::Note;
 use crate::mirror::table::{Scope, SiteTable, visible};
-use crate::mirror::{SiteRole, Standing};
+use crate::mirror::{GapList, SiteRole, Standing};
 use crate::system;
 use crate::trail::Trail;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -280,9 +280,20 @@ impl Catalog {
         gaps.fold(offset, |offset, gap| if (gap.from..gap.to).contains(&offset) { gap.to } else { offset })
     }
 
-    /// The number of offsets in `from..to`, without the gaps of forced promotions. A reader's lag is such a number.
+    /// The gaps of a partition, which counts of records and a reader's lag must leave out.
+    pub fn gaps(&self, namespace: NamespaceId, partition: PartitionId) -> GapList {
+        self.part(namespace).sites.gap_list(partition)
+    }
+
+    /// The number of offsets in `from..to` that lie in no gap.
     pub fn offsets_between(&self, namespace: NamespaceId, partition: PartitionId, from: Offset, to: Offset) -> u64 {
         self.part(namespace).sites.offsets_between(partition, from, to)
+    }
+
+    /// Like [`Catalog::gaps`], by the partition's index.
+    pub fn gaps_at(&self, topic: &Topic, index: u32) -> GapList {
+        let placement = topic.partitions.get(index as usize);
+        placement.map_or_else(GapList::default, |placement| self.gaps(topic.namespace, placement.partition))
     }
 
     #[inline]

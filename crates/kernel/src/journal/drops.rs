@@ -98,7 +98,8 @@ impl Journal {
             let unsettled = ledgers.map(|hosted| hosted.ledger.unsettled_within(removed.start.0..removed.end.0));
             let owed = partition.owed_from().map(|from| removed.end.0.saturating_sub(from.0));
             if let Some(count) = unsettled.chain(unread).chain(owed).max() {
-                self.count_partition_drop(*id, DropReason::Retention, count);
+                let count_max = self.state.sites().offsets_between(*id, removed.start, removed.end);
+                self.count_partition_drop(*id, DropReason::Retention, count.min(count_max));
             }
         }
     }

@@ -5,12 +5,14 @@
 //! Source: `docs/internals/mirrors.md`.
 
 pub mod copies;
+mod gap_list;
 pub(crate) mod kept;
 pub mod logs;
 pub mod standing;
 pub mod state;
 pub mod table;
 
+pub use gap_list::GapList;
 pub use standing::{SiteId, SiteRole, Standing};
 
 use crate::command::Owner;

@@ -17,7 +17,7 @@ use crate::format::v1::fields::Fields;
 use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
 use crate::live_state::Parting;
 use crate::mirror::logs::{Gap, Stretch};
-use crate::mirror::{SiteId, SiteRole, Standing};
+use crate::mirror::{GapList, SiteId, SiteRole, Standing};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId, varint};
@@ -209,10 +209,17 @@ impl SiteTable {
         self.history(partition).map_or(&[], |history| &history.gaps)
     }
 
+    pub fn gap_list(&self, partition: PartitionId) -> GapList {
+        GapList(self.gaps(partition).iter().map(|gap| gap.from.0..gap.to.0).collect())
+    }
+
     /// The number of offsets in `from..to` that lie in no gap.
-    pub fn offsets_between(&self, partition: PartitionId, from: Offset, to: Offset) -> u64 {
-        let skipped = self.gaps(partition).iter().map(|gap| gap.to.min(to).0.saturating_sub(gap.from.max(from).0));
-        to.0.saturating_sub(from.0).saturating_sub(skipped.sum())
+    #[inline]
+    pub(crate) fn offsets_between(&self, partition: PartitionId, from: Offset, to: Offset) -> u64 {
+        match self.histories.is_empty() {
+            true => to.0.saturating_sub(from.0),
+            false => self.gap_list(partition).count_in(from.0..to.0),
+        }
     }
 
     /// The namespaces that this site has given up since an earlier table, on every shard.

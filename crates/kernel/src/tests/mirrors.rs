@@ -283,7 +283,7 @@ fn a_forced_promotion_leaves_one_gap_whichever_shard_restarts_at_any_step() {
         let (at, epoch) = (b.placement("t", 1), b.catalog.leader_epoch(&b.placement("t", 1)));
         assert_eq!(end(b, 1).lineage.epochs.last(), Some(&(epoch, Offset(2_002))));
         assert_eq!(b.catalog.past_gaps(HERE, at.partition, Offset(1)), Offset(2_001));
-        assert_eq!(b.catalog.offsets_between(HERE, at.partition, Offset(0), Offset(2_003)), 3);
+        assert_eq!(b.catalog.gaps(HERE, at.partition).count_in(0..2_003), 3);
     }
 }
 

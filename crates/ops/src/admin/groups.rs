@@ -241,8 +241,11 @@ type NamedCommits = BTreeMap<(Arc<str>, u32), Commit>;
 impl Commit {
     /// Counts the unfinished records. Trimmed records do not count, because the group can no longer read them.
     fn lag(&self, scope: &Scope, figures: &Described) -> u64 {
-        let from = model::Offset(self.offset.saturating_add(self.finished_count)).max(figures.start);
-        scope.catalog().offsets_between(scope.ctx.namespace, self.placement.partition, from, figures.high)
+        let offsets = self.offset.saturating_add(self.finished_count).max(figures.start.0)..figures.high.0;
+        // A group with leases counts the gaps of forced promotions as finished.
+        let gaps =
+            (self.finished_count == 0).then(|| scope.catalog().gaps(scope.ctx.namespace, self.placement.partition));
+        gaps.unwrap_or_default().count_in(offsets)
     }
 
     /// Estimates the age of the oldest unfinished record. Each estimate is also a sample for later estimates.

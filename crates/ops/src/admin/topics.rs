@@ -12,6 +12,7 @@ use kernel::catalog::{Placement, Topic};
 use kernel::check::Check;
 use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
 use kernel::drops::Drops;
+use kernel::mirror::GapList;
 use kernel::reply::Described;
 use kernel::{Command, Reply, pools};
 use model::TopicId;
@@ -99,6 +100,9 @@ pub struct PartitionShape {
     pub start_offset: u64,
     /// The offset that the next record will get.
     pub end_offset: u64,
+    /// The offsets that forced promotions have skipped: each gap's first offset, and the offset behind the gap.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<[u64; 2]>,
     /// The stored size of the records.
     pub stored_bytes: u64,
     /// The partition's share of the dead bytes in segments that still hold its records.
@@ -106,6 +110,12 @@ pub struct PartitionShape {
     /// Messages that left without reaching a consumer since the node started, by reason.
     #[serde(default)]
     pub dropped: BTreeMap<String, u64>,
+}
+
+impl PartitionShape {
+    pub fn gap_list(&self) -> GapList {
+        GapList(self.gaps.iter().map(|[from, to]| *from..*to).collect())
+    }
 }
 
 /// Creates or changes a topic. An absent field keeps its value or its default.
@@ -165,6 +175,7 @@ impl Admin {
                 leader_epoch: catalog.leader_epoch(placement).0,
                 start_offset: figures.start.0,
                 end_offset: figures.high.0,
+                gaps: catalog.gaps_at(&topic, number as u32).0.into_iter().map(|gap| [gap.start, gap.end]).collect(),
                 stored_bytes: figures.stored_bytes,
                 pinned_bytes: figures.pinned_bytes,
                 dropped: by_reason(figures.drops.as_deref()),
@@ -307,8 +318,14 @@ pub(crate) async fn describe(scope: &Scope, placements: &[Placement]) -> Result<
 pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Vec<TopicSummary>> {
     let placements: Vec<Placement> = topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
     let mut figures = describe(scope, &placements).await?.into_iter();
+    let catalog = scope.catalog();
     let summary = |topic: &Arc<Topic>| {
-        let own: Vec<Described> = figures.by_ref().take(topic.partitions.len()).flatten().collect();
+        let own: Vec<Option<Described>> = figures.by_ref().take(topic.partitions.len()).collect();
+        let count = |(index, it): (u32, &Option<Described>)| {
+            it.as_ref().map_or(0, |it| catalog.gaps_at(topic, index).count_in(it.start.0..it.high.0))
+        };
+        let records = (0..).zip(&own).map(count).sum();
+        let own: Vec<Described> = own.into_iter().flatten().collect();
         let rates = scope::rates(scope, Kind::Topic, &topic.name);
         TopicSummary {
             in_rate: rates.incoming,
@@ -316,7 +333,7 @@ pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Ve
             name: topic.name.to_string(),
             topic_id: topic.id.to_string(),
             partition_count: topic.partitions.len() as u32,
-            records: own.iter().map(|figures| figures.high.0.saturating_sub(figures.start.0)).sum(),
+            records,
             stored_bytes: own.iter().map(|figures| figures.stored_bytes).sum(),
             pinned_bytes: own.iter().map(|figures| figures.pinned_bytes).sum(),
         }

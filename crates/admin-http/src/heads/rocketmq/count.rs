@@ -8,7 +8,7 @@ use super::census::{self, Census, Flow, Reader, Role};
 use super::runner::Runner;
 use crate::exporter::{COUNT_TIME_MAX, Cache, Counted, Exporter, Scrape};
 use head_rocketmq::clients::Selection;
-use head_rocketmq::progress::{self, Position};
+use head_rocketmq::progress::Position;
 use head_rocketmq::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use head_rocketmq::{Broker, Error};
 use kernel::Ctx;
@@ -87,7 +87,7 @@ async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
         for (group, queues) in readers.into_iter().take(series_max - census.readers.len()) {
             // A client may commit any number.
             let offset = queues.values().map(|at| at.progress()).fold(0, u64::saturating_add);
-            let reader = Reader { flow: flow(offset), lag: progress::lag(&spans, &queues) };
+            let reader = Reader { flow: flow(offset), lag: broker.lag(&topic, &spans, &queues) };
             census.groups.entry(group.clone()).or_default();
             census.readers.insert((group, name.to_owned()), reader);
         }

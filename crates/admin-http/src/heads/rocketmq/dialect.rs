@@ -8,7 +8,7 @@ use super::runner::{Outcome, Runner};
 use contract::Head;
 use head_rocketmq::clients::{Client, Consumer, Selection, Style};
 use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, WRITE_QUEUES};
-use head_rocketmq::{Broker, Error, RocketMq, progress};
+use head_rocketmq::{Broker, Error, RocketMq};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::lease::LedgerFigures;
@@ -185,7 +185,7 @@ async fn unfinished(broker: &Broker, id: &str) -> Outcome<Unfinished> {
     Ok(Unfinished {
         leased: ledgers.iter().map(|ledger| ledger.leased).sum(),
         retrying: due_retries + ledgers.iter().map(retrying).sum::<u64>(),
-        dead_letters: dead.end - dead.start,
+        dead_letters: broker.count_dead_letters(id, dead.clone()),
         dead_letter_topic: format!("{DEAD_LETTER_PREFIX}{id}"),
         dead_letter_offset: dead.start,
         leases: leases.take(LEASES_MAX as usize).collect(),
@@ -198,7 +198,7 @@ async fn due_retries(broker: &Broker, id: &str) -> Outcome<u64> {
         found => found?,
     };
     let (_, positions) = broker.positions(Some(id), Some(&topic)).await?.pop_first().unwrap_or_default();
-    Ok(progress::lag(&broker.spans(&topic).await?, &positions))
+    Ok(broker.lag(&topic, &broker.spans(&topic).await?, &positions))
 }
 
 /// Leaves out the group's own dead letters, which are no lag and which a reset of all topics must not revive.

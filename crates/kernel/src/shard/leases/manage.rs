@@ -128,6 +128,9 @@ impl LeaseOps<'_> {
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.iter());
             for (group, hosted) in ledgers.filter(|(group, _)| is_listed(group)) {
                 let mut figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
+                let (sites, frontier) = (self.journal.state().sites(), figures.frontier.min(figures.end));
+                let gap_count = figures.end.0 - frontier.0 - sites.offsets_between(partition.id, frontier, figures.end);
+                figures.backlog = figures.backlog.saturating_sub(gap_count);
                 if let LedgerAction::Inspect { offset, key } = manage.action {
                     figures.record = Some(hosted.ledger.progress(offset.0, key, self.now.wall_ms));
                 }

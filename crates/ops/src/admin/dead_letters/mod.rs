@@ -175,7 +175,7 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
             return Ok(None);
         };
         // The newest record is likely to be in memory. A transaction's marker may follow that record.
-        let newest = range.end.saturating_sub(2).max(range.start);
+        let newest = scope.catalog().gaps_at(topic, partition).offset_before(range.end, 2).max(range.start);
         if !is_telling(name) && dialect.read(scope, topic, partition, newest, 2).await?.letters.is_empty() {
             return Ok(None);
         }

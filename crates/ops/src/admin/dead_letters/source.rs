@@ -101,7 +101,11 @@ impl<'a> Source<'a> {
         let (protocol, dialect) =
             dialect_of(scope, name).ok_or_else(|| AdminError::invalid("the topic holds no dead letters"))?;
         let waiting = dialect.waiting(scope, &topic).await?;
-        let (id, marks) = (model::base64::write(&topic.id.0), store::marks(scope, topic.id).await?);
+        let (id, mut marks) = (model::base64::write(&topic.id.0), store::marks(scope, topic.id).await?);
+        // No message waits in the gap of a forced promotion.
+        for partition in 0..waiting.len() as u32 {
+            scope.catalog().gaps_at(&topic, partition).0.into_iter().for_each(|gap| marks.add(partition, gap, &[]));
+        }
         Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, protocol, dialect, marks } })
     }
 

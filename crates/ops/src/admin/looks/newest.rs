@@ -26,7 +26,7 @@ pub(in crate::admin) async fn visit_newest(
     let deadline_us = scope.host.now().mono_us + VISIT_US_MAX;
     let has_time = || scope.host.now().mono_us < deadline_us;
     for span in spans {
-        let mut from = span.from.max(span.end.saturating_sub(count));
+        let mut from = span.from.max(scope.catalog().gaps_at(topic, span.partition).offset_before(span.end, count));
         while from < span.end
             && has_time()
             && let Ok(read) = read(scope, topic, span.partition, from, READ_BYTES_MAX).await?

@@ -14,6 +14,7 @@ use crate::admin::error::optional;
 use crate::admin::{Admin, AdminError, Result, Scope};
 use kernel::auth::{Action, Resource};
 use kernel::browse::TAP_PREFIX;
+use kernel::mirror::GapList;
 use kernel::queue::{Bind, BindTo, DeclareQueue, Lifetime, QueueError, QueueSettings, RoutedTopicSettings};
 use kernel::routing::{Arguments, Kind};
 use kernel::survey::Survey;
@@ -169,15 +170,19 @@ async fn follow(
     previous: Option<Cursor>,
 ) -> Result<(Cursor, u64)> {
     let mut spans = source.spans(scope, tail.partition, None).await?;
+    let gaps = |span: &Span| match &source {
+        Source::Topic(topic) => scope.catalog().gaps_at(topic, span.partition),
+        Source::Queue(_) => GapList::default(),
+    };
     let mut skipped = 0;
     if let Some(previous) = &previous {
         // Both lists ascend by partition. A new partition has no earlier position, and starts at its first record.
         for (span, earlier) in spans.iter_mut().zip(&previous.spans) {
             span.from = earlier.from.min(span.end);
         }
-        skipped = keep_newest(&mut spans, PER_SECOND_MAX);
+        skipped = keep_newest(&mut spans, gaps, PER_SECOND_MAX);
     } else {
-        keep_newest(&mut spans, u64::from(tail.last.unwrap_or(0)).min(PER_SECOND_MAX));
+        keep_newest(&mut spans, gaps, u64::from(tail.last.unwrap_or(0)).min(PER_SECOND_MAX));
     }
     let mut cursor = Cursor { spans, ..Cursor::default() };
     let waiting = cursor.remaining();
@@ -190,14 +195,15 @@ async fn follow(
 }
 
 /// Shrinks the spans to `count` offsets in all, shared evenly. Returns the number of offsets that were cut.
-fn keep_newest(spans: &mut [Span], mut count: u64) -> u64 {
-    let mut shortest_first: Vec<_> = spans.iter_mut().collect();
-    shortest_first.sort_by_key(|span| span.len());
+fn keep_newest(spans: &mut [Span], gaps: impl Fn(&Span) -> GapList, mut count: u64) -> u64 {
+    let mut shortest_first: Vec<_> = spans.iter_mut().map(|span| (gaps(span), span)).collect();
+    shortest_first.sort_by_key(|(gaps, span)| gaps.count_in(span.from..span.end));
     let (mut spans_left, mut cut) = (shortest_first.len() as u64, 0);
-    for span in shortest_first {
-        let kept = span.len().min(count.div_ceil(spans_left));
-        cut += span.len() - kept;
-        span.from = span.end - kept;
+    for (gaps, span) in shortest_first {
+        let stored = gaps.count_in(span.from..span.end);
+        let kept = stored.min(count.div_ceil(spans_left));
+        cut += stored - kept;
+        span.from = gaps.offset_before(span.end, kept);
         count -= kept;
         spans_left -= 1;
     }
