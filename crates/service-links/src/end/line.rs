@@ -29,8 +29,9 @@ pub(crate) struct Common {
     pub greeting: Option<Frame>,
     /// The link, as its coordinator has shown it last.
     pub link: Option<Link>,
-    /// The other end's latest pulse.
+    /// The other end's latest pulse, and the monotonic time of its arrival.
     pub theirs: Option<Pulse>,
+    pub theirs_us: u64,
     /// For a mirror: this site's stance, once known.
     pub stance: Option<Stance>,
     pub phase: Phase,
@@ -92,13 +93,14 @@ impl Common {
     pub fn new(ctx: Arc<Ctx>) -> Common {
         let (exchange, phase, warnings, woken) = Default::default();
         let (greeting, link, theirs, stance, follower, backlog) = Default::default();
-        let lane_count_max = 0;
+        let (theirs_us, lane_count_max) = (0, 0);
         Common {
             ctx,
             exchange,
             greeting,
             link,
             theirs,
+            theirs_us,
             stance,
             phase,
             follower,

@@ -188,7 +188,7 @@ impl End {
                     sending.parts.shrink_to_fit();
                     sending.parts.iter_mut().for_each(|part| part.name = harmless(std::mem::take(&mut part.name)));
                 }
-                common.theirs = Some(pulse);
+                (common.theirs, common.theirs_us) = (Some(pulse), self.tasks.now().mono_us);
             }
             (Frame::Call(call), Stage::Open(_)) => common.exchange.handle_call(call, price)?,
             (Frame::Answer(response), Stage::Open(_)) => {

@@ -84,14 +84,21 @@ fn sending(now: Now, common: &Common) -> Option<Sending> {
     })
 }
 
+/// An overdue pulse adds its age to the lag: the source may have stored anything since.
+fn their_sending(now: Now, common: &Common) -> Option<Sending> {
+    let sending = common.theirs.as_ref()?.sending.clone()?;
+    let age_ms = now.mono_us.saturating_sub(common.theirs_us) / 1000;
+    let added_ms = if age_ms > 2 * PULSE_MS { age_ms } else { 0 };
+    Some(Sending { lag_ms: sending.lag_ms.map(|lag_ms| lag_ms.saturating_add(added_ms)), ..sending })
+}
+
 fn own_warning(common: &Common) -> Option<String> {
     common.warnings.values().cloned().reduce(|all, next| format!("{all}. Also, {next}"))
 }
 
 fn report(now: Now, common: &Common, sites: &Sites, purpose: &Purpose) -> Report {
     let theirs = common.theirs.as_ref();
-    let senders: Vec<Sending> =
-        sending(now, common).into_iter().chain(theirs.and_then(|it| it.sending.clone())).collect();
+    let senders: Vec<Sending> = sending(now, common).into_iter().chain(their_sending(now, common)).collect();
     let sender_count = match purpose {
         Purpose::Copy(copying) => usize::from(copying.direction.sends()) + usize::from(copying.direction.receives()),
         Purpose::Mirror(_) => 1,

@@ -102,7 +102,7 @@ pub(super) async fn ask_state(line: &Line, shard: ShardId, request: state::Reque
     Pending::state(line, shard, request).state_answer(line).await
 }
 
-/// The namespace's durable standing, and this site's producer prefix. Waits for a promotion that is under way.
+/// The namespace's durable standing, and this site's producer prefix. Waits for a change that is under way.
 pub(super) async fn standing(line: &Line) -> Result<(Standing, u16), Halt> {
     let patience = Patience::new(line);
     loop {
@@ -110,7 +110,7 @@ pub(super) async fn standing(line: &Line) -> Result<(Standing, u16), Halt> {
             logs::Answer::Standing { standing, is_settled: true, producer_prefix } => {
                 return Ok((standing, producer_prefix));
             }
-            logs::Answer::Standing { .. } => patience.pause(line, "a promotion has not ended").await?,
+            logs::Answer::Standing { .. } => patience.pause(line, "a change of the role has not ended").await?,
             _ => return Err(Halt::unfitting()),
         }
     }

@@ -96,7 +96,7 @@ fn retention_that_overtakes_a_broken_link_is_reported_at_both_sites() {
     world.pass(2_000);
     world.is_cut = true;
     world.pass(20_000);
-    let report = world.report(A);
+    let report = world.report(B);
     assert!(report.state == State::Broken && report.lag_ms >= Some(15_000), "{report:?}");
     (1..5).for_each(|number| assert!(world.publish(A, "orders", 0, &number.to_string()).is_some()));
     world.trim(A, "orders", 4);

@@ -311,8 +311,8 @@ impl World {
     /// Returns the record's offset. `None` if the site refuses.
     pub fn publish(&mut self, site: usize, topic: &str, index: usize, body: &str) -> Option<u64> {
         let at = self.placement(site, topic, index)?;
-        let batch =
-            batch::build(&[NewRecord { value: Some(body.to_owned().into()), ..NewRecord::default() }], Numbering::NONE);
+        let (value, timestamp_ms) = (Some(body.to_owned().into()), self.now.wall_ms as i64);
+        let batch = batch::build(&[NewRecord { value, timestamp_ms, ..NewRecord::default() }], Numbering::NONE);
         let (partition, origin) = (at.partition, Origin(0));
         let publish =
             Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
