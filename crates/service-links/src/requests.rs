@@ -26,6 +26,9 @@ pub const LINKS: u8 = 153;
 /// The keys and values of one link's progress together. The coordinator refuses more.
 pub const PROGRESS_BYTES_MAX: u64 = 8 << 20;
 
+/// The key in a mirror's progress for the id of the other site.
+pub const MET: &str = "met";
+
 pub(crate) const QUESTION: u8 = 0;
 pub(crate) const REPORT: u8 = 1;
 const CHANGE: u8 = 2;
@@ -46,7 +49,7 @@ pub enum Request {
     Steer { name: String, verb: Verb },
     /// A request of the link's runner. Fails with [`Refusal::Missing`] once the link with this id is gone.
     Run { name: String, id: u64, change: Change },
-    /// Finds or stores the twin of the link `id` that another site has dialled. Answers [`Answer::Link`].
+    /// Finds or stores the twin `id` of a link that another site has dialled. Answers [`Answer::Link`].
     ///
     /// The twin gets another name if the definition's name is taken. The caller becomes its local user.
     Accept { id: u64, definition: Box<Definition> },
@@ -75,6 +78,8 @@ pub enum Change {
     Progress,
     /// Stores these values of the link's progress in one frame. `None` removes a key.
     Note(Vec<(String, Option<String>)>),
+    /// Notes under [`MET`] that a mirror joins the site with this id. Fails if another mirror joins that site.
+    Meet(String),
     /// Ends the open order if it equals this order. An import is then finished.
     EndOrder(Order),
 }

@@ -12,7 +12,7 @@ mod tests;
 
 use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, Tls};
 use crate::report::cut;
-use crate::requests::{Answer, Change, LINKS, PROGRESS_BYTES_MAX, QUESTION, REPORT, Refusal, Request, Runner};
+use crate::requests::{Answer, Change, LINKS, MET, PROGRESS_BYTES_MAX, QUESTION, REPORT, Refusal, Request, Runner};
 use crate::requests::{Shown, Verb, json};
 use bytes::Bytes;
 use kernel::Ctx;
@@ -196,6 +196,21 @@ impl Links {
                 let used_bytes = entry.progress_bytes;
                 let bound = Bound { setting: "a link's progress", bytes_max: PROGRESS_BYTES_MAX, used_bytes };
                 self.check_room(&self.room.within(bound), key, new_bytes.saturating_sub(freed_bytes))?;
+            }
+            Change::Meet(site) => {
+                // Two links would each take the other's records for a divergence.
+                let is_rival = |(other, entry): &(&Key, &Entry)| {
+                    let is_mirror = matches!(entry.link.definition.kind, Kind::Mirror(_));
+                    is_mirror && *other != key && entry.progress.get(MET) == Some(&site)
+                };
+                if let Some((rival, _)) = self.store.within(key.namespace).find(is_rival) {
+                    return Err(Refusal::Conflict(format!(
+                        "the link {} already joins these two sites, and one link serves both directions; \
+                         delete one of the two links at both sites",
+                        rival.name
+                    )));
+                }
+                return self.run(turn, key, id, Change::Note(vec![(MET.to_owned(), Some(site))]));
             }
             Change::EndOrder(order) if link.order == Some(order) => {
                 (link.order, link.is_finished) = (None, !link.definition.kind.joins_sites());

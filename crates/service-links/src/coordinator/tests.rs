@@ -96,6 +96,19 @@ fn a_twin_never_replaces_another_link() {
 }
 
 #[test]
+fn only_one_mirror_joins_two_sites() {
+    let mut cell = Cell::default();
+    let mut meet = |name: &str, site: &str| {
+        let kind = Kind::Mirror(Mirroring { direction: Direction::Out });
+        let definition = Box::new(Definition { name: name.into(), ..*definition(kind) });
+        cell.shown(None, 1, Request::Create { id: 7, definition, is_paused: false });
+        cell.ask(None, 1, Request::Run { name: name.into(), id: 7, change: Change::Meet(site.into()) }).map(drop)
+    };
+    assert_eq!([meet("east", "b"), meet("west", "c")], [Ok(()), Ok(())]);
+    assert!(matches!(meet("again", "b"), Err(Refusal::Conflict(why)) if why.contains("east")));
+}
+
+#[test]
 fn counts_add_up_over_sessions_and_the_lag_of_a_broken_link_grows() {
     let mut cell = Cell::with_import();
     let counts = |records_in| Counts { records_in, ..Counts::default() };

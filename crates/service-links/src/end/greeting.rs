@@ -10,7 +10,9 @@ use crate::definitions::{Definition, Kind, Link, Mirroring};
 use crate::requests::{Answer, Request};
 use crate::wire::{Frame, Hello, MAGIC, Open, Purpose, Site, VERSIONS};
 use contract::login::{Proof, Question, Refusal, Secret, Verdict};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
 use model::format::Format;
+use model::partitioner::stable_hash;
 use std::sync::Arc;
 
 /// The advice for a peer that sends no frames of this protocol.
@@ -36,8 +38,8 @@ pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<Str
     };
     let remote = remote.ok_or("the other site dials this link")?;
     let own_namespace = line.catalog().access.namespace_name(line.ctx().namespace).cloned();
-    let namespace = remote.namespace.map(Arc::from).or(own_namespace);
-    let namespace = namespace.unwrap_or_else(|| kernel::auth::registry::DEFAULT_NAMESPACE.into());
+    let own_namespace = own_namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
+    let namespace = remote.namespace.map_or_else(|| own_namespace.clone(), Arc::from);
     let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
     let (version_min, version_max) = VERSIONS.into_inner();
     send(&line, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
@@ -46,7 +48,7 @@ pub(super) async fn dial(line: Line, own: Site, link: Link, password: Option<Str
         _ => return Err(STRANGER.to_owned()),
     };
     let sites = pair(own, other)?;
-    send(&line, &Frame::Open(Open { site: sites.own.clone(), link_id: link.id, name, purpose: reversed }));
+    send(&line, &Frame::Open(Open { site: sites.own.clone(), namespace: own_namespace, name, purpose: reversed }));
     Ok(Opened { sites, purpose })
 }
 
@@ -56,14 +58,18 @@ pub(super) async fn accept(line: Line, own: Site) -> Result<Opened, String> {
     log_in(&line, hello).await?;
     line.catalog().format().require(Format::V4, "a link between sites")?;
     send(&line, &Frame::Welcome { version, site: own.clone() });
-    let Frame::Open(Open { site, link_id, name, purpose }) = next(&line).await else { return Err(STRANGER.to_owned()) };
+    let Frame::Open(Open { site, namespace, name, purpose }) = next(&line).await else {
+        return Err(STRANGER.to_owned());
+    };
     let sites = pair(own, site)?;
     let kind = match purpose.clone() {
         Purpose::Mirror(mirroring) => Kind::Mirror(mirroring),
         Purpose::Copy(copying) => Kind::Copy(copying),
     };
+    // A link that an operator deletes and creates again finds its old twin.
+    let id = stable_hash(&[&sites.other.id.0[..], name.as_bytes(), b"/", namespace.as_bytes()].concat());
     let definition = Box::new(Definition { name, kind, remote: None, local_user: None });
-    let reply = line.ask(line.cell(), Request::Accept { id: link_id, definition }.command()).await;
+    let reply = line.ask(line.cell(), Request::Accept { id, definition }.command()).await;
     let link = match Answer::link(reply) {
         Ok(shown) => shown.link,
         Err(crate::requests::Refusal::Denied) => {

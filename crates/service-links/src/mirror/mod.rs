@@ -13,7 +13,7 @@ pub(crate) use receiver::receive;
 
 use crate::definitions::Mirroring;
 use crate::end::line::{Halt, Line, Phase, Sites};
-use crate::requests::{Answer, Change};
+use crate::requests::{Answer, Change, MET};
 use crate::wire::Stance;
 use kernel::mirror::{SiteRole, Standing};
 use kernel::survey::Survey;
@@ -21,8 +21,6 @@ use kernel::{Command, Reply};
 use roles::{Meeting, Step};
 use std::convert::Infallible;
 
-/// The key in the link's progress for the id of the site that the link has joined.
-const MET: &str = "met";
 /// A site that does not lead looks at its own standing this often, to notice a forced promotion.
 const LOOK_MS: u64 = 250;
 const ROLES: &str = "roles";
@@ -49,7 +47,7 @@ pub(crate) async fn conduct(line: Line, sites: Sites, mirroring: Mirroring) -> R
             require_empty(&line).await?;
         }
         if !has_met && !matches!(step, Step::Wait | Step::Split | Step::Refuse(_)) {
-            line.run(Change::Note(vec![(MET.to_owned(), Some(other_id.clone()))])).await.map_err(Halt::fault)?;
+            line.run(Change::Meet(other_id.clone())).await.map_err(Halt::fault)?;
             has_met = true;
         }
         show(&line, &meeting, &step);

@@ -85,7 +85,8 @@ pub struct Site {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Open {
     pub site: Site,
-    pub link_id: u64,
+    /// The names of the link and of its namespace at the dialling site.
+    pub namespace: Arc<str>,
     pub name: String,
     /// As seen from the accepting site.
     pub purpose: Purpose,
@@ -253,7 +254,7 @@ choice!(SiteRole { 0 => Home, 1 => Stopped, 2 => Mirror });
 choice!(Place { 0 => Cell, 1 => Partition(topic, index) });
 record!(Hello { magic, version_min, version_max, namespace, login });
 record!(Site { id, key_fingerprint, version });
-record!(Open { site, link_id, name, purpose });
+record!(Open { site, namespace, name, purpose });
 record!(Mirroring { direction });
 record!(Copying { direction, topics, hops_max });
 record!(NamePair { local, remote });

@@ -13,7 +13,7 @@ fn samples() -> Vec<Frame> {
     let (from, next, start) = (Offset(5), Offset(9), Offset(1));
     let stretch = Stretch { address, from, next, start, pieces: vec![vec![1; 3].into(), vec![2; 3000].into()] };
     let topics = vec![NamePair { local: "a*".into(), remote: "b*".into() }];
-    let open = |purpose| Frame::Open(Open { site: site.clone(), link_id: 4, name: text(), purpose });
+    let open = |purpose| Frame::Open(Open { site: site.clone(), namespace: "/".into(), name: text(), purpose });
     let standing = Standing { role: SiteRole::Stopped, term: 3, home: SiteId(id) };
     let parts = vec![Part { name: text(), lag_records: 6 }];
     let offer = Offer {
