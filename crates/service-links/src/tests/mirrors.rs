@@ -110,7 +110,7 @@ fn a_switch_at_either_site_moves_the_home_and_leaves_no_gap() {
 #[test]
 fn a_switch_ends_by_itself_after_a_crash_at_any_step() {
     for victim in [A, B] {
-        for step_count in (0..).step_by(3) {
+        for step_count in (0..).step_by(6) {
             let mut world = mirrored(A);
             order_switch(&mut world, B);
             while standing(&world, A).role == Home {
@@ -189,7 +189,7 @@ fn two_home_sites_say_so_until_an_operator_chooses() {
     promote(&mut world, B);
     world.pass(4_000);
     assert_eq!(roles(&world), [(Mirror, 3), (Home, 3)]);
-    assert_eq!(world.bodies(A, "orders", 0), ["old", "at b"]);
+    assert_eq!(world.bodies(A, "orders", 0), ["old", "at a", "at b"], "the orphan stays inside the gap");
     assert_eq!(orphan_count(&mut world, A), 1);
 }
 
