@@ -29,7 +29,7 @@ const IDLE_ROUND_MS: u64 = 100;
 /// Unconfirmed rounds. Three rounds keep a long line full, and a slow mirror gets fewer and larger rounds.
 const OPEN_ROUNDS_MAX: usize = 3;
 /// The home site stops for a switch only when the lag is below this time, which bounds the pause of its clients.
-const SWITCH_LAG_US_MAX: u64 = 2_000_000;
+const SWITCH_LAG_US_MAX: u64 = 5_000_000;
 const DRAINING_ROUNDS: usize = 2;
 /// The price of a piece beside its bytes.
 const PIECE_BYTES: usize = 96;
@@ -119,7 +119,7 @@ impl Leader<'_> {
         drop(common);
         let warning = match (is_wished, is_stopped) {
             (false, true) => Some("the home site has stopped for a switch; run `polylog link switch` to finish it"),
-            (true, false) if !is_close => Some("the switch waits until the mirror is at most 2 s behind"),
+            (true, false) if !is_close => Some("the switch waits until the mirror is at most 5 s behind"),
             _ => None,
         };
         self.line.warn(SWITCH, warning.map(str::to_owned));
