@@ -114,9 +114,10 @@ fn shake_hands(
 ) -> Result<StreamOwned<ClientConnection, TcpStream>, ClientError> {
     let refused = |why| ClientError::Tls { server: server.to_owned(), why };
     let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
+    let host = tls.server_name.as_deref().unwrap_or(host);
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| refused(rustls::Error::General(format!("a certificate cannot name the host {host:?}"))))?;
-    let mut connection = ClientConnection::new(tls.0.clone(), name).map_err(refused)?;
+    let mut connection = ClientConnection::new(tls.config.clone(), name).map_err(refused)?;
     while connection.is_handshaking() {
         connection.complete_io(&mut tcp).map_err(|error| match failure(server, &error) {
             ClientError::Lost { server, why } => ClientError::Lost { server, why: why + " during the TLS handshake" },

@@ -14,7 +14,11 @@ use std::sync::Arc;
 
 /// The TLS settings of a client. Clones share their state.
 #[derive(Clone, Debug)]
-pub struct Tls(pub(crate) Arc<ClientConfig>);
+pub struct Tls {
+    pub(crate) config: Arc<ClientConfig>,
+    /// The name that every server's certificate must have. `None` means the host of each address.
+    pub(crate) server_name: Option<String>,
+}
 
 /// A client certificate with its private key.
 pub struct Identity {
@@ -47,13 +51,12 @@ impl Tls {
                 .with_client_auth_cert(chain, key)
                 .map_err(|error| TlsError(format!("the client certificate and its key are unusable: {error}")))?,
         };
-        Ok(Tls(Arc::new(config)))
+        Ok(Tls::of_config(Arc::new(config), None))
     }
-}
 
-impl From<Arc<ClientConfig>> for Tls {
-    fn from(config: Arc<ClientConfig>) -> Tls {
-        Tls(config)
+    /// Uses a finished configuration. With `server_name`, every certificate must have that name instead of its host's.
+    pub fn of_config(config: Arc<ClientConfig>, server_name: Option<String>) -> Tls {
+        Tls { config, server_name }
     }
 }
 

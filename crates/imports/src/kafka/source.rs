@@ -86,6 +86,9 @@ impl KafkaSource {
     }
 
     fn groups(&self, client: &mut Client) -> Vec<Result<SourceGroup, String>> {
+        if self.choice.groups.is_empty() {
+            return Vec::new();
+        }
         let listed = match client.groups() {
             Ok(listed) => listed,
             Err(error) => return vec![Err(format!("cannot list the groups: {error}"))],

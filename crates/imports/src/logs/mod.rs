@@ -224,7 +224,9 @@ impl Access {
     pub fn of(runner: &Runner) -> Access {
         let remote = runner.remote();
         let login = remote.user.clone().map(|user| (user, runner.password().unwrap_or_default().to_owned()));
-        Access { addresses: remote.addresses.clone(), tls: runner.tls().map(Into::into), login, timeout: TIMEOUT }
+        let server_name = remote.tls.as_ref().and_then(|tls| tls.server_name.clone());
+        let tls = runner.tls().map(|config| kafka_client::Tls::of_config(config, server_name));
+        Access { addresses: remote.addresses.clone(), tls, login, timeout: TIMEOUT }
     }
 }
 

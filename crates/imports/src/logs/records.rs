@@ -21,6 +21,8 @@ use service_links::definitions::Order;
 use std::time::{Duration, Instant};
 
 pub const WAVE_COMMANDS_MAX: usize = 256;
+/// Each copied batch is a command. The next round reads a page's further batches again.
+const COPIED_BATCHES_MAX: usize = 256;
 /// The pause of a lane after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause of a round without a due lane, after which orders and surveys get another look.
@@ -179,12 +181,16 @@ impl<D: Dialect> Import<D> {
     }
 
     /// Submits the commands that store a page.
-    async fn send(&mut self, source: &SourceTopic, index: usize, page: Page) -> Result<Sent, String> {
+    async fn send(&mut self, source: &SourceTopic, index: usize, mut page: Page) -> Result<Sent, String> {
         let followed = &self.topics[&source.name];
         let (cursor, mut steps) = (&followed.cursors[index], Vec::new());
         if followed.note.cuts.is_some() {
             if let Some(backlog) = source.backlog.as_ref().filter(|_| !page.batches.is_empty()) {
                 self.open_backlog(source, backlog).await?;
+            }
+            if let Some(left) = page.batches.get(COPIED_BATCHES_MAX).and_then(|batch| Header::read(batch)) {
+                page.batches.truncate(COPIED_BATCHES_MAX);
+                page.next = left.base_offset.0;
             }
             steps = self.send_copies(source, index, &page)?;
         } else if page.next > cursor.next || page.start > cursor.start {
@@ -261,7 +267,7 @@ impl<D: Dialect> Import<D> {
         let newest_ms = page.batches.last().and_then(|batch| u64::try_from(Header::read(batch)?.max_timestamp_ms).ok());
         let level_ms = if page.next >= page.end { Some(began_ms) } else { newest_ms.map(|ms| ms.min(began_ms)) };
         cursor.level_ms = cursor.level_ms.max(level_ms);
-        if page.next >= page.end {
+        if page.next >= page.end || page.next == wanted.offset {
             cursor.due = Instant::now() + <D::Source as Source>::REST;
         }
         Ok(())

@@ -96,6 +96,9 @@ pub fn survey(connections: &mut Connections, choice: &Choice) -> Result<Survey, 
                 topic.settings.insert(ORDER.to_owned(), String::new());
             }
         }
+        if choice.groups.is_empty() {
+            continue;
+        }
         let found: Groups = connections.look_up(address, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "the groups")?;
         for (name, settings) in found.subscription_group_table {
             groups.entry(name.clone()).or_insert(SourceGroup { name, settings: Some(settings), ..Default::default() });
