@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Opens the outgoing connections of links between sites and to other brokers: TCP, TLS, and the waits between attempts.
+//! Opens the outgoing connections of links: TCP, TLS, and the waits between attempts.
 //!
 //! Only administrators choose these addresses, so private networks are allowed. Addresses of users go through `egress`.
 //! Must not know: the protocol that a connection carries.

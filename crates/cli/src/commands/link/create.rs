@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 const OTHER_SIDE: &str = "The other side";
 const CONTENTS: &str = "Contents";
+const MECHANISMS: [&str; 3] = ["plain", "scram-sha-256", "scram-sha-512"];
 
 #[derive(Args, Debug)]
 pub struct Create {
@@ -32,7 +33,7 @@ pub struct Create {
     #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE)]
     remote_vhost: Option<String>,
     /// Kafka's SASL mechanism [default: plain]
-    #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE, value_parser = ["plain", "scram-sha-256", "scram-sha-512"])]
+    #[arg(long, value_name = "NAME", value_parser = MECHANISMS, help_heading = OTHER_SIDE)]
     sasl: Option<String>,
     /// Use no TLS [default: only on loopback]
     #[arg(long, help_heading = OTHER_SIDE, conflicts_with_all = ["remote_tls", "remote_ca", "remote_cert"])]

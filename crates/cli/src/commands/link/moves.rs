@@ -123,7 +123,7 @@ impl Promote {
         let (place, body) = (&self.place, json!({ "force": true }));
         if !self.force {
             return Err(CommandError::usage(
-                "a promotion leaves behind the records that this site lacks. Pass --force, or use `polylog link switch`",
+                "a promotion leaves behind the records that this site lacks. Pass --force, or use `link switch`",
             ));
         }
         let promoted = |site: Site| format!("promoted: this site is {}", role_text(Some(site.role), Some(site.term)));
