@@ -24,7 +24,7 @@ start)
         if ! kill -0 $! 2>/dev/null || ((SECONDS > 120)); then cat "$demo/$2.log" >&2 && exit 1; fi
         sleep 0.05
     done
-    echo "site $2 is ready and logs to $demo/$2.log"
+    echo "site $2 is ready and logs to $demo/$2.log" >&2
     ;;
 kill) stop "$2" && rm "$demo/$2.log" ;;
 clean)

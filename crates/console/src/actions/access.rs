@@ -2,7 +2,7 @@
 //! The actions on users, permissions, rules, namespaces, policies and quotas.
 
 use super::input::{Input, quoted, typed};
-use super::{ACTION, Action, Control, Field, NAME, Risk};
+use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use serde_json::{Value, json};
 
 const GLOBAL: Action = Action { is_global: true, ..ACTION };

@@ -2,7 +2,7 @@
 //! The actions on topics, queues, exchanges, groups, transactions, clients and nodes.
 
 use super::input::{Fault, Input, quoted, typed};
-use super::{ACTION, Action, Control, Field, NAME, POOL, Risk, WRITE_QUEUES};
+use super::row::{ACTION, Action, Control, Field, NAME, POOL, Risk, WRITE_QUEUES};
 use ops::text::moment::{PositionArg, read_position, write_rfc3339};
 use serde_json::{Value, json};
 

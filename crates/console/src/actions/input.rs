@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The values of an action's form: as JSON for the operation, and as the equal command of the CLI.
 
-use super::{Action, Control};
+use super::row::{Action, Control};
 use crate::view::View;
 use crate::words::Words;
 use ops::admin::AdminError;

@@ -4,7 +4,7 @@
 //! The address names the source with `name` and `kind`, and may choose one message with `partition` and `offset`.
 
 use super::input::{Fault, Input};
-use super::{ACTION, Action, Control, Field, Risk};
+use super::row::{ACTION, Action, Control, Field, Risk};
 use crate::parts::table::Table;
 use crate::parts::{icon, outcomes, text};
 use crate::view::View;

@@ -2,7 +2,7 @@
 //! The actions on links, on a namespace's role, and on kept topics.
 
 use super::input::Input;
-use super::{ACTION, Action, Control, Field, NAME, Risk};
+use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use serde_json::{Value, json};
 
 const LINK: Action = Action { then: "link?name", ..ACTION };

@@ -10,6 +10,7 @@ mod data;
 mod input;
 mod jobs;
 mod links;
+mod row;
 mod schemas;
 mod settings;
 mod sql_jobs;
@@ -19,128 +20,20 @@ mod webhooks;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
 pub use input::{quoted, typed};
+pub use row::{POOL, WRITE_QUEUES};
 
 use crate::Outcome;
 use crate::parts::frame::{self, Screen};
-use crate::parts::table::Table;
 use crate::parts::{self, icon, text};
 use crate::view::View;
-use crate::words::Words;
 use icondata_lu as lu;
 use input::{Fault, Input};
 use maud::{Markup, html};
-use ops::admin::offsets::Moves;
 use ops::admin::{AdminError, ErrorKind, Result};
+use row::{Action, Control, Field, Risk};
 use serde_json::Value;
 
-/// The topic setting that keeps RocketMQ's producers on the first queues.
-pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
-/// The topic setting that names a pool of shards.
-pub const POOL: &str = "placement.pool";
 const CONFIRM: &str = "confirm";
-
-pub struct Action {
-    id: &'static str,
-    title: Words,
-    /// One sentence that says what will happen.
-    effect: Words,
-    risk: Risk,
-    fields: &'static [Field],
-    operation: &'static str,
-    /// The fields that fill the operation's path, and the fields that fill its query.
-    names: &'static [&'static str],
-    parameters: &'static [&'static str],
-    /// Further parameters of the query, with their values.
-    fixed: &'static [(&'static str, &'static str)],
-    body: fn(&Input) -> std::result::Result<Value, Fault>,
-    /// The operation would replace an existing object, so this other operation must first find no object.
-    new_by: Option<&'static str>,
-    /// The operation takes `dry_run`, and answers with what `preview` shows.
-    has_preview: bool,
-    /// The empty form already shows the preview.
-    opens_with_preview: bool,
-    /// The form asks a question, and can change nothing.
-    only_previews: bool,
-    preview: fn(&View, Value) -> Result<Markup>,
-    /// The object belongs to no namespace.
-    is_global: bool,
-    command: fn(&Input) -> Option<String>,
-    /// The page that follows, such as `topic?name`. A field without `=` takes its value from the form.
-    then: &'static str,
-}
-
-/// The defaults of a row.
-const ACTION: Action = Action {
-    id: "",
-    title: ("", ""),
-    effect: ("", ""),
-    risk: Risk::None,
-    fields: &[],
-    operation: "",
-    names: &["name"],
-    parameters: &[],
-    fixed: &[],
-    body: |_| Ok(serde_json::json!({})),
-    new_by: None,
-    has_preview: false,
-    opens_with_preview: false,
-    only_previews: false,
-    preview: moves,
-    is_global: false,
-    command: |_| None,
-    then: "",
-};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Risk {
-    None,
-    /// Clients notice the change, but no message is lost.
-    Disrupts,
-    /// The viewer must type the object's name.
-    DestroysData,
-}
-
-#[derive(Clone, Copy)]
-struct Field {
-    name: &'static str,
-    label: Words,
-    control: Control,
-    is_required: bool,
-    example: &'static str,
-    hint: Option<Words>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Control {
-    Text,
-    Password,
-    Lines,
-    Choice(&'static [&'static str]),
-}
-
-impl Field {
-    const fn new(name: &'static str, label: Words, control: Control) -> Field {
-        Field { name, label, control, is_required: false, example: "", hint: None }
-    }
-
-    const fn text(name: &'static str, label: Words) -> Field {
-        Field::new(name, label, Control::Text)
-    }
-
-    const fn required(self) -> Field {
-        Field { is_required: true, ..self }
-    }
-
-    const fn example(self, example: &'static str) -> Field {
-        Field { example, ..self }
-    }
-
-    const fn hint(self, hint: Words) -> Field {
-        Field { hint: Some(hint), ..self }
-    }
-}
-
-const NAME: Field = Field::text("name", ("Name", "名称")).required();
 
 fn find(id: &str) -> Option<&'static Action> {
     data::ACTIONS
@@ -367,19 +260,6 @@ fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Ma
             @if let Some(hint) = field.hint { p.muted.small { (view.t(hint)) } }
         }
     } }
-}
-
-fn moves(view: &View, answer: Value) -> Result<Markup> {
-    let Moves { moves } = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
-    let table = Table::new(view, &moves)
-        .text(("Topic", "主题"), |it| text::name(&it.topic))
-        .number(("Partition", "分区"), |it| it.partition)
-        .number(("From", "原位点"), |it| text::maybe(it.from_offset, text::offset))
-        .number(("To", "新位点"), |it| text::offset(it.to_offset));
-    Ok(table.card(
-        ("Preview: nothing has changed yet", "预览：尚未做任何更改"),
-        ("No offset would move.", "没有位点会移动。"),
-    ))
 }
 
 fn issued(input: &Input, secret: &str) -> Markup {

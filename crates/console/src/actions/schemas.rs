@@ -2,7 +2,7 @@
 //! The actions on subjects and schemas.
 
 use super::input::{Fault, Input};
-use super::{ACTION, Action, Control, Field, Risk};
+use super::row::{ACTION, Action, Control, Field, Risk};
 use crate::parts::difference;
 use crate::view::View;
 use maud::{Markup, html};

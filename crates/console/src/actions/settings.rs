@@ -2,7 +2,7 @@
 //! The actions on central settings. A form's address names the revision that the viewer saw.
 
 use super::input::{Fault, Input, quoted};
-use super::{ACTION, Action, Field, Risk};
+use super::row::{ACTION, Action, Field, Risk};
 use ops::admin::AdminError;
 use serde_json::{Value, json};
 

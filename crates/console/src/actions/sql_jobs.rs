@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The actions on SQL jobs and on the tables of topics.
 
-use super::{ACTION, Action, Risk};
+use super::row::{ACTION, Action, Risk};
 
 const JOB: Action = Action { then: "sql-job?name", ..ACTION };
 const TABLE: Action = Action { then: "topic?name&tab=table", ..ACTION };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The actions that start and stop the trace of a queue or a connection.
 
-use super::{ACTION, Action, Control, Field};
+use super::row::{ACTION, Action, Control, Field};
 use ops::text::moment::read_duration_ms;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 //! The actions on triggers.
 
 use super::input::{Fault, Input, quoted};
-use super::{ACTION, Action, Control, Field, NAME, Risk};
+use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use crate::parts::deliveries;
 use crate::view::View;
 use maud::Markup;

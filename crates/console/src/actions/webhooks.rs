@@ -2,7 +2,7 @@
 //! The actions on webhooks.
 
 use super::input::{Fault, Input};
-use super::{ACTION, Action, Control, Field, NAME, Risk};
+use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use ops::text::moment::read_duration_ms;
 use serde_json::{Value, json};
 

@@ -11,8 +11,15 @@ const NEUTRAL: &[&str] = &["crates/model/", "crates/storage/", "crates/kernel/"]
 const SHARED: &[&str] =
     &["crates/contract/src/", "crates/ops/src/", "crates/node/src/", "crates/admin-http/src/", "crates/polylog/src/"];
 /// The places in shared crates where heads plug in: the table, each head's folder, and the list of stored numbers.
-const PLUGS: &[&str] =
-    &["crates/polylog/src/heads.rs", "crates/admin-http/src/heads/", "crates/contract/src/numbers.rs"];
+/// The kinds of links name other brokers, and no head: in their table, and in the two files of their shape.
+const PLUGS: &[&str] = &[
+    "crates/polylog/src/heads.rs",
+    "crates/admin-http/src/heads/",
+    "crates/contract/src/numbers.rs",
+    "crates/polylog/src/links.rs",
+    "crates/ops/src/admin/links/definitions.rs",
+    "crates/ops/src/admin/links/shapes.rs",
+];
 /// The check ignores case and also finds these names inside longer words.
 const PROTOCOLS: &[&str] = &["kafka", "amq", "rabbit", "mqtt", "rocket"];
 
