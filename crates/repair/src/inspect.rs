@@ -167,7 +167,12 @@ fn identity(start: &[u8]) -> Inspected {
                     "cluster {cluster_id}\n{}\n{state}\n{encrypted}",
                     count(u64::from(identity.shard_count), "shard")
                 ),
-                json: json!({ "cluster_id": cluster_id, "shards": identity.shard_count, "made": identity.made, "encrypted": identity.key_ring.is_some() }),
+                json: json!({
+                    "cluster_id": cluster_id,
+                    "shards": identity.shard_count,
+                    "made": identity.made,
+                    "encrypted": identity.key_ring.is_some(),
+                }),
             }
         }
         Err(error) => damaged("identity", error.to_string()),

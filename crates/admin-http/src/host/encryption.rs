@@ -5,8 +5,7 @@
 
 use super::NodeHost;
 use node::Node;
-use ops::admin::encryption::{Keys, NodeKeys};
-use ops::admin::host::Pending;
+use ops::admin::host::{Keys, NodeKeys, Pending};
 use ops::admin::{AdminError, Result};
 use std::time::Duration;
 

@@ -286,7 +286,7 @@ impl Host for NodeHost {
         Box::pin(upgrade::refresh(&self.node))
     }
 
-    fn keys(&self) -> &dyn ops::admin::encryption::Keys {
+    fn keys(&self) -> &dyn ops::admin::host::Keys {
         self
     }
 

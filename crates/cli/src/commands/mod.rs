@@ -174,7 +174,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain nodes, move and add shards, see stores"),
-    Row::new(Task::Operation, &["link"], "Mirror and copy between sites; import data"),
+    Row::new(Task::Operation, &["link", "encryption"], "Mirror, copy and import data; rotate keys"),
     Row::new(Task::Access, &["user", "vhost", "definitions"], "Manage users and vhosts; export and import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];

@@ -26,7 +26,7 @@ pub async fn card(view: &View<'_>) -> Result<Markup> {
         .text(("Last rotation", "上次轮换"), |it| text::moment(view, it.rotated_at_ms))
         .number(("Data key", "数据密钥"), |it| text::count(it.key_version))
         .number(("Failed reads", "校验失败的读取"), |it| text::count(it.failed_reads));
-    Ok(parts::card(title, html! { (state) " " (button(view, "rotate-keys", &[])) }, html! { (table) }))
+    Ok(parts::card(title, html! { div { (state) " " (button(view, "rotate-keys", &[])) } }, html! { (table) }))
 }
 
 fn offer(view: &View<'_>) -> Markup {

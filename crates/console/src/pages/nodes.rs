@@ -180,10 +180,10 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &facts.log_stores)) }
         (super::backup::card(view, own))
-        (encryption)
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }
         div.columns { (storage(view, own)) (memory(view, own)) }
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
+        (encryption)
     };
     let state = verdict(view, &facts.findings(view));
     Ok(Screen::new("nodes", view.t(("Nodes", "节点")), body).state(state))

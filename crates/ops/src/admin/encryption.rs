@@ -7,7 +7,7 @@
 //! Owns: the shapes, the rights and the order of these steps. Must not know: any key, or where the ring is stored.
 //! Invariant: no rotation starts unless each living node can open the next ring.
 
-use super::host::Pending;
+use super::host::NodeKeys;
 use super::node_state::NodeWord;
 use super::questions::{Answers, Question};
 use super::{Admin, AdminError, Result, Right};
@@ -16,20 +16,6 @@ use serde::{Deserialize, Serialize};
 
 /// A question lasts 2 s, and a node's key command may take longer. A later question finds the command's result.
 const ROUNDS_MAX: usize = 8;
-
-/// The node's keys. No method checks a right.
-pub trait Keys: Send + Sync {
-    /// `None` if the node stores clear text, or nothing.
-    fn own(&self) -> Option<NodeKeys>;
-    /// Whether the operator accepts the files of Iceberg tables, which are never encrypted.
-    fn allows_tables(&self) -> bool;
-    /// Reads the operator's keys again, unless a fresh reading has the `wanted` one. Returns their fingerprints.
-    fn reread(&self, wanted: Option<String>) -> Pending<'_, Result<Vec<String>>>;
-    /// Starts a new data key, and wraps the ring by the outer key with this fingerprint.
-    fn rotate(&self, fingerprint: String) -> Pending<'_, Result<()>>;
-    /// Reads the ring that another node has stored.
-    fn follow(&self) -> Pending<'_, Result<()>>;
-}
 
 /// The encryption of the stored data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -54,25 +40,6 @@ pub enum EncryptionWord {
     On,
     /// A node or the bucket still has an older key ring, so the previous outer key is still needed.
     Rotating,
-}
-
-/// The keys of one node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct NodeKeys {
-    /// The node.
-    pub id: u32,
-    /// The number of the data key for new data, from 1. Each rotation adds one.
-    pub key_version: u16,
-    /// The time at which that data key was made.
-    pub rotated_at_ms: u64,
-    /// The fingerprint of the outer key that opens the key ring.
-    pub fingerprint: String,
-    /// The fingerprints of the keys in the node's last reading of its key file or key command.
-    pub offered_fingerprints: Vec<String>,
-    /// The version of the key ring in a tiered node's bucket, or 0 before the first backup; null for other storage.
-    pub bucket_key_version: Option<u16>,
-    /// The reads since the node's start that did not pass authentication, including repeated reads.
-    pub failed_reads: u64,
 }
 
 #[derive(Serialize, Deserialize)]

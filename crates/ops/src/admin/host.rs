@@ -25,6 +25,8 @@ use kernel::{Catalog, Command, Ctx, Reply};
 use model::layout::Layout;
 use model::{HolderId, NodeId, Now, ShardId};
 use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use service_schemas::shapes::Resolved;
 use sql_api::query::Request;
 use std::net::IpAddr;
@@ -185,7 +187,7 @@ pub trait Host: Send + Sync {
     fn refresh_format(&self) -> Pending<'_, Result<()>>;
 
     /// The keys of encryption at rest.
-    fn keys(&self) -> &dyn super::encryption::Keys;
+    fn keys(&self) -> &dyn Keys;
     /// Makes the node look for running jobs now.
     fn wake_jobs(&self);
 
@@ -227,4 +229,37 @@ pub trait Link: Send {
 
     /// Sends a command that has no reply.
     fn tell(&self, shard: ShardId, command: Command);
+}
+
+/// The node's keys. No method checks a right.
+pub trait Keys: Send + Sync {
+    /// `None` if the node stores clear text, or nothing.
+    fn own(&self) -> Option<NodeKeys>;
+    /// Whether the operator accepts the files of Iceberg tables, which are never encrypted.
+    fn allows_tables(&self) -> bool;
+    /// Reads the operator's keys again, unless a fresh reading has the `wanted` one. Returns their fingerprints.
+    fn reread(&self, wanted: Option<String>) -> Pending<'_, Result<Vec<String>>>;
+    /// Starts a new data key, and wraps the ring by the outer key with this fingerprint.
+    fn rotate(&self, fingerprint: String) -> Pending<'_, Result<()>>;
+    /// Reads the ring that another node has stored.
+    fn follow(&self) -> Pending<'_, Result<()>>;
+}
+
+/// The keys of one node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeKeys {
+    /// The node.
+    pub id: u32,
+    /// The number of the data key for new data, from 1. Each rotation adds one.
+    pub key_version: u16,
+    /// The time at which that data key was made.
+    pub rotated_at_ms: u64,
+    /// The fingerprint of the outer key that opens the key ring.
+    pub fingerprint: String,
+    /// The fingerprints of the keys in the node's last reading of its key file or key command.
+    pub offered_fingerprints: Vec<String>,
+    /// The version of the key ring in a tiered node's bucket, or 0 before the first backup; null for other storage.
+    pub bucket_key_version: Option<u16>,
+    /// The reads since the node's start that did not pass authentication, including repeated reads.
+    pub failed_reads: u64,
 }

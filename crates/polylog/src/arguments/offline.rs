@@ -15,10 +15,12 @@ use secrets::keys::read_master_key;
 use secrets::outer_keys::OuterKeys;
 use std::path::{Path, PathBuf};
 
+const BUCKET_FLAGS: &[&str] = &["bucket.endpoint", "bucket.log_url", "encryption.key_file"];
+
 #[derive(Subcommand)]
 pub enum Command {
     /// Verify every file and checksum of a stopped broker's data directory or bucket; read-only
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url", "encryption.key_file"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(BUCKET_FLAGS))]
     Fsck {
         /// A data directory, or s3://NAME/PREFIX
         dir: PathBuf,
@@ -38,7 +40,7 @@ pub enum Command {
         flags: SettingFlags,
     },
     /// List the losses of a damaged directory or bucket, and save the intact data
-    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(&["bucket.endpoint", "bucket.log_url", "encryption.key_file"]))]
+    #[command(after_help = SERVE_FLAGS, mut_args = show_flags(BUCKET_FLAGS))]
     Salvage {
         /// The damaged data directory, which stays unchanged, or a cluster's s3://NAME/PREFIX
         dir: PathBuf,
