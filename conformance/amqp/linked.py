@@ -52,9 +52,12 @@ def length(broker, queue):
 
 def drain(broker, queue):
     """The deliveries of all ready messages."""
-    count = length(broker, queue)
+    deliveries, count = [], length(broker, queue)
     with opened(broker) as channel:
-        return [delivery for _, delivery in zip(range(count), channel.consume(queue, auto_ack=True))]
+        for _, delivery in zip(range(count), channel.consume(queue)):
+            deliveries.append(delivery)
+            channel.basic_ack(delivery[0].delivery_tag)
+    return deliveries
 
 
 class Way:
@@ -88,9 +91,10 @@ class Way:
         expect(arrived == body, "the body differs")
         link.delete()
 
-    def full_target(self):
+    def full_target(self, padding_bytes):
         """A full target holds the link up. Nothing is lost, doubled or reordered."""
-        queue, bodies, arrived = f"full-{self.direction}", [b"%d" % number for number in range(12)], []
+        queue, arrived = f"full-{self.direction}-{padding_bytes}", []
+        bodies = [b"%d" % number + bytes(padding_bytes) for number in range(20)]
         fill(self.source, queue, bodies)
         fill(self.target, queue, [], {"x-max-length": 5, "x-overflow": "reject-publish"})
         link = self.link(queue)
@@ -102,7 +106,7 @@ class Way:
                 return len(arrived) >= len(bodies)
 
             link.until(take, "the rest arrives")
-        equal(arrived, bodies, "the messages")
+        equal([body.rstrip(b"\0") for body in arrived], [body.rstrip(b"\0") for body in bodies], "the messages")
         link.delete()
 
     def oversized(self):
@@ -116,19 +120,24 @@ class Way:
     def kills(self, count):
         """Every message arrives, and the first copies are in order."""
         queue, prefetch = f"kills-{self.direction}", 20
-        bodies = [b"%d" % number for number in range(2 * count)]
+        bodies, arrived = [b"%d" % number for number in range(2 * count)], []
         fill(self.source, queue, [])
         link = self.link(queue, prefetch=prefetch)
         link.await_state("running")
+
+        def has_arrived(last):
+            arrived.extend(body for _, _, body in drain(self.target, queue))
+            return last in arrived
+
         for victim, part in ((self.there, bodies[:count]), (self.here, bodies[count:])):
             before = length(self.target, queue)
             fill(self.source, queue, part)
             link.until(lambda before=before: length(self.target, queue) > before, "the first messages arrive")
             victim.kill()
             victim.start()
-            link.until(lambda: not length(self.source, queue) and link.status()["lag_records"] == 0, "the link catches up")
-        arrived = [body for _, _, body in drain(self.target, queue)]
+            link.until(lambda last=part[-1]: has_arrived(last), "the last message arrives")
         equal(list(dict.fromkeys(arrived)), bodies, "the first copies")
+        link.until(lambda: link.status()["lag_records"] == 0, "the link shows no lag")
         link.delete()
         return len(arrived) - len(bodies)
 
@@ -137,8 +146,9 @@ def move(shared, kind, direction, count):
     with shared.fresh() as here, kind() as there:
         way = Way(direction, here, there)
         way.properties()
-        way.full_target()
+        way.full_target(0)
         if direction == "in" and kind is RabbitMq:
+            way.full_target(1 << 20)
             way.oversized()
         return {"duplicates": way.kills(count)}
 

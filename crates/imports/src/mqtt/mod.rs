@@ -241,7 +241,10 @@ impl<W: Wire> Side<W> {
                         }
                     }
                     Some(answer) => return Ok(answer),
-                    None => self.wire.exchange(true).await?,
+                    None => {
+                        let has_room = self.wire.buffers().1.len() < UNSENT_BYTES_MAX;
+                        self.wire.exchange(has_room).await?;
+                    }
                 }
             }
         };

@@ -52,7 +52,7 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
     let mut client = Client::connect(&route.runner, &route.names.remote).await?;
     client.call(client::look_up(&source)).await?;
     create_target(route, &mut local).await?;
-    client.call(BasicQos { prefetch_count: route.prefetch, ..BasicQos::default() }).await?;
+    client.call(BasicQos { prefetch_count: route.prefetch.get(), ..BasicQos::default() }).await?;
     client.call(BasicConsume { queue: source.clone(), ..BasicConsume::default() }).await?;
     route.connected();
     let (held, storing, retry_at) = (VecDeque::new(), None, None);
@@ -171,6 +171,7 @@ impl Inbound<'_> {
 
     async fn stored(&mut self, count: usize, reply: Reply) -> Result<(), String> {
         use QueueError::{Invalid, TooCostly, TooLarge, Unreadable};
+        let held_count = self.held.len();
         let why = match reply {
             Reply::Committed(Ok(outcomes)) => match self.acknowledge(&outcomes) {
                 None => return Ok(()),
@@ -193,6 +194,13 @@ impl Inbound<'_> {
             Reply::Committed(Err(error)) => self.route.local_refusal(&error),
             other => return Err(unexpected(&other)),
         };
+        // RabbitMQ closes a connection that does not read for 30 s. One new connection with fewer messages in flight
+        // avoids a series of such closes, which would use up a quorum queue's delivery limit.
+        let is_stalled = self.held_bytes >= HELD_BYTES_MAX && self.held.len() == held_count;
+        if is_stalled && held_count < self.route.prefetch.get().into() {
+            self.route.prefetch.set((held_count / 2).max(1) as u16);
+            return Err(why);
+        }
         self.retry_at = Some(self.route.refused(why));
         Ok(())
     }

@@ -18,7 +18,7 @@ use node::links::{Runner, Running};
 use node::net::dial::Backoff;
 use service_links::definitions::{Direction, Kind, NamePair};
 use service_links::report::{PARTS_MAX, Part, Report, State};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +32,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 struct Route {
     runner: Runner,
     names: NamePair,
-    prefetch: u16,
+    /// The definition's value, until large messages lower it.
+    prefetch: Cell<u16>,
     health: RefCell<Health>,
 }
 
@@ -56,7 +57,7 @@ async fn run(runner: Runner) -> Result<(), String> {
     let (mut routes, mut tasks) = (Vec::new(), JoinSet::new());
     for names in shovel.queues.iter().cloned() {
         let health = RefCell::default();
-        let route = Rc::new(Route { runner: runner.clone(), names, prefetch: shovel.prefetch, health });
+        let route = Rc::new(Route { runner: runner.clone(), names, prefetch: shovel.prefetch.into(), health });
         tasks.spawn_local(keep_moving(route.clone(), shovel.direction));
         routes.push(route);
     }

@@ -13,7 +13,7 @@ use head_amqp::admin::{self, Message};
 use head_amqp::session::Content;
 use head_amqp::wire::methods::{BasicAck, BasicNack, ConfirmSelect};
 use head_amqp::wire::{Method, Properties, RawField, ShortString, TableWriter, frame};
-use kernel::queue::{Consume, Credit, Delivery, Lease, Notice, Settle, SettleAction};
+use kernel::queue::{Consume, Credit, Delivery, Lease, Notice, QueueError, Settle, SettleAction};
 use kernel::queue_ledger::ConsumerId;
 use kernel::{Command, Reply};
 use model::Ticket;
@@ -60,6 +60,10 @@ enum End {
 pub async fn run(route: &Route) -> Result<Infallible, String> {
     let target = ShortString::clipped(&route.names.remote);
     let mut local = route.runner.open()?;
+    // A misspelt name must not create a remote queue.
+    if let Reply::Queue(Err(QueueError::NoQueue)) = local.ask(local.cell(), route.look_up()).await? {
+        return Err(route.local_refusal(&QueueError::NoQueue));
+    }
     let mut client = connect(route, &target).await?;
     let consume = Consume {
         queue: route.names.local.as_str().into(),
@@ -67,7 +71,7 @@ pub async fn run(route: &Route) -> Result<Infallible, String> {
         priority: 0,
         no_ack: false,
         exclusive: false,
-        records_max: Some(route.prefetch.into()),
+        records_max: Some(route.prefetch.get().into()),
         pool: None,
         room_bytes: HELD_BYTES_MAX as u64,
     };
@@ -245,7 +249,7 @@ impl Outbound<'_> {
                 self.sent_count -= 1;
             }
         }
-        let count = leases.len() as u64;
+        let count @ 1.. = leases.len() as u64 else { return };
         self.local.submit(self.local.cell(), Command::Settle(Settle { leases, how: SettleAction::Ack }));
         self.give_room(room_bytes);
         self.route.moved(count);
