@@ -36,8 +36,8 @@ pub static ACTIONS: &[Action] = &[
         id: "create-mirror",
         title: ("Create mirror", "创建镜像"),
         effect: (
-            "One site stays the home. The same vhost at the other site must be empty, and becomes read-only.",
-            "一个站点保持为主站点。另一站点的同名虚拟主机必须为空，并将变为只读。",
+            "One site stays the home. The same namespace at the other site must be empty, and becomes read-only.",
+            "一个站点保持为主站点。另一站点的同名命名空间必须为空，并将变为只读。",
         ),
         fields: &[
             NAME,
@@ -47,8 +47,8 @@ pub static ACTIONS: &[Action] = &[
             )),
             SITE_ADDRESSES,
             USER.hint((
-                "An administrator with every permission in the vhost.",
-                "需为管理员，且拥有该虚拟主机的全部权限。",
+                "An administrator with every permission in the namespace.",
+                "需为管理员，且拥有该命名空间的全部权限。",
             )),
             PASSWORD,
             TLS,

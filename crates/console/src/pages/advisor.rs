@@ -100,7 +100,7 @@ fn subject(view: &View, object: &Object) -> Markup {
         ObjectKind::Queue => ("Queue", "队列"),
         ObjectKind::Group => ("Group", "消费组"),
         ObjectKind::Link => ("Link", "站点链接"),
-        ObjectKind::Site => ("Vhost", "虚拟主机"),
+        ObjectKind::Site => ("Namespace", "命名空间"),
         ObjectKind::Session => ("Session", "会话"),
         ObjectKind::Client => ("Client", "客户端"),
     };

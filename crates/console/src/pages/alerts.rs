@@ -136,7 +136,7 @@ fn object(view: &View, alert: &Alert) -> Markup {
         ObjectKind::Trigger => (("Trigger", "触发器"), "trigger"),
         ObjectKind::Webhook => (("Webhook", "Webhook"), "webhook"),
         ObjectKind::Link => (("Link", "站点链接"), "link"),
-        ObjectKind::Site => (("Vhost", "虚拟主机"), "links"),
+        ObjectKind::Site => (("Namespace", "命名空间"), "links"),
         ObjectKind::User => (("User", "用户"), "clients"),
         ObjectKind::Node => (("Node", "节点"), "nodes"),
         ObjectKind::Shard => (("Shard", "分片"), "nodes"),

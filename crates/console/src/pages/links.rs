@@ -25,8 +25,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let (list, site) = (view.ask("links").page::<Link>().await?, view.ask("site").get::<Site>().await);
     let create = primary(view, "create-mirror", &[]);
     let sentence = (
-        "A link mirrors this vhost to a standby site, copies topics between sites, or imports from another broker.",
-        "站点链接可以把此虚拟主机镜像到备用站点、在站点之间复制主题，或从其他消息服务器导入数据。",
+        "A link mirrors this namespace to a standby, copies topics between sites, or imports from another broker.",
+        "站点链接可以把此命名空间镜像到备用站点、在站点之间复制主题，或从其他消息服务器导入数据。",
     );
     let offer = html! { (create) (parts::command(view.look, "polylog link create dr --kind mirror --from home:7072")) };
     let table = Table::new(view, &list.rows)
@@ -207,7 +207,7 @@ fn settings(view: &View, it: &Link) -> Markup {
         (OTHER_SIDE, Some(other_side(view, it))),
         (("TLS", "TLS"), given.tls.map(|has_tls| parts::yes_no(view, has_tls))),
         (("Version there", "对端版本"), it.other_site.as_ref().map(|other| text::name(&other.version))),
-        (("Vhost there", "对端虚拟主机"), name(&given.remote_namespace)),
+        (("Namespace there", "对端命名空间"), name(&given.remote_namespace)),
         (("User there", "对端用户"), name(&given.remote_user)),
         (("Acts as", "执行身份"), Some(owner(view, given.local_user.as_deref()))),
         (("Topics", "主题"), names(&given.topics)),

@@ -7,7 +7,7 @@
 //! Invariant: the match names every command, so a new command does not compile until it has an answer here.
 
 use super::Shard;
-use crate::auth::ACCESS;
+use crate::auth::{ACCESS, Principal};
 use crate::command::{Command, Ctx};
 use crate::lease::LedgerAction;
 use crate::mirror::SiteRole;
@@ -50,7 +50,12 @@ impl Shard {
             Command::Transaction(request) => matches!(**request, transaction::Request::List(_)),
             Command::Coordinator { which, input } => {
                 let machine = state.coordinators.get(which).map(|hosted| &hosted.machine);
-                *which == ACCESS || machine.is_none_or(|machine| machine.serves_mirrors() || machine.is_query(input))
+                // The broker's services follow a whole cell in the name of any one of the cell's namespaces.
+                let is_broker = matches!(ctx.principal, Principal::System);
+                *which == ACCESS
+                    || machine.is_none_or(|machine| {
+                        machine.serves_mirrors() || machine.is_query(input) || (is_broker && machine.only_reads(input))
+                    })
             }
             // An acknowledgement that crosses the stop spares its record a second delivery.
             Command::Settle(settle) => {
