@@ -108,7 +108,8 @@ fn count(depth: &Depth) -> u64 {
 
 fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
     let Some(Pause { cause, reason }) = pause else { return (DeliveryState::Running, None) };
-    let state = if matches!(cause, Cause::User | Cause::Mirror) { DeliveryState::Paused } else { DeliveryState::Stopped };
+    let state =
+        if matches!(cause, Cause::User | Cause::Mirror) { DeliveryState::Paused } else { DeliveryState::Stopped };
     (state, Some(reason).filter(|reason| !reason.is_empty()))
 }
 

@@ -311,7 +311,8 @@ fn a_tenant_learns_no_foreign_name_and_loses_a_right_at_once() {
     let ann = Browser::log_in(node, "ann");
     for page in LISTS.iter().chain(&["access?tab=namespaces", "access?tab=users", "queue?name=ann-queue"]) {
         let answer = ann.get(node, page);
-        assert_eq!(answer.status, if matches!(*page, "nodes" | "settings" | "quotas") { 403 } else { 200 }, "{page}");
+        let is_closed = matches!(*page, "nodes" | "links" | "settings" | "quotas");
+        assert_eq!(answer.status, if is_closed { 403 } else { 200 }, "{page}");
         assert!(!answer.body.contains("secret-"), "{page}");
     }
     for (page, existing) in [("queues?ns=", "secret-space"), ("topic?name=", "secret-topic")] {

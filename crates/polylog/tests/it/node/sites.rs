@@ -17,6 +17,7 @@ use std::process::Stdio;
 const PASSWORD: &str = "a-hidden-password";
 const QUERY_OFFSET: i32 = 14;
 const UPDATE_OFFSET: i32 = 15;
+const PUT_GROUP: i32 = 200;
 
 /// Starts a site whose listener for links has TLS. The sites of one directory share the master key.
 fn start(dir: &TestDir, name: &str) -> Node {
@@ -82,7 +83,9 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     let topics = vec![OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(partitions)];
     kafka.call(8, &OffsetCommitRequest::default().with_group_id(group()).with_topics(topics));
     let position = "consumerGroup=pullers topic=orders queueId=0";
-    RocketMqClient::connect(&a).ok(&request(UPDATE_OFFSET, &format!("{position} commitOffset=2")));
+    let mut puller = RocketMqClient::connect(&a);
+    puller.ok(&request(PUT_GROUP, "").with_body(r#"{"groupName":"pullers"}"#));
+    puller.ok(&request(UPDATE_OFFSET, &format!("{position} commitOffset=2")));
     let mut amqp = AmqpClient::connect(a.amqp());
     amqp.declare("work");
     amqp.publish("work", b"unacknowledged");
@@ -94,6 +97,18 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     until(|| get(&b, "topics/mistake")["partitions"][0]["end_offset"] == 2);
     run(&a, "topic delete mistake --yes", "");
     assert!(try_run(&b, "topic create early", "").1.contains("mirror"));
+    // The triggers of another vhost share their cell with the mirror.
+    for (request, body) in [
+        ("PUT /v1/namespaces/own", "{}"),
+        ("PUT /v1/permissions/guest?namespace=own", r#"{"configure":".*","write":".*","read":".*"}"#),
+        ("PUT /v1/topics/bus?namespace=own", "{}"),
+        ("PUT /v1/queues/seen?namespace=own", "{}"),
+        ("PUT /v1/triggers/all?namespace=own", r#"{"topic":"bus","targets":[{"queue":"seen"}]}"#),
+        ("POST /v1/topics/bus/records?namespace=own", r#"{"value":"1"}"#),
+    ] {
+        rig::http::call(Some(b.http), request, body).unwrap();
+    }
+    until(|| get(&b, "queues/seen?namespace=own")["ready"] == 1);
 
     assert!(run(&b, "link switch dr --yes", "").contains("this site is home in term 2"));
     assert!(run(&b, "link switch dr", "").contains("already home in term 2"));
