@@ -129,8 +129,8 @@ fn declare(node: &Node) -> String {
     let mut amqp = AmqpClient::connect(node.amqp());
     amqp.declare(&format!("{MARKER}-queue"));
     amqp.publish(&format!("{MARKER}-queue"), MARKER.as_bytes());
-    succeeds(cli(node, &format!("user create {MARKER} --no-password")));
-    succeeds(cli(node, &format!("user token {MARKER} {MARKER}"))).lines().next().unwrap().to_owned()
+    succeeds(cli(node, &format!("user create {MARKER} --admin --no-password")));
+    succeeds(cli(node, &format!("user token {MARKER} {MARKER}"))).lines().last().unwrap().to_owned()
 }
 
 fn produce(node: &Node, numbers: std::ops::Range<u64>) {
