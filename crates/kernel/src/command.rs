@@ -3,9 +3,12 @@
 //!
 //! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
+pub use crate::topic_settings::{Compaction, TopicSettings};
+
 use crate::auth::{self, Action, Principal, Resource, Verdict};
 use crate::find::Find;
 use crate::lease::{Acquire, Manage, Resolve};
+use crate::mirror::{self, logs, state};
 use crate::queue::{
     Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
     RoutedTopicSettings, Settle,
@@ -235,7 +238,7 @@ pub enum Command {
     Barrier,
 
     /// A request of a link between sites. Replies with [`crate::Reply::Mirror`].
-    Mirror(Box<crate::mirror::Request>),
+    Mirror(Box<mirror::Request>),
 }
 
 /// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
@@ -247,6 +250,39 @@ pub(crate) enum Owner {
     Meta,
     /// The cell of the asker's namespace.
     Cell,
+}
+
+impl Owner {
+    fn of_link(request: &mirror::Request) -> Owner {
+        match request {
+            mirror::Request::Copy(_) => Owner::Addressee,
+            mirror::Request::Logs(request) => match request {
+                logs::Request::Ends { .. }
+                | logs::Request::Align { .. }
+                | logs::Request::Append { .. }
+                | logs::Request::Orphans { .. }
+                | logs::Request::ForgetOrphans { .. } => Owner::Addressee,
+                logs::Request::Standing
+                | logs::Request::SetStanding { .. }
+                | logs::Request::Recopy { .. }
+                | logs::Request::PutTopic { .. }
+                | logs::Request::PromoteTopic { .. }
+                | logs::Request::Kept
+                | logs::Request::Restore { .. }
+                | logs::Request::Discard { .. } => Owner::Cell,
+            },
+            mirror::Request::State(request) => match request {
+                state::Request::Begin
+                | state::Request::Inventory { .. }
+                | state::Request::Compare(_)
+                | state::Request::Follow
+                | state::Request::Apply(_) => Owner::Addressee,
+                state::Request::ListOrphans { .. }
+                | state::Request::ReadOrphans { .. }
+                | state::Request::DropOrphans { .. } => Owner::Cell,
+            },
+        }
+    }
 }
 
 impl Command {
@@ -300,7 +336,7 @@ impl Command {
             | Command::Peek(_)
             | Command::Browse(_)
             | Command::Survey(_) => Owner::Cell,
-            Command::Mirror(request) => request.owner(),
+            Command::Mirror(request) => Owner::of_link(request),
         }
     }
 
@@ -435,75 +471,4 @@ pub struct Describe {
     pub partition: PartitionId,
     /// Maximum number of producers to report, lowest ids first.
     pub producers_max: u32,
-}
-
-/// A topic's settings: those that the kernel enforces, and those that it stores for the head.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct TopicSettings {
-    /// Retention removes records older than this. `None`: no age limit.
-    pub retention_ms: Option<u64>,
-    /// Retention removes a partition's oldest records beyond this size. `None`: no size limit.
-    pub retention_bytes: Option<u64>,
-    /// Maximum batch size.
-    pub batch_bytes_max: u32,
-    /// Compaction keeps only the last record of each key. `None`: no compaction.
-    pub compaction: Option<Compaction>,
-    /// The topic was declared as a stream: a queue that retains its records. A stream is bound to routed topics like a
-    /// queue. Any other topic joins the routed topic of the same name.
-    pub is_queue: bool,
-    /// New segments index the keys and message ids of the records, which makes [`Command::Find`] cheap.
-    pub is_indexed: bool,
-    /// Opaque name-value pairs as the user wrote them, sorted by name.
-    pub stored: Arc<[(Arc<str>, Arc<str>)]>,
-}
-
-/// When and how a topic's partitions are compacted (`journal/spill/compaction.rs`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Compaction {
-    /// Records younger than this are never compacted away.
-    pub lag_ms_min: u64,
-    /// A record older than this triggers compaction regardless of the dirty ratio.
-    pub lag_ms_max: u64,
-    /// A record older than this in the tail triggers a spill, because compaction works only on segments.
-    pub tail_ms_max: u64,
-    /// How long a tombstone (a record without a value) stays after compaction first finds it to be its key's last
-    /// record.
-    pub tombstone_ms: u64,
-    /// The uncompacted share of the stored bytes, in thousandths, that triggers compaction.
-    pub dirty_permille_min: u32,
-}
-
-impl Default for Compaction {
-    /// Kafka's defaults, which its users expect.
-    fn default() -> Compaction {
-        Compaction {
-            lag_ms_min: 0,
-            lag_ms_max: i64::MAX as u64,
-            tail_ms_max: 7 * 24 * 60 * 60 * 1000,
-            tombstone_ms: 24 * 60 * 60 * 1000,
-            dirty_permille_min: 500,
-        }
-    }
-}
-
-impl TopicSettings {
-    /// See [`crate::catalog::Topic::is_mirror`].
-    pub fn is_mirror(&self) -> bool {
-        self.stored.iter().any(|(name, _)| **name == *crate::mirror::logs::MIRROR_SETTING)
-    }
-}
-
-impl Default for TopicSettings {
-    /// Seven days, any size, batches up to 1 MiB and 12 bytes: Kafka's defaults, which its users expect.
-    fn default() -> TopicSettings {
-        TopicSettings {
-            retention_ms: Some(7 * 24 * 60 * 60 * 1000),
-            retention_bytes: None,
-            batch_bytes_max: 1024 * 1024 + 12,
-            compaction: None,
-            is_queue: false,
-            is_indexed: false,
-            stored: Arc::from([]),
-        }
-    }
 }

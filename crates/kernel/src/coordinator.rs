@@ -14,6 +14,8 @@
 //!
 //! The shard charges every note to a user and a namespace (`holdings.rs`), and bounds each payer (`room.rs`).
 
+pub use crate::note::Note;
+
 use crate::auth::{Access, Action, KeyWords, OriginalOf, Resource};
 use crate::catalog::Catalog;
 use crate::command::{Command, Ctx};
@@ -25,7 +27,6 @@ use crate::payer::Payer;
 use crate::queue::{Route, Shedding};
 use crate::reply::Reply;
 use crate::room::Room;
-use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, Marker};
 use model::{HolderId, NamespaceId, Now, Offset, ProducerId, Ticket, TopicId};
@@ -328,13 +329,6 @@ pub enum LogRoom {
     Scarce,
     /// The disk is full, and the remaining room belongs to the requests of [`Coordinator::serves_consumers`].
     ForConsumers,
-}
-
-/// A durable key-value pair of a coordinator. The latest value wins, and `None` deletes the key.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Note {
-    pub key: Bytes,
-    pub value: Option<Bytes>,
 }
 
 /// Maximum encoded size of one decision's notes, together with the earlier decisions and acts of the same frame.

@@ -13,7 +13,7 @@
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::live_state::Parting;
-use borsh::{BorshDeserialize, BorshSerialize};
+use crate::mirror::copies::Source;
 use bytes::Bytes;
 use model::{Now, Offset, Ticket, TopicId};
 use std::collections::BTreeMap;
@@ -24,14 +24,6 @@ pub const COPY_POSITIONS: u8 = 141;
 const KEY_BYTES: usize = 40;
 /// The memory of one position in a tree node that may be half empty.
 pub(crate) const ROW_BYTES: u64 = 96;
-
-/// A partition whose records are copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
-pub struct Source {
-    /// The topic's id at its own site. A source without an id takes any 16 bytes that stay the same.
-    pub topic: TopicId,
-    pub index: u32,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key(pub [u8; KEY_BYTES]);

@@ -11,7 +11,10 @@
 pub mod cell;
 pub(crate) mod choice;
 pub mod meta;
+mod placement;
 pub mod update;
+
+pub use placement::Placement;
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
@@ -76,15 +79,6 @@ pub struct Topic {
     pub settings: TopicSettings,
     /// The declaring user, whose quotas the topic counts against.
     pub owner: Option<Arc<str>>,
-}
-
-/// A partition's location. Placement is stored, never hashed, so that a partition can move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Placement {
-    pub partition: PartitionId,
-    pub shard: ShardId,
-    /// `leader epoch = epoch_base + shard epoch`. Moving a partition sets the base so that the leader epoch grows.
-    pub epoch_base: i32,
 }
 
 impl Topic {

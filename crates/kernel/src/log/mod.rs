@@ -21,3 +21,4 @@ pub mod tail;
 pub mod term_search;
 pub mod transactions;
 pub mod trim;
+mod walk;

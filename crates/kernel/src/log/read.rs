@@ -8,10 +8,11 @@
 //! one run: at most `COLD_READ_BYTES_MAX`, but at least one block. `block_read.rs` fetches and verifies those blocks
 //! outside the shard.
 
+pub use crate::log::walk::Walk;
+
 use crate::auth::Action;
 use crate::command::{Ctx, Isolation, Read};
 use crate::error::ReadError;
-use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::append::{allowed, check_epoch};
 use crate::log::partition::{Partition, RunRef};
@@ -19,7 +20,7 @@ use crate::log::tail::Tail;
 use crate::reply::ReadReply;
 use crate::segments::table::Segments;
 use bytes::Bytes;
-use model::batch::{HEADER_BYTES, Header};
+use model::batch::Header;
 use model::planted::{Bug, planted};
 use model::storage::BlobName;
 use model::{Corrupt, Offset, PartitionId, ShardEpoch};
@@ -185,37 +186,6 @@ pub fn blocks_of_run(
     }
     let end = blocks.get(count).map_or(run_ref.end, |next| next.first_offset);
     BlockRange { partition, segment: run_ref.segment, blocks: blocks[..count].to_vec(), end, shift: run.shift() }
-}
-
-/// Iterates over the position and header of each batch in fetched blocks. Ends at the first malformed batch.
-pub struct Walk<'a> {
-    bytes: &'a [u8],
-    pos: usize,
-}
-
-impl<'a> Walk<'a> {
-    pub fn of(bytes: &'a [u8]) -> Walk<'a> {
-        Walk { bytes, pos: 0 }
-    }
-}
-
-impl Iterator for Walk<'_> {
-    type Item = Result<(usize, Header), usize>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.pos >= self.bytes.len() {
-            return None;
-        }
-        let (pos, rest) = (self.pos, &self.bytes[self.pos..]);
-        let header = Header::read(rest).filter(|header| {
-            header.bytes >= HEADER_BYTES
-                && header.bytes <= rest.len()
-                && header.last_offset_delta >= 0
-                && header.base_offset.0 < OFFSET_MAX - header.last_offset_delta as u64
-        });
-        self.pos = header.map_or(self.bytes.len(), |header| pos + header.bytes);
-        Some(header.map(|header| (pos, header)).ok_or(pos))
-    }
 }
 
 /// Iterates over batches fetched from position `at` of a file. Reports a malformed batch with its file position.

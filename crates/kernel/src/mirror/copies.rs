@@ -14,19 +14,15 @@
 //! 1. Each record of a source is in the target once at most, in the source's order.
 //! 2. A refusal moves no position. The record waits at its source, and nothing overtakes that record.
 
-pub use crate::copy_positions::Source;
-
-use crate::command::{Command, Publish};
 use crate::error::PublishError;
-use crate::mirror::{self, MirrorError};
+use crate::mirror::MirrorError;
 use crate::origin::Origin;
 use crate::provenance::{Provenance, SiteTag};
-use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Batch, BatchError, Header};
 use model::planted::{Bug, planted};
-use model::{Offset, PartitionId};
+use model::{Offset, PartitionId, TopicId};
 use std::fmt;
 
 /// A request to the shard of the target partitions. The caller needs the right to write their topics.
@@ -39,15 +35,19 @@ pub enum Request {
 }
 
 impl Request {
-    pub fn command(self) -> Command {
-        Command::Mirror(Box::new(mirror::Request::Copy(self)))
-    }
-
     /// An append without a batch waits in line too, so that the append overtakes nothing.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         let Request::Append(Append { batch, .. }) = self else { return None };
         Some(batch.as_ref().map_or(0, |batch| batch.bytes().len()))
     }
+}
+
+/// A partition whose records are copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Source {
+    /// The topic's id at its own site. A source without an id takes any 16 bytes that stay the same.
+    pub topic: TopicId,
+    pub index: u32,
 }
 
 /// Moves a source's position, and appends the records between both positions.
@@ -64,37 +64,11 @@ pub struct Append {
     pub batch: Option<Batch>,
 }
 
-impl Append {
-    /// The batch as the shard judges and stores it.
-    pub(crate) fn publish(&self) -> Option<Publish> {
-        let (partition, batch) = (self.partition, self.batch.clone()?);
-        let origin = Origin::of_stored(batch.header());
-        Some(Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None })
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Answer {
     Appended,
     /// The durable positions, in the order of the request.
     Positions(Vec<Offset>),
-}
-
-impl Answer {
-    /// Reads the reply to [`Request::command`].
-    ///
-    /// # Errors
-    /// The request has failed.
-    pub fn of(reply: Reply) -> Result<Answer, Error> {
-        match reply {
-            Reply::Mirror(Err(error)) => Err(Error::Shard(error)),
-            Reply::Mirror(Ok(answer)) => match *answer {
-                mirror::Answer::Copy(answer) => answer,
-                _ => Err(Error::Shard(MirrorError::LogFailed)),
-            },
-            _ => Err(Error::Shard(MirrorError::LogFailed)),
-        }
-    }
 }
 
 /// A request had no effect, unless the error is [`MirrorError::LogFailed`].

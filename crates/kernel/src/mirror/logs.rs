@@ -14,12 +14,14 @@
 //!
 //! Invariant: an offset of a topic names the same record on every site, or none.
 
+pub use crate::topic_settings::MIRROR_SETTING;
+
 use crate::catalog::Placement;
-use crate::command::{Origin, Owner, TopicSettings};
 use crate::error::{AlterError, DeclareError};
-use crate::format::v1::history;
 use crate::log::read::Walk;
 use crate::mirror::{SiteId, Standing};
+use crate::origin::Origin;
+use crate::topic_settings::TopicSettings;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, BatchError, Header};
@@ -28,9 +30,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
 
-/// The stored setting that makes one topic of a home namespace a mirror. Only [`Request::PutTopic`] writes it,
-/// and keeps a value that the request brings.
-pub const MIRROR_SETTING: &str = "polylog.mirror";
 /// A topic that its source has deleted stays this long.
 pub const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 /// The bounds of a gap. One empty batch covers the whole gap.
@@ -140,18 +139,6 @@ pub struct Lineage {
     pub gaps: Vec<Gap>,
     /// The latest leader epochs with their first offsets, ascending.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-}
-
-impl Lineage {
-    /// The bytes that cross between sites (`format/v1/history.rs`).
-    pub fn encode(&self) -> Bytes {
-        history::encode_lineage(self)
-    }
-
-    /// `None` if the bytes are malformed.
-    pub fn decode(bytes: &[u8]) -> Option<Lineage> {
-        history::decode_lineage(bytes)
-    }
 }
 
 /// The offsets that a forced promotion has skipped, because the old home may have given them to records.
@@ -403,36 +390,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-impl Answer {
-    pub(crate) fn reply(self) -> crate::Reply {
-        crate::Reply::Mirror(Ok(Box::new(super::Answer::Logs(Ok(self)))))
-    }
-}
-
 impl Request {
-    /// Wraps the request for a shard.
-    pub fn command(self) -> crate::Command {
-        crate::Command::Mirror(Box::new(super::Request::Logs(self)))
-    }
-
-    pub(super) fn owner(&self) -> Owner {
-        match self {
-            Request::Ends { .. }
-            | Request::Align { .. }
-            | Request::Append { .. }
-            | Request::Orphans { .. }
-            | Request::ForgetOrphans { .. } => Owner::Addressee,
-            Request::Standing
-            | Request::SetStanding { .. }
-            | Request::Recopy { .. }
-            | Request::PutTopic { .. }
-            | Request::PromoteTopic { .. }
-            | Request::Kept
-            | Request::Restore { .. }
-            | Request::Discard { .. } => Owner::Cell,
-        }
-    }
-
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         // An empty batch, or a partition's note, with its entry.
         const ROW_BYTES: usize = 96;

@@ -4,6 +4,7 @@
 //! Owns: the envelope, and the errors that every request can meet. Must not know: the wire between sites.
 //! Source: `docs/internals/mirrors.md`.
 
+mod commands;
 pub mod copies;
 mod gap_list;
 pub(crate) mod kept;
@@ -11,11 +12,11 @@ pub mod logs;
 pub mod standing;
 pub mod state;
 pub mod table;
+mod table_notes;
 
 pub use gap_list::GapList;
 pub use standing::{SiteId, SiteRole, Standing};
 
-use crate::command::Owner;
 use crate::error::Full;
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
@@ -47,14 +48,6 @@ impl Answer {
 }
 
 impl Request {
-    pub(crate) fn owner(&self) -> Owner {
-        match self {
-            Request::Copy(_) => Owner::Addressee,
-            Request::Logs(request) => request.owner(),
-            Request::State(request) => request.owner(),
-        }
-    }
-
     /// False for a request that only the home site serves, like a client's command.
     pub(crate) fn is_served_away(&self) -> bool {
         !matches!(self, Request::Copy(_))

@@ -30,9 +30,7 @@
 //!
 //! After [`Error::Busy`] a link repeats the request. After any other error, both ends begin again with a comparison.
 
-use crate::command::Owner;
 use crate::error::Full;
-use crate::format::v1::piece::Fact;
 use crate::queue::Route;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -44,6 +42,12 @@ use std::sync::Arc;
 pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The largest piece: one record, one note or one ledger. A page can exceed [`PAGE_BYTES`] by one piece.
 pub const PIECE_BYTES_MAX: usize = model::limits::BATCH_BYTES_MAX + 256 * 1024;
+/// The first byte of a piece that holds records.
+pub(crate) const RECORDS_KIND: u8 = 9;
+
+pub(crate) fn has_records(piece: &[u8]) -> bool {
+    piece.first() == Some(&RECORDS_KIND)
+}
 
 /// A request about the caller's namespace. The caller must configure, write and read the whole namespace.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -161,24 +165,10 @@ pub enum Error {
 }
 
 impl Request {
-    /// Wraps the request for a shard.
-    pub fn command(self) -> crate::Command {
-        crate::Command::Mirror(Box::new(super::Request::State(self)))
-    }
-
-    pub(super) fn owner(&self) -> Owner {
-        match self {
-            Request::Begin | Request::Inventory { .. } | Request::Compare(_) | Request::Follow | Request::Apply(_) => {
-                Owner::Addressee
-            }
-            Request::ListOrphans { .. } | Request::ReadOrphans { .. } | Request::DropOrphans { .. } => Owner::Cell,
-        }
-    }
-
     /// Pieces without records pass a full disk and a quota, because they may free space.
     pub(super) fn batch_bytes(&self) -> Option<usize> {
         let Request::Apply(pieces) = self else { return None };
-        pieces.iter().any(|piece| Fact::has_records(piece)).then(|| pieces.iter().map(Bytes::len).sum())
+        pieces.iter().any(|piece| has_records(piece)).then(|| pieces.iter().map(Bytes::len).sum())
     }
 }
 

@@ -11,16 +11,14 @@
 //! ```
 //! The zero topic id stands for the whole namespace. `format/v1/history.rs` lays the lists out.
 
-use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Mirroring, Note};
 use crate::format::v1::fields::Fields;
 use crate::format::v1::history::{put_gaps, put_stretch, read_gaps, read_stretch};
-use crate::live_state::Parting;
 use crate::mirror::logs::{Gap, Stretch};
 use crate::mirror::{GapList, SiteId, SiteRole, Standing};
+use crate::note::Note;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use model::{NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId, varint};
+use model::{NamespaceId, Offset, PartitionId, ShardId, TopicId, varint};
 use rpds::RedBlackTreeMapSync;
 
 /// The coordinator number of the table, as stored.
@@ -28,8 +26,6 @@ pub const SITES: u8 = 143;
 
 const ORDER: u8 = 0x80;
 const HISTORY: u8 = 0x81;
-/// The memory of a row with one gap, in the coordinator and in the catalog.
-const ROW_BYTES: u64 = 640;
 
 /// The object of an order: a namespace, or one topic of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
@@ -76,8 +72,8 @@ pub struct History {
 /// Persistent maps, so a clone takes constant time.
 #[derive(Clone, Debug, Default)]
 pub struct SiteTable {
-    orders: RedBlackTreeMapSync<Scope, Order>,
-    histories: RedBlackTreeMapSync<PartitionId, History>,
+    pub(super) orders: RedBlackTreeMapSync<Scope, Order>,
+    pub(super) histories: RedBlackTreeMapSync<PartitionId, History>,
 }
 
 /// The namespace of a client, also for the hidden twin that holds delayed records and kept topics.
@@ -102,7 +98,7 @@ impl Order {
         if self.is_settled { self.standing.role } else { SiteRole::Stopped }
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let (promotion, gap_offsets) = match self.promotion {
             None => (0, 0),
             Some(Promotion::Planned) => (1, 0),
@@ -116,7 +112,7 @@ impl Order {
             .into()
     }
 
-    fn decode(value: &[u8]) -> Option<Order> {
+    pub(super) fn decode(value: &[u8]) -> Option<Order> {
         let mut fields = Fields::of(value);
         let role = *[SiteRole::Home, SiteRole::Stopped, SiteRole::Mirror].get(usize::from(fields.u8()))?;
         let standing = Standing { role, term: fields.u64(), home: SiteId(fields.id()) };
@@ -136,7 +132,7 @@ impl History {
         Note { key: [&[HISTORY][..], &partition.0.to_be_bytes()].concat().into(), value: history.map(History::encode) }
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let mut out = [&self.topic.0[..], &self.index.to_le_bytes(), &self.heard_ms.to_le_bytes()].concat();
         put_gaps(&mut out, &self.gaps);
         varint::write_u64(&mut out, self.orphans.len() as u64);
@@ -144,7 +140,7 @@ impl History {
         out.into()
     }
 
-    fn decode(value: &[u8]) -> Option<History> {
+    pub(super) fn decode(value: &[u8]) -> Option<History> {
         let mut fields = Fields::of(value);
         let (topic, index, heard_ms) = (TopicId(fields.id()), fields.u32(), fields.u64());
         let gaps = read_gaps(&mut fields);
@@ -153,13 +149,13 @@ impl History {
     }
 }
 
-enum Key {
+pub(super) enum Key {
     Order(Scope),
     History(PartitionId),
 }
 
 impl Key {
-    fn decode(key: &[u8]) -> Option<Key> {
+    pub(super) fn decode(key: &[u8]) -> Option<Key> {
         let mut fields = Fields::of(key);
         let key = match (fields.u8(), fields.u64().swap_bytes()) {
             (ORDER, id) => Key::Order(Scope { namespace: NamespaceId(id), topic: TopicId(fields.id()) }),
@@ -269,51 +265,4 @@ fn changed<'a, K: Ord + Copy, V: PartialEq>(
     let put = map.iter().take_while(move |_| is_changed).filter(|(key, value)| before.get(*key) != Some(*value));
     let removed = before.keys().take_while(move |_| is_changed).filter(|key| !map.contains_key(*key));
     put.map(|(key, value)| (*key, Some(value))).chain(removed.map(|key| (*key, None)))
-}
-
-impl Coordinator for SiteTable {
-    fn which(&self) -> u8 {
-        SITES
-    }
-
-    /// Each site has its own standing.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
-    }
-
-    fn hand_over(&self) -> Parting {
-        Parting::default()
-    }
-
-    /// The shard writes the notes, so a request changes nothing.
-    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
-        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
-    }
-
-    fn held_bytes(&self) -> u64 {
-        (self.orders.size() + self.histories.size()) as u64 * ROW_BYTES
-    }
-
-    fn knows(&self, key: &[u8], value: Option<&[u8]>) -> bool {
-        match Key::decode(key) {
-            Some(Key::Order(_)) => value.is_none_or(|value| Order::decode(value).is_some()),
-            Some(Key::History(_)) => value.is_none_or(|value| History::decode(value).is_some()),
-            None => false,
-        }
-    }
-
-    fn apply(&mut self, note: &Note) {
-        self.fold(note);
-    }
-
-    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
-        self.since(&SiteTable::default()).into_iter().for_each(emit);
-    }
-
-    fn note(&self, key: &Bytes) -> Option<Bytes> {
-        match Key::decode(key)? {
-            Key::Order(scope) => self.orders.get(&scope).map(Order::encode),
-            Key::History(id) => self.histories.get(&id).map(History::encode),
-        }
-    }
 }

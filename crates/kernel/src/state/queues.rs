@@ -149,8 +149,11 @@ impl State {
     }
 
     pub(super) fn replace_ledger(&mut self, lsn: Lsn, id: PartitionId, expires: bool, encoded: &[u8]) {
-        if let Some(live) = self.change(id, lsn).and_then(|partition| partition.queue.as_mut())
+        // After a salvage that has lost records, the ledger would name records that the queue lacks.
+        if let Some(partition) = self.change(id, lsn)
+            && let Some(live) = &mut partition.queue
             && let Ok(ledger) = Ledger::decode(Arc::default(), encoded)
+            && ledger.end() <= partition.next.0
         {
             live.ledger.replace(ledger);
             live.expires = expires;

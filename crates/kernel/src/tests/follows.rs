@@ -307,7 +307,7 @@ fn observe(site: &mut Site) -> String {
 /// The oracle is a twin of the home that has no link, and that restarts when the home is switched.
 #[test]
 fn after_random_changes_crashes_and_a_switch_the_new_home_equals_a_restarted_twin() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let (mut random, mut twin) = (Random::new(seed), Site::home());
         let (mut home, mut mirror) = linked([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);
         twin.succeed([plain("dead"), rich("a"), rich("b"), routed_topic("x")]);

@@ -24,29 +24,34 @@ pub(crate) const EPOCHS_MAX: usize = 16;
 /// A gap names this many aborted transactions, the oldest first.
 pub(crate) const ABORTED_MAX: usize = 4_096;
 
-pub(crate) fn encode_lineage(lineage: &Lineage) -> Bytes {
-    let mut out = Vec::new();
-    [VERSION, lineage.start.0, lineage.end.0, lineage.compacted.0].into_iter().for_each(|n| write_u64(&mut out, n));
-    put_gaps(&mut out, &lineage.gaps);
-    write_u64(&mut out, lineage.epochs.len() as u64);
-    for (epoch, first) in &lineage.epochs {
-        write_u64(&mut out, u64::from(epoch.0 as u32));
-        write_u64(&mut out, first.0);
+impl Lineage {
+    /// The bytes that cross between sites.
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        [VERSION, self.start.0, self.end.0, self.compacted.0].into_iter().for_each(|n| write_u64(&mut out, n));
+        put_gaps(&mut out, &self.gaps);
+        write_u64(&mut out, self.epochs.len() as u64);
+        for (epoch, first) in &self.epochs {
+            write_u64(&mut out, u64::from(epoch.0 as u32));
+            write_u64(&mut out, first.0);
+        }
+        out.into()
     }
-    out.into()
-}
 
-pub(crate) fn decode_lineage(bytes: &[u8]) -> Option<Lineage> {
-    let mut fields = Fields::of(bytes);
-    let version = fields.varint();
-    let [start, end, compacted] = [(); 3].map(|()| read_offset(&mut fields));
-    let gaps = read_gaps(&mut fields);
-    let count = fields.count(2);
-    fields.require(version == VERSION && start <= end && count <= EPOCHS_MAX);
-    fields.require(gaps.last().is_none_or(|last| last.to.0 <= OFFSET_MAX / 2));
-    let epochs = (0..count.min(EPOCHS_MAX)).map(|_| (LeaderEpoch(fields.varint() as i32), read_offset(&mut fields)));
-    let epochs = epochs.collect();
-    fields.end().ok().map(|()| Lineage { start, end, compacted, gaps, epochs })
+    /// `None` if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Lineage> {
+        let mut fields = Fields::of(bytes);
+        let version = fields.varint();
+        let [start, end, compacted] = [(); 3].map(|()| read_offset(&mut fields));
+        let gaps = read_gaps(&mut fields);
+        let count = fields.count(2);
+        fields.require(version == VERSION && start <= end && count <= EPOCHS_MAX);
+        fields.require(gaps.last().is_none_or(|last| last.to.0 <= OFFSET_MAX / 2));
+        let epochs =
+            (0..count.min(EPOCHS_MAX)).map(|_| (LeaderEpoch(fields.varint() as i32), read_offset(&mut fields)));
+        let epochs = epochs.collect();
+        fields.end().ok().map(|()| Lineage { start, end, compacted, gaps, epochs })
+    }
 }
 
 pub(crate) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {

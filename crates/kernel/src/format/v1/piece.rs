@@ -38,6 +38,7 @@ use crate::format::v1::routes::{put_binding, put_routed_topic, read_binding, rea
 use crate::format::v1::topic::{put_topic, read_topic};
 use crate::group_ledger::Delta;
 use crate::lineages::{Lineage, Uid};
+use crate::mirror::state::RECORDS_KIND;
 use crate::origin::Origin;
 use crate::queue::{Queue, RoutedTopic};
 use crate::routing::{Binding, Destination};
@@ -187,11 +188,6 @@ pub(crate) enum NamedDestination {
 }
 
 impl Fact {
-    /// True if an encoded fact holds records.
-    pub(crate) fn has_records(piece: &[u8]) -> bool {
-        piece.first() == Some(&9)
-    }
-
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put(&mut out);
@@ -228,7 +224,7 @@ impl Fact {
             Fact::Bound(binding) => binding.put(begin(out, 7)),
             Fact::Unbound(binding) => binding.put(begin(out, 8)),
             Fact::Records(queue, records) => {
-                queue.put(begin(out, 9));
+                queue.put(begin(out, RECORDS_KIND));
                 records.put(out);
             }
             Fact::Skip { queue, first, end } => {
@@ -298,7 +294,7 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         },
         7 => Fact::Bound(NamedBinding::read(fields)),
         8 => Fact::Unbound(NamedBinding::read(fields)),
-        9 => {
+        RECORDS_KIND => {
             let queue = QueueRef::read(fields);
             let records = QueueRecords::read(fields, whole);
             Fact::Records(queue, records.ok_or_else(|| FormatError::damaged(0, "a piece has a malformed batch"))?)

@@ -29,7 +29,7 @@ use crate::format::FormatError;
 use crate::format::v1::piece::Fact;
 use crate::journal::{Journal, MirrorRead, QueueRead};
 use crate::lineages::Branch;
-use crate::mirror::state::{Answer, Error, PAGE_BYTES, Request};
+use crate::mirror::state::{Answer, Error, PAGE_BYTES, Request, has_records};
 use crate::mirror::{self, MirrorError, SiteRole};
 use crate::reply::Reply;
 use crate::shard::placements::Placements;
@@ -298,7 +298,7 @@ impl FollowOps<'_> {
             _ => return Err(forgotten()),
         }
         // Admission has judged a request with records.
-        if !pieces.iter().any(|piece| Fact::has_records(piece)) {
+        if !pieces.iter().any(|piece| has_records(piece)) {
             self.check_log_room()?;
         }
         let (mut topics, transfer_before) = (Vec::new(), self.journal.last_transfer());

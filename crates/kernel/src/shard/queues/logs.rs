@@ -89,7 +89,7 @@ impl QueueOps<'_> {
         self.log_id(namespace, name)
     }
 
-    /// Appends records to a topic. `None` if the topic is gone or a mirror, or if it is compacted and a record has no key.
+    /// Appends records to a topic. `None` if the topic is gone or a mirror, or is compacted and a record has no key.
     pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, incoming: QueueBatch<'_>) -> Option<Lsn> {
         let topic = self.journal.state().topics.of_log(first).filter(|topic| !topic.is_mirror())?.clone();
         let count = topic.partitions.len();

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Puts the requests of links into commands, and their answers into replies.
+//!
+//! [`Command`] and [`Reply`] contain those types, so the types' own files must not know either.
+
+use crate::command::{Command, Publish};
+use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
+use crate::origin::Origin;
+use crate::reply::Reply;
+
+impl copies::Request {
+    /// Wraps the request for a shard.
+    pub fn command(self) -> Command {
+        Command::Mirror(Box::new(Request::Copy(self)))
+    }
+}
+
+impl logs::Request {
+    /// Wraps the request for a shard.
+    pub fn command(self) -> Command {
+        Command::Mirror(Box::new(Request::Logs(self)))
+    }
+}
+
+impl state::Request {
+    /// Wraps the request for a shard.
+    pub fn command(self) -> Command {
+        Command::Mirror(Box::new(Request::State(self)))
+    }
+}
+
+impl copies::Append {
+    /// The batch as the shard judges and stores it.
+    pub(crate) fn publish(&self) -> Option<Publish> {
+        let (partition, batch) = (self.partition, self.batch.clone()?);
+        let origin = Origin::of_stored(batch.header());
+        Some(Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None })
+    }
+}
+
+impl copies::Answer {
+    /// Reads the reply to [`copies::Request::command`].
+    ///
+    /// # Errors
+    /// The request has failed.
+    pub fn of(reply: Reply) -> Result<copies::Answer, copies::Error> {
+        match reply {
+            Reply::Mirror(Err(error)) => Err(copies::Error::Shard(error)),
+            Reply::Mirror(Ok(answer)) => match *answer {
+                Answer::Copy(answer) => answer,
+                _ => Err(copies::Error::Shard(MirrorError::LogFailed)),
+            },
+            _ => Err(copies::Error::Shard(MirrorError::LogFailed)),
+        }
+    }
+}
+
+impl logs::Answer {
+    pub(crate) fn reply(self) -> Reply {
+        Reply::Mirror(Ok(Box::new(Answer::Logs(Ok(self)))))
+    }
+}

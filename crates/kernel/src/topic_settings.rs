@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A topic's settings, as commands, catalogs and links carry them.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use std::sync::Arc;
+
+/// The stored setting that makes one topic of a home namespace a mirror. Only a link writes it, and
+/// keeps a value that the request brings ([`crate::mirror::logs::Request::PutTopic`]).
+pub const MIRROR_SETTING: &str = "polylog.mirror";
+
+/// A topic's settings: those that the kernel enforces, and those that it stores for the head.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct TopicSettings {
+    /// Retention removes records older than this. `None`: no age limit.
+    pub retention_ms: Option<u64>,
+    /// Retention removes a partition's oldest records beyond this size. `None`: no size limit.
+    pub retention_bytes: Option<u64>,
+    /// Maximum batch size.
+    pub batch_bytes_max: u32,
+    /// Compaction keeps only the last record of each key. `None`: no compaction.
+    pub compaction: Option<Compaction>,
+    /// The topic was declared as a stream: a queue that retains its records. A stream is bound to routed topics like a
+    /// queue. Any other topic joins the routed topic of the same name.
+    pub is_queue: bool,
+    /// New segments index the keys and message ids of the records, which makes [`crate::Command::Find`] cheap.
+    pub is_indexed: bool,
+    /// Opaque name-value pairs as the user wrote them, sorted by name.
+    pub stored: Arc<[(Arc<str>, Arc<str>)]>,
+}
+
+/// When and how a topic's partitions are compacted (`journal/spill/compaction.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Compaction {
+    /// Records younger than this are never compacted away.
+    pub lag_ms_min: u64,
+    /// A record older than this triggers compaction regardless of the dirty ratio.
+    pub lag_ms_max: u64,
+    /// A record older than this in the tail triggers a spill, because compaction works only on segments.
+    pub tail_ms_max: u64,
+    /// How long a tombstone (a record without a value) stays after compaction first finds it to be its key's last
+    /// record.
+    pub tombstone_ms: u64,
+    /// The uncompacted share of the stored bytes, in thousandths, that triggers compaction.
+    pub dirty_permille_min: u32,
+}
+
+impl Default for Compaction {
+    /// Kafka's defaults, which its users expect.
+    fn default() -> Compaction {
+        Compaction {
+            lag_ms_min: 0,
+            lag_ms_max: i64::MAX as u64,
+            tail_ms_max: 7 * 24 * 60 * 60 * 1000,
+            tombstone_ms: 24 * 60 * 60 * 1000,
+            dirty_permille_min: 500,
+        }
+    }
+}
+
+impl TopicSettings {
+    /// See [`crate::catalog::Topic::is_mirror`].
+    pub fn is_mirror(&self) -> bool {
+        self.stored.iter().any(|(name, _)| **name == *MIRROR_SETTING)
+    }
+}
+
+impl Default for TopicSettings {
+    /// Seven days, any size, batches up to 1 MiB and 12 bytes: Kafka's defaults, which its users expect.
+    fn default() -> TopicSettings {
+        TopicSettings {
+            retention_ms: Some(7 * 24 * 60 * 60 * 1000),
+            retention_bytes: None,
+            batch_bytes_max: 1024 * 1024 + 12,
+            compaction: None,
+            is_queue: false,
+            is_indexed: false,
+            stored: Arc::from([]),
+        }
+    }
+}
