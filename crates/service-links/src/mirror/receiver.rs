@@ -12,6 +12,7 @@ use crate::end::exchange::Load;
 use crate::end::line::{Halt, Line, Sites};
 use crate::wire::{Address, Call, Response, Stretch};
 use bytes::Bytes;
+use kernel::auth::access::is_administrator;
 use kernel::auth::{ACCESS, mirrored, registry};
 use kernel::catalog::Placement;
 use kernel::error::CoordinatorError;
@@ -29,6 +30,12 @@ const USER_ATTEMPTS_MAX: usize = 100;
 const USER_PAUSE_MS: u64 = 50;
 /// A warning names this many local users.
 const KEPT_NAMES_MAX: usize = 5;
+
+const FRESH_COPY: &str = "a fresh copy";
+const IMPORTED_USERS: &str = "imported users";
+const LOCAL_USERS: &str = "local users";
+/// The subjects of a mirror's warnings, which end when this site leads.
+pub(super) const WARNINGS: [&str; 3] = [FRESH_COPY, IMPORTED_USERS, LOCAL_USERS];
 
 /// The state of one lead.
 struct Follower<'a> {
@@ -145,7 +152,7 @@ impl Follower<'_> {
                 "the mirror has set {}/{index} aside and copies it afresh, because {why}; see `polylog link orphans`",
                 topic.name
             );
-            self.line.warn("a fresh copy", Some(warning));
+            self.line.warn(FRESH_COPY, Some(warning));
         }
     }
 
@@ -266,12 +273,12 @@ impl Follower<'_> {
     async fn import_users(&mut self, piece: &[u8]) {
         if let Err(why) = self.store_users(piece).await {
             let warning = format!("the mirror lacks some users or rules: {why}. Then pause and resume the link");
-            self.line.warn("imported users", Some(warning));
+            self.line.warn(IMPORTED_USERS, Some(warning));
         }
         if !self.kept_names.is_empty() {
             let names = self.kept_names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
             let warning = format!("the mirror keeps its own users of the same name, such as {names}");
-            self.line.warn("local users", Some(warning));
+            self.line.warn(LOCAL_USERS, Some(warning));
         }
     }
 
@@ -279,9 +286,12 @@ impl Follower<'_> {
     async fn store_users(&mut self, piece: &[u8]) -> Result<(), String> {
         let (line, mut refusal) = (self.line, "the users' shard is not available".to_owned());
         for _ in 0..USER_ATTEMPTS_MAX {
-            let imported = mirrored::import(&line.ctx(), &line.catalog().access, &self.sites.own.id.0, piece);
+            let access = line.catalog().access.clone();
+            let imported = mirrored::import(&line.ctx(), &access, &self.sites.own.id.0, piece);
             let mirrored::Imported { input, kept } = imported.map_err(|error| error.to_string())?;
-            self.kept_names.extend(kept.into_iter().take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
+            // Each site has its own administrators, such as `guest` and the link's user, so those are no surprise.
+            let kept = kept.into_iter().filter(|name| access.user(name).is_none_or(|user| !is_administrator(user)));
+            self.kept_names.extend(kept.take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
             let Some(input) = input else { return Ok(()) };
             match line.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
                 Reply::Coordinated(Ok(answer)) => match registry::read_answer(&answer) {

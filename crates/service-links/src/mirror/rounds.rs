@@ -33,6 +33,8 @@ const SWITCH_LAG_US_MAX: u64 = 5_000_000;
 const DRAINING_ROUNDS: usize = 2;
 /// The price of a piece beside its bytes.
 const PIECE_BYTES: usize = 96;
+const EXPORTED_USERS: &str = "exported users";
+const OBJECTS: &str = "objects";
 const SWITCH: &str = "a switch";
 
 struct Leader<'a> {
@@ -63,10 +65,11 @@ pub(super) async fn lead(line: &Line, sites: &Sites, standing: Standing, followe
         (common.exchange.is_outdated, common.exchange.response) = (false, None);
         common.follower = Some(follower);
     });
+    super::receiver::WARNINGS.into_iter().for_each(|subject| line.warn(subject, None));
     let (partitions, users) = (Partitions::new(standing.term), mirrored::Export::default());
     let outcome = Leader { line, sites, standing, begun: BTreeSet::new(), partitions, users }.run().await;
     line.change(|common| (common.follower, common.backlog, common.exchange.level_us) = (None, None, None));
-    [SWITCH, "objects", "exported users"].into_iter().for_each(|subject| line.warn(subject, None));
+    [EXPORTED_USERS, OBJECTS, SWITCH].into_iter().for_each(|subject| line.warn(subject, None));
     outcome
 }
 
@@ -185,7 +188,7 @@ impl Leader<'_> {
             (false, None) => Round::Partial,
             _ => Round::Blocked,
         };
-        line.warn("objects", obstacle);
+        line.warn(OBJECTS, obstacle);
         Ok(round)
     }
 
@@ -206,7 +209,7 @@ impl Leader<'_> {
     async fn send_users(&mut self) -> Result<(), Halt> {
         loop {
             let exported = self.users.next(&self.line.ctx(), &self.line.catalog().access, &self.sites.own.id.0);
-            self.line.warn("exported users", exported.as_ref().err().map(ToString::to_string));
+            self.line.warn(EXPORTED_USERS, exported.as_ref().err().map(ToString::to_string));
             let Ok(Some(mirrored::Exported { piece, marking })) = exported else { return Ok(()) };
             if let Some(input) = marking {
                 drop(self.line.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }));
