@@ -75,6 +75,7 @@ enum LaneState {
 
 /// Sends for as long as the connection lasts.
 pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    line.until_open().await;
     let (topics, lanes, turns) = Default::default();
     let receiver = SiteTag::of(&sites.other.id.0);
     let mut sender = Sender { line: line.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };

@@ -186,6 +186,11 @@ impl Line {
         }
     }
 
+    /// Waits for the other end's first pulse. The accepting end takes no call before it has stored its twin.
+    pub async fn until_open(&self) {
+        self.until(|common| common.theirs.as_ref().map(drop)).await;
+    }
+
     /// Waits until `holds` is true, but at most until the monotonic time `due_us`.
     pub async fn until_or(&self, due_us: u64, mut holds: impl FnMut(&Common) -> bool) {
         self.task.until(due_us, self.until(|common| holds(common).then_some(()))).await;

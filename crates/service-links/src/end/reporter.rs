@@ -22,7 +22,7 @@ const LAPSE_MS: u64 = 5_000;
 /// Reports until the link changes or goes.
 pub(super) async fn run(line: Line, sites: Sites, purpose: Purpose) -> Ending {
     let revision = line.common.lock().link.as_ref().map(|link| link.revision);
-    line.until(|common| common.theirs.as_ref().map(drop)).await;
+    line.until_open().await;
     loop {
         let (report, phase) = {
             let common = line.common.lock();

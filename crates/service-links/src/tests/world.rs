@@ -171,6 +171,11 @@ impl Place {
                 return true;
             };
             self.input.extend_from_slice(&bytes);
+            // One read brings several frames, before any shard has answered.
+            let is_due = |(at_us, bytes): &mut (u64, Option<Bytes>)| *at_us <= now.mono_us && bytes.is_some();
+            while let Some((_, Some(more))) = self.arriving.pop_front_if(is_due) {
+                self.input.extend_from_slice(&more);
+            }
             end.handle_input(now, &self.catalog, &mut self.input);
         } else {
             return false;

@@ -10,6 +10,7 @@
 //! accepting end             Welcome ->            Pulse, Call, Answer ...    Bye
 //! ```
 //! Both ends make calls. An end answers the calls of the other end in order, so an answer needs no number.
+//! An end makes its first call after the other end's first pulse.
 //!
 //! Invariants:
 //! 1. `Hello` and `Bye` keep their layout in every version, so that any two versions can explain a mismatch.
