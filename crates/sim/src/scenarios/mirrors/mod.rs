@@ -21,7 +21,7 @@ use judge::Book;
 use kernel::command::TopicSettings;
 use kernel::mirror::{self, SiteRole, Standing, logs};
 use kernel::queue::{DeadLetter, QueueSettings};
-use kernel::{Command, Reply};
+use kernel::{Command, Reply, queue_ledger};
 use model::{ShardId, TopicId};
 use plan::{At, Crash, Options, Step};
 use service_links::definitions::{Direction, Kind, Mirroring, Order};
@@ -29,6 +29,7 @@ use service_links::report::State;
 use service_links::requests::{Request, Verb};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 const LOG: TopicId = TopicId([1; 16]);
 /// An order lapses unless the home site stops within this time.
@@ -68,10 +69,11 @@ impl Run {
     async fn whole(self, plan: Vec<(usize, Planned<Step>)>) -> Checked {
         let stage = &self.stage;
         let dead_letter = Some(DeadLetter { topic: "".into(), key: Some((*b"dead").into()) });
+        let ledger = Arc::new(queue_ledger::Settings { has_dead_letters: true, ..Default::default() });
         let mut commands = vec![
             sites::topic(LOG, "log", self.options.partition_count, TopicSettings::default()),
             sites::topic(TopicId([2; 16]), "table", 1, sites::compacted()),
-            sites::queue("work", QueueSettings { priority_max: 2, dead_letter, ..QueueSettings::default() }),
+            sites::queue("work", QueueSettings { priority_max: 2, ledger, dead_letter, ..QueueSettings::default() }),
             sites::queue("dead", QueueSettings::default()),
             sites::queue("fed", QueueSettings::default()),
         ];
@@ -139,7 +141,7 @@ impl Run {
         match at {
             _ if !self.is_linked.get() => 0,
             At::Home(choice) if !homes.is_empty() => homes[choice % homes.len()],
-            At::Home(site) | At::Site(site) => site,
+            At::Home(site) | At::Site(site) => site % self.stage.site_count(),
         }
     }
 
