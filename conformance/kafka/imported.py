@@ -120,8 +120,9 @@ def compare(source, target):
         # A reader of uncommitted records must not see an aborted record either.
         equal(read(target, topic, partition, "read_uncommitted"), read(source, topic, partition), f"{topic}-{partition}")
         equal(end(target, topic, partition), end(source, topic, partition), f"the end of {topic}-{partition}")
-    ours = read(target, "state", 0)
-    expect(all(record in ours for record in read(source, "state", 0)), "a compacted record is missing")
+    # Each broker compacts at its own times.
+    ours, theirs = ({record[1]: record for record in read(broker, "state", 0)} for broker in (target, source))
+    equal(ours, theirs, "the last record of each key")
     with GroupWire(target.host_port) as wire:
         for topic, name, value in (("orders", "retention.ms", "7200000"), ("state", "cleanup.policy", "compact")):
             equal(wire.describe_configs(TOPIC, topic, [name])[1][name][0], value, f"{name} of {topic}")

@@ -11,8 +11,8 @@ use super::source::{Lane, SourceTopic};
 use super::{Dialect, Import, note_of, notes_under, unexpected};
 use kernel::Reply;
 use kernel::catalog::Topic;
-use kernel::mirror::Answer;
 use kernel::mirror::logs::{self, MIRROR_SETTING, Request, gap_offsets};
+use kernel::mirror::{Answer, MirrorError};
 use model::TopicId;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use serde::{Deserialize, Serialize};
@@ -266,7 +266,11 @@ impl<D: Dialect> Import<D> {
 /// Unwraps the reply to a [`Request`]. The outer error means that the shard has not looked at the request.
 pub fn answer(reply: Reply) -> Result<Result<logs::Answer, logs::Error>, String> {
     let Reply::Mirror(reply) = reply else { return Err(unexpected()) };
-    match *reply.map_err(|error| error.to_string())? {
+    let explain = |error: MirrorError| match error {
+        MirrorError::Denied => "the link's local user needs create, write and alter_settings on the topic".to_owned(),
+        other => other.to_string(),
+    };
+    match *reply.map_err(explain)? {
         Answer::Logs(answer) => Ok(answer),
         _ => Err(unexpected()),
     }
