@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// The source topics of one connection. Beyond this number the connection ends, and the next one begins with none.
 const SOURCES_MAX: usize = 65_536;
+/// An entry in a map, with the longest name.
+const SOURCE_BYTES: usize = 384;
 /// The partitions that one `Prepare` may name: a full list, and then the largest topic.
 const OFFERED_MAX: u64 = 2 * model::limits::PARTITIONS_PER_TOPIC_MAX as u64;
 /// The appends that wait for their sync at once. Rebuilding a batch can make it larger, so the bytes are bounded too.
@@ -55,6 +57,7 @@ struct Wave {
 
 /// Answers calls for as long as the connection lasts.
 pub(crate) async fn receive(line: Line, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
+    let mut charge = line.memory.charge();
     let mut receiver =
         Receiver { line: line.clone(), copying, sender: SiteTag::of(&sites.other.id.0), targets: BTreeMap::new() };
     loop {
@@ -63,6 +66,8 @@ pub(crate) async fn receive(line: Line, sites: Sites, copying: Copying) -> Resul
                 return Err(Halt::fault("the other site sends records against the link's direction"));
             }
             Call::Prepare(offers) => {
+                let bytes = (receiver.targets.len() + offers.len()) * SOURCE_BYTES;
+                charge.try_resize(bytes).map_err(|_| Halt::no_memory())?;
                 let rows = receiver.prepare(offers).await?;
                 line.common.lock().exchange.answer(Response::Prepared(rows));
             }

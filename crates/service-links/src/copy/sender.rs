@@ -30,6 +30,8 @@ use std::sync::Arc;
 const UPKEEP_MS: u64 = 250;
 /// The pause of a partition whose cause needs an operator.
 const RETRY_MS: u64 = 3_000;
+/// A lane in its map, with its turn.
+const LANE_BYTES: usize = 256;
 /// One `Prepare` ends with the topic that takes it beyond this many partitions.
 const OFFERED_MAX: usize = 4096;
 
@@ -80,12 +82,13 @@ pub(crate) async fn send(line: Line, sites: Sites, copying: Copying) -> Result<I
     let receiver = SiteTag::of(&sites.other.id.0);
     let mut sender = Sender { line: line.clone(), copying, receiver, chosen_under: None, topics, lanes, turns };
     let mut bundle = Bundle::new(Call::Copy);
-    let mut upkeep_us = 0;
+    let (mut upkeep_us, mut charge) = (0, line.memory.charge());
     loop {
         sender.note_events();
         if line.now().mono_us >= upkeep_us {
             bundle.flush(&line).await?;
             sender.choose_topics();
+            charge.try_resize(sender.lanes.len() * LANE_BYTES).map_err(|_| Halt::no_memory())?;
             sender.prepare().await?;
             sender.measure();
             upkeep_us = line.now().mono_us_after_ms(UPKEEP_MS);

@@ -201,7 +201,7 @@ impl Exchange {
     }
 
     pub fn count_in(&mut self, load: Load) {
-        self.counts.records_in += load.records;
+        self.counts.records_in = self.counts.records_in.saturating_add(load.records);
         self.counts.bytes_in += load.bytes;
     }
 }

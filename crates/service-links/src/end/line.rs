@@ -10,6 +10,7 @@ use crate::definitions::Link;
 use crate::report::Part;
 use crate::requests::{Answer, Change, Refusal, Request};
 use crate::wire::{Call, Frame, Pulse, Response, Site, Stance};
+use contract::memory::ClientMemory;
 use contract::tasks::{Asked, OWN_WATCH_MIN, Shared, Task};
 use kernel::mirror::Standing;
 use kernel::{Catalog, Command, Ctx};
@@ -80,6 +81,8 @@ pub(crate) struct Backlog {
 pub(crate) struct Line {
     pub task: Task,
     pub common: Shared<Common>,
+    /// Pays for the state that the other site can make this end grow.
+    pub memory: ClientMemory,
 }
 
 /// Both sites of an open link.
@@ -244,6 +247,10 @@ impl Line {
 impl Halt {
     pub fn fault(why: impl ToString) -> Halt {
         Halt::Fault(why.to_string())
+    }
+
+    pub fn no_memory() -> Halt {
+        Halt::fault("the link's user has no memory left for the link's topics; narrow the link's patterns")
     }
 
     /// For a reply or a response of the wrong kind.

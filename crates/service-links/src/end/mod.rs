@@ -108,8 +108,8 @@ impl End {
     }
 
     fn spawn<F: Future<Output = Done> + Send + 'static>(&mut self, start: impl FnOnce(Line) -> F) {
-        let common = self.common.clone();
-        self.tasks.spawn(self.ctx.clone(), |task| start(Line { task, common }));
+        let (common, memory) = (self.common.clone(), self.memory.clone());
+        self.tasks.spawn(self.ctx.clone(), |task| start(Line { task, common, memory }));
     }
 
     fn open(&mut self, Opened { sites, purpose }: Opened) {

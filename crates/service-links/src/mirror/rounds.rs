@@ -131,7 +131,8 @@ impl Leader<'_> {
 
     async fn hand_over(&mut self) -> Result<(), Halt> {
         self.line.wait(|exchange| exchange.is_answered().then_some(())).await?;
-        let next = Standing { role: SiteRole::Mirror, term: self.standing.term + 1, home: self.sites.other.id };
+        let next =
+            Standing { role: SiteRole::Mirror, term: self.standing.term.saturating_add(1), home: self.sites.other.id };
         change_standing(self.line, self.standing, next).await
     }
 
