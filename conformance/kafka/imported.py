@@ -140,6 +140,13 @@ def copy_late_records(source, target, link):
     equal([record[2] for record in read(target, "later", 0)], [b"first", b"new", b"late 1", b"late 2"], "the records")
 
 
+def import_over_tls(secured, target):
+    parts = {"tls_ca": "x509 -in ca.pem", "tls_certificate": "x509 -in client.pem", "tls_key": "pkey -in client.pem"}
+    tls = {name: secured.openssl(words).decode() for name, words in parts.items()}
+    link = Link(target, "tls", kind="kafka", addresses=[secured.tls_address], topics=["secret"], **tls)
+    link.until(lambda: end(target, "secret") == 1, "a record arrives over TLS with a client certificate")
+
+
 def move_in(shared):
     if "apache-kafka" in shared.absent:
         raise Skip(shared.absent["apache-kafka"])
@@ -162,10 +169,7 @@ def move_in(shared):
         compare(source, target)
         copy_late_records(source, target, link)
         equal(end(target, "secret"), -1, "the end of a topic that the link leaves out")
-        with open(secured.path("ca.pem"), encoding="ascii") as ca, open(secured.path("client.pem"), encoding="ascii") as own:
-            tls = {"tls": True, "tls_ca": ca.read(), **dict.fromkeys(("tls_certificate", "tls_key"), own.read())}
-        second = Link(target, "tls", kind="kafka", addresses=[secured.tls_address], topics=["secret"], **tls)
-        second.until(lambda: end(target, "secret") == 1, "a record arrives over TLS with a client certificate")
+        import_over_tls(secured, target)
 
 
 def cases(shared):

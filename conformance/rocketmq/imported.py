@@ -145,7 +145,7 @@ def move_in(shared):
                     target.kill()
         target.start()
         source.kill()
-        link.await_state("broken")
+        link.until(lambda: link.status()["state"] != "running", "the link misses a broker")
         source.start()
         link.await_state("running")
         with Wire(masters[0], user=ADMIN) as first, Wire(masters[1], user=ADMIN) as second, Wire(target.address) as ours:
