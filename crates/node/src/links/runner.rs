@@ -21,7 +21,6 @@ use service_links::report::{Counts, Report};
 use service_links::requests::{Answer, Change, Refusal, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -48,7 +47,7 @@ struct Attempt {
     reported: Mutex<Counts>,
     has_new_state: Notify,
     order: watch::Sender<Option<Order>>,
-    is_stopped: AtomicBool,
+    is_stopped: watch::Sender<bool>,
 }
 
 impl Runner {
@@ -82,7 +81,7 @@ impl Runner {
             report: Mutex::default(),
             reported: Mutex::default(),
             has_new_state: Notify::new(),
-            is_stopped: AtomicBool::new(false),
+            is_stopped: watch::Sender::new(false),
         })))
     }
 
@@ -191,11 +190,16 @@ impl Runner {
 
     /// True once the supervisor has dropped the attempt. A blocking thread of the attempt must then end.
     pub fn is_stopped(&self) -> bool {
-        self.0.is_stopped.load(Ordering::Relaxed)
+        *self.0.is_stopped.borrow()
     }
 
     pub(super) fn stop(&self) {
-        self.0.is_stopped.store(true, Ordering::Relaxed);
+        self.0.is_stopped.send_replace(true);
+    }
+
+    pub(super) async fn stopped(&self) {
+        // The attempt holds the sender, so the wait cannot fail.
+        _ = self.0.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await;
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {

@@ -8,10 +8,13 @@ use super::{Runner, Running};
 use crate::net::accept::Shared;
 use crate::net::connection::{Bounds, Connection, End as Closed, Outcome};
 use crate::net::dial::Dialled;
+use crate::net::mailbox::ConnectionMail;
 use crate::net::tls::Tls;
 use kernel::mirror::SiteId;
 use model::base64;
 use service_links::{End, Site};
+
+const GOODBYE: &str = "the link was paused, changed or deleted here, or has left its node";
 
 /// The facts about this site that only the node knows.
 pub(super) fn describe(shared: &Shared) -> Site {
@@ -33,7 +36,12 @@ fn first_bytes(id: &str) -> [u8; 16] {
 
 pub(super) fn dial(runner: Runner) -> Running {
     Box::pin(async move {
-        let (socket, tls) = match runner.dial_any().await? {
+        let dialled = tokio::select! {
+            biased;
+            () = runner.stopped() => return Ok(()),
+            dialled = runner.dial_any() => dialled?,
+        };
+        let (socket, tls) = match dialled {
             Dialled::Plain(socket) => (socket, None),
             Dialled::Tls(stream) => {
                 let (socket, connection) = stream.into_inner();
@@ -46,9 +54,19 @@ pub(super) fn dial(runner: Runner) -> Running {
         let open = |peer: &_, ctx| End::dial(peer, describe(shared), ctx, runner.link().clone(), password);
         let driver = entrance::enter(shared, (runner.namespace(), runner.definition()), ends, open)?;
         let (share, bounds) = (shared.memory.share(driver.memory()), Bounds { output_bytes_max: usize::MAX });
+        let mailbox = driver.mailbox.clone();
+        let goodbye = async {
+            runner.stopped().await;
+            mailbox.tell(ConnectionMail::Close(GOODBYE.into()));
+            std::future::pending::<Outcome>().await
+        };
         let mut connection = Box::new(Connection::new(shared.node.clone(), (socket, tls), driver, bounds, share));
+        let outcome = tokio::select! {
+            outcome = connection.run() => outcome,
+            outcome = goodbye => outcome,
+        };
         // Only the connections of an event loop migrate.
-        let Outcome::Ended(closed) = connection.run().await else { return Ok(()) };
+        let Outcome::Ended(closed) = outcome else { return Ok(()) };
         match closed {
             Closed::Closed if connection.has_finished() => Ok(()),
             Closed::Closed | Closed::Visits => Err(format!(

@@ -23,6 +23,8 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After an attempt of this length, the waits begin again at the shortest wait.
 const STEADY_TIME: Duration = Duration::from_secs(10);
+/// A stopped link between sites has this long to tell the other site why it ends.
+const GOODBYE_TIME: Duration = Duration::from_secs(1);
 
 /// Dropping a sender stops its link.
 type Threads = BTreeMap<requests::Runner, watch::Sender<()>>;
@@ -132,7 +134,18 @@ impl Post {
             };
         // An end of a link between sites reports by itself.
         let reporter = (!kind.joins_sites()).then(|| node.runtime.spawn(runner.clone().keep_reporting()));
-        let run = || runtime.block_on(self.unless_stopped(async { start(runner.clone()).await }));
+        let run = || {
+            runtime.block_on(async {
+                let mut running = start(runner.clone());
+                let outcome = self.unless_stopped(&mut running).await;
+                if outcome.is_none() && kind.joins_sites() {
+                    runner.stop();
+                    // The other site learns of the end from the closed socket at the latest.
+                    _ = tokio::time::timeout(GOODBYE_TIME, running).await;
+                }
+                outcome
+            })
+        };
         let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             node.metrics.connection_panics.add(1);
             Some(Err("the link has met a bug; the node's log has the details".to_owned()))
