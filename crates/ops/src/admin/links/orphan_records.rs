@@ -5,7 +5,7 @@
 //! Must not know: where orphans are stored.
 
 use crate::admin::error::not_now;
-use crate::admin::messages::{Encoding, Payload};
+use crate::admin::messages::Encoding;
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
 use bytes::Bytes;
 use kernel::command::Publish;
@@ -26,6 +26,7 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// An orphan, with everything that publishing it again needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct OrphanRecord {
     /// The topic; null for a message of a queue, and for a delayed message.
     pub topic: Option<String>,
@@ -38,9 +39,9 @@ pub struct OrphanRecord {
     /// Milliseconds since 1970.
     pub timestamp_ms: i64,
     /// The key.
-    pub key: Option<Payload>,
+    pub key: Option<OrphanBytes>,
     /// The value.
-    pub value: Option<Payload>,
+    pub value: Option<OrphanBytes>,
     /// All headers. The first header may be the writing protocol's own, which holds the message's properties.
     pub headers: Vec<OrphanHeader>,
     /// The number of the writing protocol.
@@ -49,22 +50,34 @@ pub struct OrphanRecord {
     pub route: Option<OrphanRoute>,
 }
 
+/// Bytes in JSON, which nothing truncates.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OrphanBytes {
+    /// The encoded bytes.
+    pub data: String,
+    /// The encoding of `data`.
+    pub encoding: Encoding,
+}
+
 /// A header of an orphan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct OrphanHeader {
     /// The name.
-    pub name: Payload,
+    pub name: OrphanBytes,
     /// The value.
-    pub value: Option<Payload>,
+    pub value: Option<OrphanBytes>,
 }
 
 /// The way of an orphan to its queues.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct OrphanRoute {
     /// The exchange. Empty for the default exchange.
     pub exchange: String,
     /// The routing keys.
-    pub keys: Vec<Payload>,
+    pub keys: Vec<OrphanBytes>,
     /// The priority.
     pub priority: u16,
     /// The time to live.
@@ -72,20 +85,21 @@ pub struct OrphanRoute {
     /// The rest of the delay, at the time of the export.
     pub delay_ms: Option<u64>,
     /// The name by which a client recalls a delayed message.
-    pub id: Option<Payload>,
+    pub id: Option<OrphanBytes>,
     /// The headers by which an exchange routes a delayed message.
     pub inputs: Vec<RoutingInput>,
 }
 
 /// A header or a property by which an exchange routes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct RoutingInput {
     /// `void`, `bool`, `int`, `float`, `bytes` or `other` for a header; `message_id`, `correlation_id` or `timestamp`.
     pub kind: String,
     /// The header's name.
-    pub name: Payload,
+    pub name: OrphanBytes,
     /// The value.
-    pub value: Payload,
+    pub value: OrphanBytes,
 }
 
 /// Consecutive orphans of one set.
@@ -155,6 +169,15 @@ impl Admin {
     }
 }
 
+impl OrphanBytes {
+    fn of(bytes: &[u8]) -> OrphanBytes {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => OrphanBytes { data: text.to_owned(), encoding: Encoding::Text },
+            Err(_) => OrphanBytes { data: base64::write(bytes), encoding: Encoding::Base64 },
+        }
+    }
+}
+
 pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -> Result<OrphanRecords> {
     let (end, mut records, mut bytes) = (orphans.offsets().end, Vec::new(), 0);
     let malformed = || AdminError::conflict(format!("a batch behind offset {from} is malformed"));
@@ -203,11 +226,11 @@ pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Resu
             record.ok_or_else(|| AdminError::conflict(format!("the record at offset {offset} is malformed")))?;
         let way = OrphanRoute {
             exchange: route.topic.to_string(),
-            keys: route.keys.iter().map(|key| Payload::whole(key)).collect(),
+            keys: route.keys.iter().map(|key| OrphanBytes::of(key)).collect(),
             priority: route.priority.into(),
             ttl_ms: route.ttl_ms,
             delay_ms: route.delay_ms,
-            id: route.id.as_deref().map(Payload::whole),
+            id: route.id.as_deref().map(OrphanBytes::of),
             inputs: route.attributes.as_deref().map(inputs).unwrap_or_default(),
         };
         let (queue, partition) = (queue.map(str::to_owned), route.partition);
@@ -218,8 +241,8 @@ pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Resu
 
 fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRecord {
     let header = |(name, value): (&[u8], Option<&[u8]>)| OrphanHeader {
-        name: Payload::whole(name),
-        value: value.map(Payload::whole),
+        name: OrphanBytes::of(name),
+        value: value.map(OrphanBytes::of),
     };
     OrphanRecord {
         topic: None,
@@ -227,8 +250,8 @@ fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRe
         queue: None,
         offset,
         timestamp_ms: record.timestamp_ms,
-        key: record.key.map(Payload::whole),
-        value: record.value.map(Payload::whole),
+        key: record.key.map(OrphanBytes::of),
+        value: record.value.map(OrphanBytes::of),
         headers: record.headers().map(header).collect(),
         origin: origin.0.into(),
         route: None,
@@ -238,8 +261,8 @@ fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRe
 fn inputs(attributes: &Attributes) -> Vec<RoutingInput> {
     let input = |kind: &str, name: &[u8], value: &[u8]| RoutingInput {
         kind: kind.to_owned(),
-        name: Payload::whole(name),
-        value: Payload::whole(value),
+        name: OrphanBytes::of(name),
+        value: OrphanBytes::of(value),
     };
     let headers = attributes.headers.iter().map(|(name, value)| match value {
         AttributeValue::Void => input("void", name, b""),
@@ -280,7 +303,7 @@ fn attributes(inputs: &[RoutingInput]) -> Result<Attributes> {
     Ok(attributes)
 }
 
-fn bytes(payload: &Payload) -> Result<Bytes> {
+fn bytes(payload: &OrphanBytes) -> Result<Bytes> {
     match payload.encoding {
         Encoding::Text => Ok(payload.data.clone().into()),
         Encoding::Base64 => {
@@ -290,7 +313,7 @@ fn bytes(payload: &Payload) -> Result<Bytes> {
 }
 
 fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
-    let optional = |payload: &Option<Payload>| payload.as_ref().map(bytes).transpose();
+    let optional = |payload: &Option<OrphanBytes>| payload.as_ref().map(bytes).transpose();
     let small =
         |number: u16| u8::try_from(number).map_err(|_| AdminError::invalid("origin and priority are below 256"));
     let headers = orphan.headers.iter().map(|header| Ok((bytes(&header.name)?, optional(&header.value)?)));
