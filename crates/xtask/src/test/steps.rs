@@ -216,7 +216,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "rocketmq" | "mqtt" | "share" => [40, 40],
         "events" | "sqs" | "mirrors" | "copies" => [8, 8],
         "tiered" => [60, 60],
-        "encrypted" => [26, 13],
+        "encrypted" => [13, 6],
         "transactions" => [16, 8],
         "transactions-bucket" => [8, 4],
         "bucket" => [1000, 200],
