@@ -19,8 +19,8 @@ use crate::scenarios::sites::{Fate, counted};
 use crate::sites::client::{Seen, number_in};
 use kernel::auth::mirrored::FIRST_SITE;
 use kernel::mirror::{self, Standing, logs, state};
-use model::PartitionId;
-use model::batch::{HEADER_BYTES, Records};
+use model::batch::{HEADER_BYTES, Header, Records};
+use model::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -286,8 +286,7 @@ impl Run {
             };
             for row in rows {
                 let records = self.stage.read_partition(site, (shard, row.partition)).await?;
-                let is_orphan =
-                    |seen: &&Seen| row.offsets().contains(&model::Offset(seen.offset)) && row.holds(&seen.header);
+                let is_orphan = |seen: &&Seen| row.holds(&Header { base_offset: Offset(seen.offset), ..seen.header });
                 numbers.extend(records.iter().filter(is_orphan).map(|seen| seen.number));
             }
         }
