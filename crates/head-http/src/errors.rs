@@ -136,7 +136,7 @@ impl Refusal {
 }
 
 fn no_owner() -> Refusal {
-    Kind::Unavailable.because("the shard has no owner at the moment, and the request had no effect")
+    Kind::Unavailable.because("the request had no effect: the shard has no owner now, or the home is another site")
 }
 
 fn in_doubt() -> Refusal {

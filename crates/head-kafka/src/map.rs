@@ -403,6 +403,26 @@ pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> Partitio
     }
 }
 
+/// Removes the batches without records. Returns whether there were any.
+pub fn hide_empty_batches(reply: &mut ReadReply) -> bool {
+    if reply.pieces.iter().all(|piece| headers(piece).all(|(_, header)| header.record_count > 0)) {
+        return false;
+    }
+    let kept = reply.pieces.iter().flat_map(|piece| {
+        let filled = headers(piece).filter(|(_, header)| header.record_count > 0);
+        filled.map(move |(at, header)| piece.slice(at..at + header.bytes))
+    });
+    reply.pieces = kept.collect();
+    reply.bytes = reply.pieces.iter().map(Bytes::len).sum();
+    true
+}
+
+/// The position and header of each batch in a piece of whole batches.
+fn headers(piece: &[u8]) -> impl Iterator<Item = (usize, Header)> + '_ {
+    let read = move |at: usize| Some((at, Header::read(piece.get(at..)?)?));
+    std::iter::successors(read(0), move |(at, header)| read(at + header.bytes.max(HEADER_BYTES)))
+}
+
 /// The offset after the last batch, found by stepping over the headers.
 fn next_offset(pieces: &[Bytes]) -> Option<u64> {
     let mut rest: &[u8] = pieces.last()?;

@@ -141,6 +141,22 @@ fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
 }
 
 #[test]
+fn an_old_client_reads_across_a_gap_without_seeing_its_empty_batch() {
+    for (version, reads_expected, values) in [(10, 2, &["c"][..]), (11, 1, &[][..])] {
+        let mut client = Client::with_topic("t", 1);
+        client.produce("t", 0, &["a", "b"]);
+        client.produce("t", 0, &["c"]);
+        let gap = model::batch::Batch::empty(2).bytes().to_vec();
+        let (start, next, high) = (Offset(0), Offset(2), Offset(3));
+        let reply =
+            ReadReply { bytes: gap.len(), pieces: vec![gap.into()], next, start, stable: high, high, aborted: vec![] };
+        client.kernel.instead.push_back(Reply::Read(Ok(reply)));
+        assert_eq!(rows(&client.call(version, &fetch(&[(0, 0)]))), [row(0, values)]);
+        assert_eq!(reads(&client), reads_expected);
+    }
+}
+
+#[test]
 fn a_failed_read_has_an_error_code_and_no_records() {
     let mut client = Client::with_topic("t", 1);
     client.kernel.partition("t", 0).start = 5;

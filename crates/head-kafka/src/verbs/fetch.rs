@@ -41,6 +41,8 @@ pub struct Running {
     reads: BTreeMap<u32, PendingRead>,
     next_part: u32,
     results: BTreeMap<Slot, PartResult>,
+    /// Where to read instead of the fetch offset, because only hidden empty batches lie between.
+    skipped_to: BTreeMap<Slot, u64>,
     bytes: usize,
     /// The summed byte limits of the reads in flight.
     bytes_reserved: usize,
@@ -87,6 +89,10 @@ const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 /// The first version whose response can name a preferred read replica.
 const REPLICA_VERSION_MIN: i16 = 11;
+/// The first version that is shown batches without records, which cover the gaps of mirrors.
+///
+/// kafka-go, whose last version is 10, starts over at offset 1 when a response ends with such a batch.
+const EMPTY_BATCH_VERSION_MIN: i16 = 11;
 /// The throttle time of a fetch that found no memory.
 const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
@@ -114,6 +120,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
         reads: BTreeMap::new(),
         next_part: 0,
         results: BTreeMap::new(),
+        skipped_to: BTreeMap::new(),
         bytes: 0,
         bytes_reserved: 0,
         is_urgent: false,
@@ -297,8 +304,14 @@ impl Running {
         }
     }
 
-    fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, reply: ReadReply) -> PartResult {
+    fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, mut reply: ReadReply) -> PartResult {
         let from = reading.want.fetch_offset;
+        let is_skipped = cx.format.version < EMPTY_BATCH_VERSION_MIN
+            && map::hide_empty_batches(&mut reply)
+            && reply.pieces.is_empty();
+        if is_skipped {
+            self.skipped_to.insert(reading.slot, reply.next.0);
+        }
         let offsets = u64::try_from(from).unwrap_or(0)..reply.next.0;
         let found = map::found(offsets.start, self.isolation, reply);
         if found.bytes > 0
@@ -322,6 +335,8 @@ impl Running {
                 watermarks: found.watermarks,
             };
             cx.fetches.set_caught_up(reading.partition, caught_up, cx.settings.fetch_session_partitions_max);
+        } else if is_skipped {
+            self.turns.push_back(reading.slot);
         } else if found.bytes == 0 {
             // The read was empty although more data exists. Retry in the next fetch.
             self.session.enqueue(reading.slot);
@@ -400,6 +415,7 @@ impl Running {
         }
         let part = self.next_part;
         self.next_part = self.next_part.wrapping_add(1);
+        let from = self.skipped_to.get(&slot).copied().unwrap_or(from);
         let command = map::read(&place, from, limit as u32, self.isolation, want.leader_epoch);
         cx.send(part, (place.shard, command));
         self.bytes_reserved += limit;

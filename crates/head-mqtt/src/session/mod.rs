@@ -481,7 +481,7 @@ impl Session for Connection {
             Event::Certificate(_) => self.login.iter_mut().for_each(|login| login.has_certificate = true),
             Event::Verdict(verdict) => outcome = self.handle_verdict(now, catalog, verdict),
             Event::Access(renewed) => outcome = self.renew(renewed.ok()),
-            Event::Notice(Notice::ConsumerGone(consumer)) => outcome = self.queue_deleted(consumer),
+            Event::Notice(Notice::ConsumerGone(consumer)) => outcome = self.queue_deleted(catalog, consumer),
             Event::Disconnect(_) => {
                 outcome = Err(match catalog.site_refusal(self.ctx.namespace) {
                     Some(reason) => Reason::SERVER_SHUTTING_DOWN.because(reason),

@@ -15,7 +15,7 @@ use crate::{errors, topic};
 use kernel::auth::{Action, Resource};
 use kernel::queue::{DeclareQueue, QueueError};
 use kernel::queue_ledger::ConsumerId;
-use kernel::{Command, Reply};
+use kernel::{Catalog, Command, Reply};
 use model::Now;
 
 /// The subscriptions of one session, and the filters of one packet. Further subscriptions get "Quota exceeded".
@@ -237,8 +237,12 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn queue_deleted(&self, consumer: ConsumerId) -> Result<(), Fault> {
-        let deleted = Reason::ADMINISTRATIVE_ACTION.because("an operator deleted a queue of the session");
+    pub(super) fn queue_deleted(&self, catalog: &Catalog, consumer: ConsumerId) -> Result<(), Fault> {
+        // Queues also drop their consumers when the namespace's home leaves this site.
+        let deleted = match catalog.site_role(self.ctx.namespace).refusal() {
+            Some(reason) => Reason::SERVER_SHUTTING_DOWN.because(reason),
+            None => Reason::ADMINISTRATIVE_ACTION.because("an operator deleted a queue of the session"),
+        };
         deleted.unless(!self.subscriptions.has_consumer(consumer.0 as u16))
     }
 

@@ -121,6 +121,10 @@ impl Admin {
 
 /// Declares missing built-in exchanges. A survey runs first, because only a declaration waits while the broker is busy.
 pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
+    if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
+        // A mirror gets its exchanges from the home.
+        return Ok(());
+    }
     // Unchecked: every namespace has the built-in exchanges, whoever asks first.
     let (system, commands) = (scope.acting_as(Principal::System), scope.dialect().built_in_exchanges());
     if let Some(Command::DeclareRoutedTopic(last)) = commands.last()
