@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives writers through commits, aborts, spills and crashes, and compares every kind of reader with plain lists.
 
-use super::client::{ask, ask_as, binding, declare, queue, replies, route, routed_topic, send, spill};
+use super::client::{WRITER, ask, ask_as, binding, declare, queue, replies, route, routed_topic, send, spill};
 use super::system::{Out, System, ctx};
 use crate::catalog::Placement;
 use crate::command::{Command, Compaction, Isolation, Origin, Publish, Read, TopicSettings, Trim};
@@ -322,6 +322,22 @@ fn a_routed_publish_passes_an_open_transaction_and_arrives_once() {
     client.end(&mut system, Marker::Commit);
     assert_eq!(system.take_all("q"), ["first", "behind"]);
     assert_eq!(committed(&mut system, 0), ["first", "routed", "behind"]);
+}
+
+#[test]
+fn a_routed_publish_that_a_spill_packs_with_owed_records_arrives_once() {
+    let mut system = bound_system(1);
+    let (mut client, to) = (Client::begin(&mut system, "a", true), system.placement("t", 0));
+    client.write(&mut system, 0, "first");
+    for (owed, routed) in [("second", "one"), ("third", "two")] {
+        let built = Publish { origin: WRITER, ..publish(to, build(&[record(owed)], WRITER.numbering())) };
+        assert!(matches!(ask(&mut system, to.shard, Command::Publish(built)), Reply::Published(Ok(_))));
+        system.call_all([send(route("t", routed))]);
+    }
+    assert_eq!(system.take_all("q"), ["one", "two"]);
+    spill(&mut system);
+    client.end(&mut system, Marker::Commit);
+    assert_eq!(system.take_all("q"), ["first", "second", "third"]);
 }
 
 #[test]

@@ -175,7 +175,7 @@ impl QueueOps<'_> {
         // A salvage can leave a gap where an owed range was, so the batch itself must be owed.
         let mut ranges = partition.transactions.iter().flat_map(|transactions| &transactions.owed);
         let owed = ranges.find(|range| range.end > header.base_offset).filter(|range| range.start < end);
-        let Some(from) = owed.map(|range| range.start) else { return Fed::Bytes(0) };
+        let Some((from, first_end)) = owed.map(|range| (range.start, range.end)) else { return Fed::Bytes(0) };
         // A volatile queue would deliver a record whose commit a crash can still undo.
         if header.transactional() && !header.control() && end > partition.stable() {
             return Fed::Undecided;
@@ -196,6 +196,10 @@ impl QueueOps<'_> {
             if !(from..end).contains(&offset) {
                 continue;
             }
+            // A spill can pack owed records with routed ones, which have reached their queues already.
+            if offset >= first_end && !self.owes_record(id, offset) {
+                continue;
+            }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
                 if !self.feed_slice(now, id, (header, std::mem::take(&mut slice)), offset) {
                     return Fed::Undecided;
@@ -211,6 +215,13 @@ impl QueueOps<'_> {
             slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
         if self.feed_slice(now, id, (header, slice), end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
+    }
+
+    fn owes_record(&self, id: PartitionId, offset: Offset) -> bool {
+        let partition = self.journal.state().partitions.get(id);
+        let Some(transactions) = partition.and_then(|found| found.transactions.as_ref()) else { return false };
+        let at = transactions.owed.partition_point(|range| range.end <= offset);
+        transactions.owed.get(at).is_some_and(|range| range.start <= offset)
     }
 
     /// Logs the copies of the records before `before` together with the entry that says so.
