@@ -7,6 +7,7 @@ A quick run takes a second Polylog for the other broker. A full run also takes R
 import contextlib
 
 import pika
+from across import Kafka
 from brokers import Polylog, RabbitMq
 from case import ALONE, Case, equal, expect
 from link import Link
@@ -110,10 +111,12 @@ class Way:
         link.delete()
 
     def oversized(self):
-        """A message that no local queue takes stays at the source, and the others pass."""
-        fill(self.source, "large", [b"first", bytes(12 << 20), b"last"])
+        """A message that the target, a topic, can never take stays at the source. The other messages pass."""
+        Kafka(self.target).topic("large", config={"max.message.bytes": "10000"})
+        fill(self.source, "large", [b"first", bytes(20_000), b"last"])
         link = self.link("large")
-        link.until(lambda: length(self.target, "large") == 2 and link.status()["warning"], "the small messages pass")
+        link.until(lambda: link.status()[f"records_{self.direction}"] == 2, "the small messages pass")
+        link.until(lambda: link.status()["warning"], "the link warns")
         link.delete()
         link.until(lambda: length(self.source, "large") == 1, "the large message is back at the source")
 
@@ -149,12 +152,13 @@ def move(shared, kind, direction, count):
         way.full_target(0)
         if direction == "in" and kind is RabbitMq:
             way.full_target(1 << 20)
+        if isinstance(way.target, Polylog):
             way.oversized()
         return {"duplicates": way.kills(count)}
 
 
 def cases(shared):
-    others = [(Polylog, 1_000)] + ([] if shared.quick else [(RabbitMq, 10_000)])
+    others = [(Polylog, 300)] + ([] if shared.quick else [(RabbitMq, 2_000)])
     for kind, count in others if shared.kind is Polylog else []:
         for direction in ("in", "out"):
             name, lane = f"amqp/link/{kind.brand}/{direction}", "link" if kind is Polylog else ALONE

@@ -9,8 +9,8 @@ import time
 import pika
 from brokers import Polylog
 from case import Case, equal, expect, until
-from confluent_kafka import KafkaError, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 WAIT_S_MAX = 30
 PRECONDITION_FAILED = 406
@@ -112,9 +112,9 @@ def fail_fast(shared):
         admin = AdminClient(servers)
         admin.create_topics([NewTopic("quick", 1, config={"overload.wait.ms": "0"})])["quick"].result(WAIT_S_MAX)
         broker.operate("POST", "quotas", {"namespace": "/", "limits": {"in_bytes_per_s": 100_000}})
-        confirmed_count, end = 0, time.monotonic() + WAIT_S_MAX
+        confirmed_count, deadline = 0, time.monotonic() + WAIT_S_MAX
         with contextlib.suppress(pika.exceptions.NackError):
-            while time.monotonic() < end:
+            while time.monotonic() < deadline:
                 channel.basic_publish("", "hurried", body)
                 confirmed_count += 1
             raise AssertionError("no publish is refused")
@@ -131,8 +131,8 @@ def fail_fast(shared):
             return codes[-1]
 
         equal(until(produce, WAIT_S_MAX, "a record is refused"), KafkaError.NOT_ENOUGH_REPLICAS, "Kafka's error")
-        stored_count = channel.queue_declare("quick", passive=True).method.message_count
-        equal(stored_count, codes.count(None), "the stored records")
+        [end] = admin.list_offsets({TopicPartition("quick", 0): OffsetSpec.latest()}).values()
+        equal(end.result(WAIT_S_MAX).offset, codes.count(None), "the stored records")
 
 
 def cases(shared):

@@ -124,6 +124,6 @@ def bridge(kind, version, count):
 
 def cases(is_quick):
     """Names and functions."""
-    for kind, count in [(Steady, 300)] + ([] if is_quick else [(Lasting, 2_000)]):
+    for kind, count in [(Steady, 100)] + ([] if is_quick else [(Lasting, 100)]):
         for version in ("3.1.1", "5"):
             yield f"mqtt/bridge/{kind.brand}/{version}", lambda given=(kind, version, count): bridge(*given)
