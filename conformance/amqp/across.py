@@ -23,8 +23,8 @@ class Kafka:
         # Keep a reference: pending requests die with the client.
         self.admin = AdminClient(self.servers)
 
-    def topic(self, name, partitions=1, config=None):
-        made = self.admin.create_topics([NewTopic(name, partitions, config=config or {})], operation_timeout=WAIT_S_MAX)
+    def topic(self, name, partitions=1):
+        made = self.admin.create_topics([NewTopic(name, partitions)], operation_timeout=WAIT_S_MAX)
         made[name].result(WAIT_S_MAX)
 
     def partitions(self, name):

@@ -36,6 +36,8 @@ class RabbitMq(Served):
         command = [SCRIPT, "--port", port, "--data", self.data_dir, "--plugins", "rabbitmq_consistent_hash_exchange"]
         if "management" in self.settings:
             command += ["--management", str(self.settings["management"])]
+        if "max_message_size" in self.settings:
+            command += ["--setting", f"max_message_size={self.settings['max_message_size']}"]
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
         expect(select.select([self.process.stdout], [], [], READY_S_MAX)[0], f"RabbitMQ is not ready within {READY_S_MAX} s")

@@ -7,7 +7,6 @@ A quick run takes a second Polylog for the other broker. A full run also takes R
 import contextlib
 
 import pika
-from across import Kafka
 from brokers import Polylog, RabbitMq
 from case import ALONE, Case, equal, expect
 from link import Link
@@ -27,6 +26,9 @@ EVERYTHING = {
     "user_id": "guest",
     "app_id": "shop",
 }
+# RabbitMQ's limit on a message, and a size that only the source of each direction takes.
+RABBITMQ_BYTES_MAX = {"in": 32 << 20, "out": 1 << 20}
+TOO_LARGE_BYTES = {"in": 17 << 20, "out": 2 << 20}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
@@ -111,11 +113,11 @@ class Way:
         link.delete()
 
     def oversized(self):
-        """A message that the target, a topic, can never take stays at the source. The other messages pass."""
-        Kafka(self.target).topic("large", config={"max.message.bytes": "10000"})
-        fill(self.source, "large", [b"first", bytes(20_000), b"last"])
+        """A message that the target can never take stays at the source. The other messages pass."""
+        fill(self.source, "large", [b"first", bytes(TOO_LARGE_BYTES[self.direction]), b"last"])
         link = self.link("large")
         link.until(lambda: link.status()[f"records_{self.direction}"] == 2, "the small messages pass")
+        equal({body for _, _, body in drain(self.target, "large")}, {b"first", b"last"}, "the messages")
         link.until(lambda: link.status()["warning"], "the link warns")
         link.delete()
         link.until(lambda: length(self.source, "large") == 1, "the large message is back at the source")
@@ -146,13 +148,14 @@ class Way:
 
 
 def move(shared, kind, direction, count):
-    with shared.fresh() as here, kind() as there:
+    settings = {"max_message_size": RABBITMQ_BYTES_MAX[direction]} if kind is RabbitMq else {}
+    with shared.fresh() as here, kind(settings) as there:
         way = Way(direction, here, there)
         way.properties()
         way.full_target(0)
         if direction == "in" and kind is RabbitMq:
             way.full_target(1 << 20)
-        if isinstance(way.target, Polylog):
+        if kind is RabbitMq:
             way.oversized()
         return {"duplicates": way.kills(count)}
 
