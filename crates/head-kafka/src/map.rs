@@ -403,6 +403,11 @@ pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> Partitio
     }
 }
 
+/// False if the pieces hold only empty batches, which cover the gaps of mirrors.
+pub fn has_records(pieces: &[Bytes]) -> bool {
+    pieces.iter().any(|piece| headers(piece).any(|(_, header)| header.record_count > 0))
+}
+
 /// Removes the batches without records. Returns whether there were any.
 pub fn hide_empty_batches(reply: &mut ReadReply) -> bool {
     if reply.pieces.iter().all(|piece| headers(piece).all(|(_, header)| header.record_count > 0)) {

@@ -141,8 +141,8 @@ fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
 }
 
 #[test]
-fn an_old_client_reads_across_a_gap_without_seeing_its_empty_batch() {
-    for (version, reads_expected, values) in [(10, 2, &["c"][..]), (11, 1, &[][..])] {
+fn a_fetch_in_a_gap_gets_the_records_behind_it() {
+    for version in [10, 11] {
         let mut client = Client::with_topic("t", 1);
         client.produce("t", 0, &["a", "b"]);
         client.produce("t", 0, &["c"]);
@@ -151,8 +151,8 @@ fn an_old_client_reads_across_a_gap_without_seeing_its_empty_batch() {
         let reply =
             ReadReply { bytes: gap.len(), pieces: vec![gap.into()], next, start, stable: high, high, aborted: vec![] };
         client.kernel.instead.push_back(Reply::Read(Ok(reply)));
-        assert_eq!(rows(&client.call(version, &fetch(&[(0, 0)]))), [row(0, values)]);
-        assert_eq!(reads(&client), reads_expected);
+        assert_eq!(rows(&client.call(version, &fetch(&[(0, 0)]))), [row(0, &["c"])]);
+        assert_eq!(reads(&client), 2);
     }
 }
 

@@ -306,9 +306,11 @@ impl Running {
 
     fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, mut reply: ReadReply) -> PartResult {
         let from = reading.want.fetch_offset;
-        let is_skipped = cx.format.version < EMPTY_BATCH_VERSION_MIN
-            && map::hide_empty_batches(&mut reply)
-            && reply.pieces.is_empty();
+        let is_gap = !reply.pieces.is_empty() && !map::has_records(&reply.pieces);
+        let end = if self.isolation.committed_only { reply.stable } else { reply.high };
+        // KafkaJS never moves past an empty batch by itself, so it must get the records behind.
+        let hides = cx.format.version < EMPTY_BATCH_VERSION_MIN || (is_gap && reply.next < end);
+        let is_skipped = hides && map::hide_empty_batches(&mut reply) && is_gap;
         if is_skipped {
             self.skipped_to.insert(reading.slot, reply.next.0);
         }
@@ -324,7 +326,7 @@ impl Running {
             // The watch may have fired before or after this read, so the partition cannot count as caught up.
             // The watch may also be spent, so a fetch that keeps waiting must read again.
             let keeps_waiting = !self.expired && self.bytes + found.bytes < self.min_bytes;
-            if found.bytes == 0 || keeps_waiting {
+            if found.bytes == 0 || is_gap || keeps_waiting {
                 self.turns.push_back(reading.slot);
             }
         } else if let Some(at) = found.caught_up_at {
@@ -371,9 +373,17 @@ impl Running {
         if !self.reads.is_empty() {
             return None;
         }
-        let enough = self.bytes >= self.min_bytes || (self.bytes > 0 && self.bytes >= self.bytes_max);
+        let is_full = self.bytes > 0 && self.bytes >= self.bytes_max;
+        let enough = is_full || (self.bytes >= self.min_bytes && !self.has_only_gaps());
         let done = enough || self.is_urgent || self.expired || self.session.is_empty();
         done.then(|| self.answer(cx))
+    }
+
+    /// Empty batches do not end a long poll, or a client that stays before them would fetch without pause.
+    fn has_only_gaps(&self) -> bool {
+        let has_records =
+            |result: &PartResult| matches!(result, PartResult::Found(found) if map::has_records(&found.pieces));
+        self.bytes > 0 && !self.results.values().any(has_records)
     }
 
     /// Reads one partition. Returns false if the read must wait for the next wave.
