@@ -9,20 +9,17 @@
 //!
 //! Invariant: a refused publish is never stored. Source: `docs/user/overload.md`.
 
+pub use crate::backpressure::{RETRY_MS, WAIT};
+pub use crate::survey::Probe;
+
 use crate::backpressure::Refusal;
 use crate::command::{Command, Condition, Publish, TopicSettings};
 use crate::error::{CoordinatorError, PublishError};
 use crate::queue::{Alter, Credit, DeclareQueue, Promise, QueueError, Route};
 use crate::reply::Reply;
-use borsh::{BorshDeserialize, BorshSerialize};
-use bytes::Bytes;
 use model::batch::{self, NewRecord};
 use std::sync::Arc;
 
-/// The topic setting, in milliseconds. -1 waits without a limit, and 0 never waits.
-pub const WAIT: &str = "overload.wait.ms";
-/// The retry delay of a refusal. No other refusal has this delay, so a head can tell the two apart.
-pub const RETRY_MS: u32 = 20;
 /// The answer to a [`Probe`] whose publish waits without a limit.
 pub const FOREVER: u64 = u64::MAX;
 
@@ -62,17 +59,6 @@ pub fn is_refusal(reply: &Reply) -> bool {
             | Reply::Committed(Err(QueueError::Overloaded { retry_after_ms: Some(RETRY_MS) }))
             | Reply::Coordinated(Err(CoordinatorError::Overloaded { retry_after_ms: RETRY_MS }))
     )
-}
-
-/// Asks a cell for the wait of a publish that a driver holds back.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum Probe {
-    /// The routes without their records.
-    Routes(Vec<Route>),
-    Via {
-        which: u8,
-        input: Bytes,
-    },
 }
 
 impl Probe {

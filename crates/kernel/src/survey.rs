@@ -46,7 +46,18 @@ pub enum Survey {
     Traffic,
     /// The wait of a publish under overload. Replies at once with [`crate::Reply::Done`] and the milliseconds, or with
     /// [`crate::overload::FOREVER`].
-    Wait(Box<crate::overload::Probe>),
+    Wait(Box<Probe>),
+}
+
+/// Asks a cell for the wait of a publish that a driver holds back.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Probe {
+    /// The routes without their records.
+    Routes(Vec<Route>),
+    Via {
+        which: u8,
+        input: Bytes,
+    },
 }
 
 impl Survey {

@@ -11,8 +11,8 @@
 //! Parked commands leave in FIFO order. Beyond half of the tail limit, their senders must pause (`senders.rs`). Only a
 //! sender that cannot pause is refused, with a retry delay. Acknowledged data is never dropped.
 //!
-//! A publish with a deadline (`overload.rs`) leaves the line at that time, and is refused. Such publishes have a room of
-//! their own before their senders pause, because a paused sender's next publish would wait in its socket.
+//! A publish with a deadline (`overload.rs`) leaves the line at that time, and is refused. Such publishes have a room
+//! of their own before their senders pause, because a paused sender's next publish would wait in its socket.
 //!
 //! Queue changes also wait for space. The holder's later commands wait behind them, because they may depend on the
 //! change. Requests to coordinators wait only for the extra room of notes, and so pass the parked records.
@@ -25,12 +25,16 @@ pub use senders::{Senders, Share};
 use crate::command::{Command, Ctx};
 use crate::error::{AlterError, CoordinatorError, DeclareError, Full, PublishError};
 use crate::mirror::MirrorError;
-use crate::overload;
 use crate::queue::QueueError;
 use crate::reply::Reply;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, Now, PartitionId, ShardId, Ticket};
 use std::collections::{BTreeSet, VecDeque};
+
+/// The topic setting that limits a wait, in milliseconds. -1 waits without a limit, and 0 never waits.
+pub const WAIT: &str = "overload.wait.ms";
+/// The retry delay after that wait. No other refusal has this delay, so a head can tell the two apart.
+pub const RETRY_MS: u32 = 20;
 
 /// Maximum pacing delay. A full tail can make publishes wait longer.
 pub const DELAY_MS_MAX: u64 = 50;
@@ -95,13 +99,13 @@ impl Refusal {
     /// The tail has no room, and the command cannot wait.
     pub const BUSY: Refusal = Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 };
     /// A publish has waited as long as its destinations allow.
-    pub const TIMED_OUT: Refusal = Refusal::Overloaded { retry_after_ms: overload::RETRY_MS };
+    pub const TIMED_OUT: Refusal = Refusal::Overloaded { retry_after_ms: RETRY_MS };
 
     /// Writes the refusal's log line.
     pub fn report(self, ctx: &Ctx, shard: ShardId) {
         let (setting, outcome) = match self {
             Refusal::StorageFull => ("data_dir", "the request is refused: the disk is full"),
-            Refusal::TIMED_OUT => (overload::WAIT, "the records are refused: the tail had no room in time"),
+            Refusal::TIMED_OUT => (WAIT, "the records are refused: the tail had no room in time"),
             Refusal::Overloaded { .. } => {
                 ("memory.tail_bytes_max", "the request is refused: the tail is full, and the request cannot wait")
             }
