@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 520;
+const MINUTES_MAX: u64 = 527;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -76,6 +76,9 @@ const STEPS: &[Step] = &[
     more(1, "sim --release cut --shards 3 --require-sometimes", "--seeds", 1_500),
     more(2, "sim --release events --shards 2 --require-sometimes", "--seeds", 400),
     more(1, "sim --release sqs --require-sometimes", "--seeds", 400),
+    more(3, "sim --release mirrors", "--seeds", 1_000),
+    more(2, "sim --release copies", "--seeds", 1_000),
+    more(2, "sim --release encrypted", "--seeds", 1_000),
     more(4, "sim --release meta", "--seeds", 1_000),
     step(12, "bench cost"),
     more(12, "torture kill", "--rounds", 200),
