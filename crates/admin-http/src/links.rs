@@ -14,6 +14,9 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::time::timeout;
 
+/// A link's figure with its further labels. `None` leaves the link out.
+type Sample = Option<(Vec<Label>, u64)>;
+
 #[derive(Default)]
 pub struct LinkExporter(Cache<Figures>);
 
@@ -45,7 +48,7 @@ async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Figures> {
 
 impl Figures {
     fn write_links(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let samples = |figure: &dyn Fn(&Link) -> Option<(Vec<Label>, u64)>| -> Samples<u64> {
+        let samples = |figure: &dyn Fn(&Link) -> Sample| -> Samples<u64> {
             let sample = |link: &Link| {
                 let own = vec![("vhost", link.namespace.clone()), ("name", link.name.clone())];
                 figure(link).map(|(further, value)| ([own, further].concat(), value))

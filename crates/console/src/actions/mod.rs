@@ -20,7 +20,7 @@ mod webhooks;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
 pub use input::{quoted, typed};
-pub use row::{POOL, WRITE_QUEUES};
+pub use row::WRITE_QUEUES;
 
 use crate::Outcome;
 use crate::parts::frame::{self, Screen};
