@@ -78,7 +78,7 @@ impl Connection {
         for request in requests {
             let request = Frame { opaque: self.opaque, ..request };
             self.opaque = self.opaque.wrapping_add(1);
-            output.push(access.login.iter().fold(request, |request, login| signed(request, login)).to_bytes());
+            output.push(access.login.iter().fold(request, signed).to_bytes());
         }
         self.socket.send(&output).map_err(|error| error.to_string())?;
         let (mut responses, deadline) = (BTreeMap::new(), Instant::now() + access.timeout);
