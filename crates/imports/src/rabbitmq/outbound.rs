@@ -285,7 +285,8 @@ impl Held {
     }
 }
 
-/// Prepares a message for a publish to `queue` by `user`. Everything that must change stays in an `x-original-*` header.
+/// Prepares a message for a publish to `queue` by `user`. Everything that must change stays in an `x-original-*`
+/// header.
 fn for_queue(message: Message, queue: &ShortString, user: Option<&str>) -> Option<Content> {
     let Message { exchange, routing_key, content } = message;
     let mut properties = Properties::new(content.properties).ok()?;

@@ -138,7 +138,7 @@ fn run(seed: u64, ledger: Settings) {
     let attach = |system: &mut System, holder: u64| {
         let consume = consumer(Some(1 + holder as u32 % 5));
         match holder % 3 {
-            0 if seed % 2 == 0 => consume_batches(system, holder, consume, (4, 2)),
+            0 if seed.is_multiple_of(2) => consume_batches(system, holder, consume, (4, 2)),
             _ => tell(system, holder, Command::Consume(consume)),
         }
     };
@@ -197,10 +197,9 @@ fn run(seed: u64, ledger: Settings) {
 
 #[test]
 fn sixteen_consumers_never_hold_one_key_at_once_and_a_stuck_key_blocks_no_other() {
-    let count = std::env::var("POLYLOG_ORDER_SEEDS").map_or(4, |count| count.parse().unwrap());
-    for seed in 0..count {
+    for seed in 0..4 {
         let outcome = std::panic::catch_unwind(|| run(seed, ordered()));
-        assert!(outcome.is_ok(), "POLYLOG_ORDER_SEEDS={} repeats the run", seed + 1);
+        assert!(outcome.is_ok(), "seed {seed}");
     }
 }
 

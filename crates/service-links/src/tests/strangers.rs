@@ -98,7 +98,10 @@ fn a_wrong_password_learns_nothing_about_the_site() {
 fn the_other_site_reaches_only_what_this_sites_definition_names() {
     let mut end = dialled(Direction::In);
     feed(&mut end, &[offer("payroll")]);
-    let is_refusal = |frame: &Frame| matches!(frame, Frame::Answer(Response::Prepared(rows)) if matches!(rows[..], [Prepared::Refused(_)]));
+    let is_refusal = |frame: &Frame| match frame {
+        Frame::Answer(Response::Prepared(rows)) => matches!(rows[..], [Prepared::Refused(_)]),
+        _ => false,
+    };
     assert!(output(&mut end).iter().any(is_refusal) && end.poll_command().is_none());
     feed(&mut end, &[offer("shared.news")]);
     assert!(matches!(end.poll_command().unwrap().command, Command::DeclareTopic(_)));
