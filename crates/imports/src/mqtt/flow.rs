@@ -222,23 +222,27 @@ impl Flow {
         let Some(number) = self.sent.remove(&packet_id) else { return };
         let held = &mut self.held[number - self.first];
         held.stage = Stage::Done;
-        let why = Fault::from(reason).text;
+        let why = explain(reason);
+        // These reasons may concern one message or every message. Only the fate of other messages tells.
+        let may_be_personal = [Reason::NOT_AUTHORIZED, Reason::IMPLEMENTATION_SPECIFIC].contains(&reason);
         match reason {
             _ if !reason.is_failure() => {
                 (self.last_taken, self.refusal) = (self.last_taken.max(Some(number)), None);
                 self.tally.add(&held.message);
             }
-            Reason::TOPIC_NAME_INVALID | Reason::PAYLOAD_FORMAT_INVALID => self.tally.miss(&held.message, why),
-            // The target takes other messages, so it forbids this very topic. Waiting would stop all topics.
-            Reason::NOT_AUTHORIZED if held.is_overtaken => {
+            Reason::TOPIC_NAME_INVALID | Reason::PAYLOAD_FORMAT_INVALID | Reason::PACKET_TOO_LARGE => {
+                self.tally.miss(&held.message, &why);
+            }
+            // The target takes other messages, so it rejects this very message. Waiting would stop all topics.
+            _ if may_be_personal && held.is_overtaken => {
                 self.refusal = None;
-                self.tally.miss(&held.message, why);
+                self.tally.miss(&held.message, &why);
             }
             _ => {
                 held.stage = Stage::Refused;
                 self.refusal = Some(format!("{}: {why}", String::from_utf8_lossy(&held.message.topic)));
                 let retry = self.retry.get_or_insert(Retry { at: now + RETRY_WAIT, holds_all: false });
-                retry.holds_all |= reason != Reason::NOT_AUTHORIZED;
+                retry.holds_all |= !may_be_personal;
             }
         }
     }
@@ -268,6 +272,26 @@ impl Tally {
         self.missed_count += 1;
         self.miss = Some(format!("{}: {why}", String::from_utf8_lossy(&message.topic)));
     }
+}
+
+/// The meaning of a reason at any broker. The texts of [`Fault`] mostly describe this broker's own causes.
+pub fn explain(reason: Reason) -> String {
+    let text = match reason {
+        Reason::PACKET_TOO_LARGE => "the message is too large",
+        Reason::MALFORMED_PACKET | Reason::PROTOCOL_ERROR => "the broker takes the packet for malformed",
+        Reason::TOPIC_NAME_INVALID => "the topic is invalid",
+        Reason::SERVER_UNAVAILABLE | Reason::SERVER_SHUTTING_DOWN => "the broker is unavailable",
+        Reason::NOT_AUTHORIZED
+        | Reason::QUOTA_EXCEEDED
+        | Reason::SERVER_BUSY
+        | Reason::SESSION_TAKEN_OVER
+        | Reason::TOPIC_FILTER_INVALID
+        | Reason::IMPLEMENTATION_SPECIFIC
+        | Reason::PAYLOAD_FORMAT_INVALID
+        | Reason::ADMINISTRATIVE_ACTION => Fault::from(reason).text,
+        Reason(code) => return format!("MQTT's reason code {code:#04x}"),
+    };
+    text.to_owned()
 }
 
 pub fn price(message: &Publish) -> usize {
@@ -348,6 +372,18 @@ mod tests {
         assert!(flow.refusal().is_some());
         assert_eq!(round(&mut flow, start + RETRY_WAIT, |_| Reason::SUCCESS), ["all/a"]);
         assert_eq!((acknowledged(&mut flow), flow.refusal()), (vec![1], None));
+    }
+
+    #[test]
+    fn a_message_that_the_target_can_never_take_holds_nothing_back() {
+        for (reason, round_count) in [(Reason::PACKET_TOO_LARGE, 1), (Reason::IMPLEMENTATION_SPECIFIC, 2)] {
+            let (mut flow, start) = (flow(9, &["edge/bad", "edge/good"]), Instant::now());
+            let answer = |topic: &str| if topic == "all/bad" { reason } else { Reason::SUCCESS };
+            for attempt in 0..round_count {
+                round(&mut flow, start + RETRY_WAIT * attempt, answer);
+            }
+            assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2], 1));
+        }
     }
 
     #[test]

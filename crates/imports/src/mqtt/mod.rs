@@ -168,11 +168,11 @@ fn refused_login<W: Wire>(version: Version, code: u8) -> String {
     let why = match code {
         1 | 0x84 if version == Version::V5 => "it lacks MQTT 5; give the link the version 3.1.1",
         1 => "it does not know this version of MQTT",
-        2 => "it rejects the client id",
+        2 | 0x85 => "it rejects the client id",
         3 => "it is unavailable",
-        4 => "the user name or the password is wrong",
-        5 => "the user is not authorized",
-        _ => Fault::from(Reason(code)).text,
+        4 | 0x86 => "the user name or the password is wrong",
+        5 | 0x87 => "the user is not authorized",
+        _ => &flow::explain(Reason(code)),
     };
     format!("{} refuses the login: {why}", W::NAME)
 }
@@ -211,7 +211,7 @@ impl<W: Wire> Side<W> {
             let Packet::Subscribed(codes) = answer else { return Err(format!("{} sent no SUBACK", W::NAME)) };
             for (filter, code) in wanted.filters.iter().zip(codes) {
                 if Reason(code).is_failure() {
-                    return Err(format!("{} refuses the filter {filter}: {}", W::NAME, Fault::from(Reason(code)).text));
+                    return Err(format!("{} refuses the filter {filter}: {}", W::NAME, flow::explain(Reason(code))));
                 } else if code < wanted.qos {
                     let warning = format!("{} grants only QoS 0 for {filter}, so messages may be lost", W::NAME);
                     runner.report(|report| report.warning = Some(warning));
@@ -261,7 +261,7 @@ impl<W: Wire> Side<W> {
                 Some(Packet::Pingresp) => {}
                 Some(Packet::Pubrel(packet_id)) => flow::put_ack(output, AckKind::Pubcomp, packet_id),
                 Some(Packet::Disconnect(reason)) => {
-                    return Err(format!("{} closed the connection: {}", W::NAME, Fault::from(reason).text));
+                    return Err(format!("{} closed the connection: {}", W::NAME, flow::explain(reason)));
                 }
                 other => return Ok(other),
             }
