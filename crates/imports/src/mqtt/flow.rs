@@ -23,7 +23,9 @@ pub const HELD_BYTES_MAX: usize = 4 << 20;
 const MESSAGE_BYTES: usize = 256;
 /// A broker of MQTT 3 announces no window.
 const WINDOW_MAX: usize = 1_024;
-const RETRY_WAIT: Duration = Duration::from_secs(1);
+pub const RETRY_WAIT: Duration = Duration::from_secs(1);
+/// After this many closed connections with only one message in flight, later messages may overtake that message.
+const CLOSES_MAX: u8 = 3;
 
 /// The topics of one direction. The filters begin with the source's prefix.
 #[derive(Clone, Debug, Default)]
@@ -58,6 +60,8 @@ pub struct Flow {
     last_id: u16,
     /// The number of the latest message that the target has taken.
     last_taken: Option<usize>,
+    /// The message in flight is a suspect, so no other message may go.
+    is_probing: bool,
     retry: Option<Retry>,
     /// The target's latest refusal, until the target takes a message.
     refusal: Option<String>,
@@ -71,6 +75,12 @@ struct Held {
     stage: Stage,
     /// The target had taken a later message before this attempt began.
     is_overtaken: bool,
+    /// The message was in flight when the target closed a connection, and now travels alone.
+    is_suspect: bool,
+    /// The connections that the target has closed while only this message was in flight.
+    close_count: u8,
+    /// The source's connection that brought the message still awaits the acknowledgement.
+    is_owed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -100,6 +110,7 @@ impl Flow {
             sent: HashMap::new(),
             last_id: 0,
             last_taken: None,
+            is_probing: false,
             retry: None,
             refusal: None,
             tally: Tally::default(),
@@ -166,7 +177,15 @@ impl Flow {
         }
         let bytes = price(&message);
         self.held_bytes += bytes;
-        self.held.push_back(Held { message, bytes, stage, is_overtaken: false });
+        self.held.push_back(Held {
+            message,
+            bytes,
+            stage,
+            is_overtaken: false,
+            is_suspect: false,
+            close_count: 0,
+            is_owed: true,
+        });
     }
 
     /// Writes messages for the target, as far as its window and `out` have room.
@@ -184,6 +203,9 @@ impl Flow {
             && self.sent.len() < window
             && let Some(held) = self.held.get_mut(self.next - self.first)
         {
+            if !self.sent.is_empty() && (self.is_probing || held.is_suspect) {
+                return;
+            }
             let number = self.next;
             self.next += 1;
             let (Stage::Waiting, Some(payload)) = (held.stage, &held.message.payload) else { continue };
@@ -213,6 +235,7 @@ impl Flow {
             } else {
                 (held.stage, held.is_overtaken) = (Stage::Sent, self.last_taken > Some(number));
                 self.sent.insert(self.last_id, number);
+                self.is_probing = held.is_suspect;
             }
         }
     }
@@ -247,11 +270,44 @@ impl Flow {
         }
     }
 
+    /// The target has closed the connection, which is MQTT 3's only way to refuse a message.
+    pub fn target_closed(&mut self, why: &str) {
+        let is_alone = self.sent.len() == 1;
+        for number in std::mem::take(&mut self.sent).into_values() {
+            let held = &mut self.held[number - self.first];
+            (held.stage, held.is_suspect) = (Stage::Waiting, true);
+            held.close_count = held.close_count.saturating_add(is_alone.into());
+            if is_alone && held.close_count > CLOSES_MAX && held.is_overtaken {
+                (held.stage, self.refusal) = (Stage::Done, None);
+                self.tally.miss(&held.message, why);
+            } else if held.close_count >= CLOSES_MAX {
+                held.stage = Stage::Refused;
+                self.refusal = Some(format!("{}: {why}", String::from_utf8_lossy(&held.message.topic)));
+            }
+        }
+        self.next = self.first;
+    }
+
+    /// Goes on with a new connection to the target. Refused messages wait, so that the others get their turn.
+    pub fn target_returned(&mut self, now: Instant, target: Connack) {
+        self.encoder.packet_bytes_max = target.packet_bytes_max;
+        self.target = target;
+        let holds_all = self.retry.as_ref().is_some_and(|retry| retry.holds_all);
+        self.retry = Some(Retry { at: now + RETRY_WAIT, holds_all });
+    }
+
+    /// The source's connection has ended. The source sends the held messages again, perhaps under other packet ids.
+    pub fn source_closed(&mut self) {
+        self.held.iter_mut().for_each(|held| held.is_owed = false);
+    }
+
     /// Writes the acknowledgements that are due to the source.
     pub fn acknowledge(&mut self, out: &mut BytesMut) {
-        while let Some(Held { message, bytes, .. }) = self.held.pop_front_if(|held| held.stage == Stage::Done) {
+        while let Some(Held { message, bytes, is_owed, .. }) = self.held.pop_front_if(|held| held.stage == Stage::Done)
+        {
             (self.held_bytes, self.first) = (self.held_bytes - bytes, self.first + 1);
             match message.qos {
+                _ if !is_owed => {}
                 Qos::AtMostOnce => {}
                 Qos::AtLeastOnce => put_ack(out, AckKind::Puback, message.packet_id),
                 // Only a session that another client has left behind can hold such a message.
@@ -384,6 +440,52 @@ mod tests {
             }
             assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2], 1));
         }
+    }
+
+    /// The target closes the connection at each topic that `closes`. Returns the topics that the target has taken.
+    fn connections(flow: &mut Flow, count: usize, closes: impl Fn(&str) -> bool) -> Vec<String> {
+        let (mut now, mut taken) = (Instant::now(), Vec::new());
+        for _ in 0..count {
+            flow.target_returned(now, flow.target.clone());
+            'connection: for _ in 0..20 {
+                for packet in packets(|out| flow.send(now, out)) {
+                    let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
+                    let topic = as_text(&publish.topic).unwrap();
+                    if closes(topic) {
+                        flow.target_closed("closed");
+                        break 'connection;
+                    }
+                    flow.answered(now, publish.packet_id, Reason::SUCCESS);
+                    taken.push(topic.to_owned());
+                }
+                now += RETRY_WAIT / 10;
+            }
+        }
+        taken
+    }
+
+    #[test]
+    fn messages_that_close_each_connection_are_dropped_once_other_messages_pass() {
+        let mut flow = flow(9, &["edge/a", "edge/bad", "edge/bad", "edge/b"]);
+        assert_eq!(connections(&mut flow, 12, |topic| topic == "all/bad"), ["all/a", "all/b"]);
+        assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2, 3, 4], 2));
+        assert_eq!(flow.refusal(), None);
+    }
+
+    #[test]
+    fn a_target_that_closes_at_every_message_loses_none() {
+        let mut flow = flow(9, &["edge/a", "edge/b"]);
+        assert!(connections(&mut flow, 20, |_| true).is_empty() && flow.refusal().is_some());
+        assert_eq!(connections(&mut flow, 1, |_| false), ["all/a", "all/b"]);
+        assert_eq!((acknowledged(&mut flow), flow.take_tally().missed_count), (vec![1, 2], 0));
+    }
+
+    #[test]
+    fn a_new_connection_of_the_source_gets_no_acknowledgement_of_the_old_one() {
+        let mut flow = flow(9, &["edge/a"]);
+        flow.source_closed();
+        assert_eq!(round(&mut flow, Instant::now(), |_| Reason::SUCCESS), ["all/a"]);
+        assert_eq!((acknowledged(&mut flow), flow.held_bytes()), (vec![], 0));
     }
 
     #[test]

@@ -126,12 +126,30 @@ async fn run(runner: &Runner) -> Result<(), String> {
     let version = if bridge.version == MqttVersion::V5 { Version::V5 } else { Version::V311 };
     let (user, password) = (runner.remote().user.as_deref(), runner.password());
     let login = Login { version, client_id: &remote_id, user, password, keep_alive_s: KEEP_ALIVE_S, ..login };
-    let (mut remote, remote_terms) = dial(runner, login, bridge.direction).await?;
-    remote.subscribe(runner, &remote_terms, wanted(&remote_id, &inward)).await?;
-
-    let keep_alive = Duration::from_secs(remote_terms.keep_alive_s.unwrap_or(KEEP_ALIVE_S).into());
-    let flows = (Flow::new(outward, version, remote_terms), Flow::new(inward, Version::V5, local_terms));
-    carry(runner, (local, remote), flows, keep_alive).await
+    let remote_wanted = wanted(&remote_id, &inward);
+    let (mut remote, mut terms) = dial(runner, login, bridge.direction).await?;
+    let (mut outward, mut inward) =
+        (Flow::new(outward, version, terms.clone()), Flow::new(inward, Version::V5, local_terms));
+    loop {
+        remote.subscribe(runner, &terms, remote_wanted.clone()).await?;
+        if outward.refusal().is_none() {
+            runner.report(|report| report.state = State::CatchingUp);
+        }
+        let keep_alive = Duration::from_secs(terms.keep_alive_s.unwrap_or(KEEP_ALIVE_S).into());
+        let why = carry(runner, (&mut local, &mut remote), (&mut outward, &mut inward), keep_alive).await?;
+        if !outward.awaits_target() || inward.is_full() {
+            return Err(why);
+        }
+        // A message may have caused the close. A new attempt would forget that message, and send it for ever.
+        outward.target_closed(&why);
+        inward.source_closed();
+        let error = outward.refusal().map_or(why, |why| format!("{} refuses a message for {why}", Socket::NAME));
+        runner.report(|report| (report.state, report.error) = (State::Broken, Some(error)));
+        drop(remote);
+        tokio::time::sleep(flow::RETRY_WAIT).await;
+        (remote, terms) = dial(runner, login, bridge.direction).await?;
+        outward.target_returned(Instant::now(), terms.clone());
+    }
 }
 
 fn mapping(bridge: &Bridge, direction: Direction, from: &str, to: &str) -> Result<Mapping, String> {
@@ -282,26 +300,28 @@ impl<W: Wire> Side<W> {
     }
 }
 
+/// Moves messages until the other broker closes the connection, and returns the reason.
 async fn carry(
     runner: &Runner,
-    (mut local, mut remote): (Side<Inside>, Side<Socket>),
-    (mut outward, mut inward): (Flow, Flow),
+    (local, remote): (&mut Side<Inside>, &mut Side<Socket>),
+    (outward, inward): (&mut Flow, &mut Flow),
     keep_alive: Duration,
-) -> Result<(), String> {
+) -> Result<String, String> {
     let (mut ticks, mut backlog, mut charge) = (seconds(), Backlog::default(), local.wire.local.memory().charge());
-    runner.report(|report| report.state = State::CatchingUp);
     loop {
         let now = Instant::now();
-        local.receive(now, &mut outward, &mut inward)?;
-        remote.receive(now, &mut inward, &mut outward)?;
+        local.receive(now, outward, inward)?;
+        if let Err(why) = remote.receive(now, inward, outward) {
+            return Ok(why);
+        }
         outward.send(now, &mut remote.wire.output);
         inward.send(now, &mut local.wire.output);
         outward.acknowledge(&mut local.wire.output);
         inward.acknowledge(&mut remote.wire.output);
-        backlog.moved(count(runner, &mut outward, &mut inward));
+        backlog.moved(count(runner, outward, inward));
         if let Some(waiting_count) = local.wire.waiting_count.take() {
             backlog.measured(now, waiting_count + outward.held_count() + inward.held_count());
-            report(runner, &backlog, &outward, &inward);
+            report(runner, &backlog, outward, inward);
         }
         let held_bytes = outward.held_bytes() + local.wire.held_bytes();
         local.wire.local.hold(held_bytes);
@@ -311,7 +331,11 @@ async fn carry(
         let reads_remote = !inward.is_full() && remote.wire.output.len() < UNSENT_BYTES_MAX;
         tokio::select! {
             moved = local.wire.exchange(!outward.is_full() || inward.awaits_target()) => moved?,
-            moved = remote.wire.exchange(reads_remote) => moved?,
+            moved = remote.wire.exchange(reads_remote) => {
+                if let Err(why) = moved {
+                    return Ok(why);
+                }
+            }
             () = until(retry_at) => {}
             _ = ticks.tick() => {
                 remote.wire.keep_alive(keep_alive, &packets::PINGREQ)?;

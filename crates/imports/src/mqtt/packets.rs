@@ -24,6 +24,7 @@ const RETAINED_IF_NEW: u8 = 0x10;
 
 pub const PINGREQ: [u8; 2] = [0xc0, 0];
 
+#[derive(Clone, Copy)]
 pub struct Login<'a> {
     pub version: Version,
     pub is_bridge: bool,
