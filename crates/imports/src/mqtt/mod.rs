@@ -20,7 +20,7 @@ use head_mqtt::topic;
 use head_mqtt::wire::{AckKind, Fault, Qos, Reason, Version};
 use inside::Inside;
 use node::links::{Runner, Running};
-use packets::{Connack, Login, Packet, Parser};
+use packets::{Connack, Login, Packet, Parser, Retained};
 use serde::{Deserialize, Serialize};
 use service_links::definitions::{Bridge, Direction, Kind, MqttVersion};
 use service_links::report::State;
@@ -91,6 +91,12 @@ struct Subscribed {
     qos: u8,
 }
 
+impl Subscribed {
+    fn qos(&self) -> Qos {
+        if self.qos == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce }
+    }
+}
+
 pub fn start(runner: Runner) -> Running {
     Box::pin(async move { run(&runner).await })
 }
@@ -120,7 +126,8 @@ async fn run(runner: &Runner) -> Result<(), String> {
     };
     let mut local = Side::new(Inside::open(runner)?, Version::V5);
     let local_terms = local.log_in(&login).await?.map_err(|code| refused_login::<Inside>(Version::V5, code))?;
-    local.subscribe(runner, &local_terms, wanted(&local_id, &outward)).await?;
+    let local_wanted = wanted(&local_id, &outward);
+    local.subscribe(runner, &local_terms, local_wanted.clone()).await?;
 
     let remote_id = bridge.client_id.clone().unwrap_or_else(|| format!("polylog-{}-{id:x}", definition.name));
     let version = if bridge.version == MqttVersion::V5 { Version::V5 } else { Version::V311 };
@@ -128,6 +135,12 @@ async fn run(runner: &Runner) -> Result<(), String> {
     let login = Login { version, client_id: &remote_id, user, password, keep_alive_s: KEEP_ALIVE_S, ..login };
     let remote_wanted = wanted(&remote_id, &inward);
     let (mut remote, mut terms) = dial(runner, login, bridge.direction).await?;
+    // A broker that has lost the session has usually lost the retained messages too. With both directions, that broker
+    // may have newer ones by now.
+    if bridge.direction == Direction::Out && local_terms.has_session && !terms.has_session {
+        let (filters, qos) = (&local_wanted.filters, local_wanted.qos());
+        local.call(&packets::subscribe(Version::V5, filters, qos, Retained::Always)).await?;
+    }
     let (mut outward, mut inward) =
         (Flow::new(outward, version, terms.clone()), Flow::new(inward, Version::V5, local_terms));
     loop {
@@ -224,8 +237,8 @@ impl<W: Wire> Side<W> {
         // In MQTT 3 each subscription brings the retained messages again, which would overwrite newer ones.
         let is_kept = self.version != Version::V5 && terms.has_session && noted == wanted;
         if !is_kept && !wanted.filters.is_empty() {
-            let qos = if wanted.qos == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce };
-            let answer = self.call(&packets::subscribe(self.version, &wanted.filters, qos)).await?;
+            let answer =
+                self.call(&packets::subscribe(self.version, &wanted.filters, wanted.qos(), Retained::IfNew)).await?;
             let Packet::Subscribed(codes) = answer else { return Err(format!("{} sent no SUBACK", W::NAME)) };
             for (filter, code) in wanted.filters.iter().zip(codes) {
                 if Reason(code).is_failure() {

@@ -19,10 +19,15 @@ const PUBLISH_HEAD_BYTES_MAX: usize = 5 + 2 + 65_535 + 2;
 const SESSION_EXPIRY_S: u32 = 7 * 24 * 3_600;
 /// Mosquitto's mark on the protocol level of MQTT 3. The broker then echoes nothing, and keeps the retain flag.
 const BRIDGE: u8 = 0x80;
-/// Retain handling: a repeated subscription gets no retained messages.
-const RETAINED_IF_NEW: u8 = 0x10;
 
 pub const PINGREQ: [u8; 2] = [0xc0, 0];
+
+/// The retain handling of MQTT 5: which subscriptions get the retained messages.
+#[derive(Clone, Copy)]
+pub enum Retained {
+    Always = 0x00,
+    IfNew = 0x10,
+}
 
 #[derive(Clone, Copy)]
 pub struct Login<'a> {
@@ -179,8 +184,8 @@ pub fn connect(login: &Login<'_>) -> Vec<u8> {
     packet(decode::CONNECT, &body)
 }
 
-pub fn subscribe(version: Version, filters: &[String], qos: Qos) -> Vec<u8> {
-    let of_bridge = Options::NO_LOCAL | Options::RETAIN_AS_PUBLISHED | RETAINED_IF_NEW;
+pub fn subscribe(version: Version, filters: &[String], qos: Qos, retained: Retained) -> Vec<u8> {
+    let of_bridge = Options::NO_LOCAL | Options::RETAIN_AS_PUBLISHED | retained as u8;
     with_filters(0x82, version, filters, Some(qos as u8 | if version == Version::V5 { of_bridge } else { 0 }))
 }
 
