@@ -188,7 +188,7 @@ impl Receiver {
 
     async fn append(
         &self,
-        Stretch { address, mut from, next, pieces, .. }: Stretch,
+        Stretch { address, mut from, next, start, pieces }: Stretch,
         wave: &mut Wave,
     ) -> Result<(), Halt> {
         let name = self.targets.get(&address.topic).ok_or_else(Halt::unfitting)?;
@@ -207,7 +207,8 @@ impl Receiver {
                 None => (None, next),
                 Some(None) => return Err(Halt::fault("a batch has arrived damaged; use TLS for the link")),
                 Some(Some((header, _))) if header.next_offset() <= from => continue,
-                Some(Some((header, stored))) => match copies::prepare(&stored, from, self.sender) {
+                // A trim can cut through a batch. The records before the cut are deleted, and must not cross.
+                Some(Some((header, stored))) => match copies::prepare(&stored, from.max(start), self.sender) {
                     Ok(batch) => (batch, if batches.peek().is_none() { next } else { header.next_offset() }),
                     Err(error) => {
                         let why = format!(

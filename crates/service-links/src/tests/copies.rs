@@ -107,6 +107,17 @@ fn retention_that_overtakes_a_broken_link_is_reported_at_both_sites() {
 }
 
 #[test]
+fn the_trimmed_front_of_a_batch_does_not_cross() {
+    let mut world = World::new();
+    world.declare(A, "orders", 1, TopicSettings::default());
+    world.publish_batch(A, "orders", 0, &["deleted", "kept"]).unwrap();
+    world.trim(A, "orders", 1);
+    world.link(copy(Direction::Out, "orders", "orders"));
+    world.pass(2_000);
+    assert_eq!(world.bodies(B, "orders", 0), ["kept"]);
+}
+
+#[test]
 fn the_accepting_site_can_pause_a_link_and_the_dialling_site_learns_why() {
     let mut world = World::new();
     world.link(copy(Direction::Out, "*", "*"));

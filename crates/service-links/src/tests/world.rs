@@ -315,9 +315,15 @@ impl World {
 
     /// Returns the record's offset. `None` if the site refuses.
     pub fn publish(&mut self, site: usize, topic: &str, index: usize, body: &str) -> Option<u64> {
+        self.publish_batch(site, topic, index, &[body])
+    }
+
+    pub fn publish_batch(&mut self, site: usize, topic: &str, index: usize, bodies: &[&str]) -> Option<u64> {
         let at = self.placement(site, topic, index)?;
-        let (value, timestamp_ms) = (Some(body.to_owned().into()), self.now.wall_ms as i64);
-        let batch = batch::build(&[NewRecord { value, timestamp_ms, ..NewRecord::default() }], Numbering::NONE);
+        let timestamp_ms = self.now.wall_ms as i64;
+        let record =
+            |body: &str| NewRecord { value: Some(body.to_owned().into()), timestamp_ms, ..NewRecord::default() };
+        let batch = batch::build(&Vec::from_iter(bodies.iter().copied().map(record)), Numbering::NONE);
         let (partition, origin) = (at.partition, Origin(0));
         let publish =
             Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true, writer: None };
