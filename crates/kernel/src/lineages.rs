@@ -6,12 +6,16 @@
 //! A queue has one [`Uid`] at all sites. A **fork** is a random number for a namespace's history since its latest
 //! forced promotion. That promotion notes each queue's end: the former home's records from there on are orphans.
 //!
+//! A site that is restored from a backup gives used offsets to other records. A [`Stamp`] on each page reveals this.
+//!
 //! ```text
 //! key (big-endian)                  value (little-endian)
 //! 0 | namespace u64                 salt u64 | fork u64                           a namespace that has had a link
 //! 1 | queue u64                     uid | fork u64 | the namespace's fork u64     a queue that a mirror has received
 //! 2 | namespace u64 | uid           fork before u64 | fork after u64 | end u64    a queue at a forced promotion
 //! 3 | namespace u64 | queue u64     the former name, or nothing for delays        a queue of orphans
+//! 4 | namespace u64                 count u64                                     the last stamp that has left
+//! 5 | namespace u64                 salt u64 | count u64                          the last stamp that has arrived
 //! ```
 //! Bound: a queue has one note of kind 1 or 3, which ends with the queue. A promotion replaces all notes of kind 2.
 
@@ -47,12 +51,21 @@ pub(crate) struct Branch {
     pub fork: u64,
 }
 
+/// Numbers a page that the site with this salt has sent to any mirror. The count is durable before the page leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub salt: u64,
+    pub count: u64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Branch(NamespaceId),
     Received(PartitionId),
     Forked(NamespaceId, Uid),
     Orphans(NamespaceId, PartitionId),
+    Sent(NamespaceId),
+    Heard(NamespaceId),
 }
 
 impl Key {
@@ -62,6 +75,8 @@ impl Key {
             Key::Received(queue) => (1, &[queue.0]),
             Key::Forked(namespace, Uid(salt, id)) => (2, &[namespace.0, salt, id]),
             Key::Orphans(namespace, queue) => (3, &[namespace.0, queue.0]),
+            Key::Sent(namespace) => (4, &[namespace.0]),
+            Key::Heard(namespace) => (5, &[namespace.0]),
         };
         [kind].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
     }
@@ -75,6 +90,8 @@ impl Key {
             (1, [queue]) => Key::Received(PartitionId(number(queue))),
             (2, [namespace, salt, id]) => Key::Forked(NamespaceId(number(namespace)), Uid(number(salt), number(id))),
             (3, [namespace, queue]) => Key::Orphans(NamespaceId(number(namespace)), PartitionId(number(queue))),
+            (4, [namespace]) => Key::Sent(NamespaceId(number(namespace))),
+            (5, [namespace]) => Key::Heard(NamespaceId(number(namespace))),
             _ => return None,
         })
     }
@@ -95,6 +112,21 @@ impl Key {
 impl Branch {
     pub(crate) fn entry(self, namespace: NamespaceId) -> Entry {
         Key::Branch(namespace).put(&[self.salt, self.fork])
+    }
+}
+
+impl Stamp {
+    pub(crate) fn sent(self, namespace: NamespaceId) -> Entry {
+        Key::Sent(namespace).put(&[self.count])
+    }
+
+    pub(crate) fn heard(self, namespace: NamespaceId) -> Entry {
+        Key::Heard(namespace).put(&[self.salt, self.count])
+    }
+
+    /// True if both stamps are one site's, and this stamp is the later.
+    pub(crate) fn follows(self, other: Stamp) -> bool {
+        self.salt == other.salt && self.count > other.count
     }
 }
 
@@ -131,6 +163,17 @@ impl Lineages {
 
     pub(crate) fn branch(&self, namespace: NamespaceId) -> Branch {
         self.numbers(Key::Branch(namespace)).map_or_else(Branch::default, |[salt, fork]| Branch { salt, fork })
+    }
+
+    /// This site's last stamp.
+    pub(crate) fn sent(&self, namespace: NamespaceId) -> Stamp {
+        let count = self.numbers(Key::Sent(namespace)).map_or(0, |[count]| count);
+        Stamp { salt: self.branch(namespace).salt, count }
+    }
+
+    /// The last stamp that this site has got as a mirror.
+    pub(crate) fn heard(&self, namespace: NamespaceId) -> Option<Stamp> {
+        self.numbers(Key::Heard(namespace)).map(|[salt, count]| Stamp { salt, count })
     }
 
     /// The namespaces that have had a link.

@@ -240,7 +240,7 @@ fn round(home: &mut Site, mirror: &mut Site) -> Vec<Fact> {
     assert!(end.is_complete);
     mirror.apply(&end.closing);
     facts.extend(end.closing.iter().map(|piece| Fact::decode(&piece.bytes).expect("a fact")));
-    facts.retain(|fact| !matches!(fact, Fact::Fork(_)));
+    facts.retain(|fact| !matches!(fact, Fact::Fork(_) | Fact::Stamp(_)));
     facts
 }
 
@@ -494,6 +494,31 @@ fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() 
         assert_eq!(old.request(cell, Request::DropOrphans { id: row.id, before: u64::MAX }), Ok(Answer::Done));
     }
     assert!(old.orphans().is_empty());
+}
+
+/// The restored site is a twin of the home that has missed the last round.
+#[test]
+fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {
+    for is_promoted in [false, true] {
+        let [(mut home, mut mirror), (mut restored, _)] = [(); 2].map(|()| linked([plain("q")]));
+        home.succeed([send(to_queue("q", "before"))]);
+        round(&mut home, &mut mirror);
+        restored.succeed([send(to_queue("q", "after"))]);
+        let (mut leader, mut follower, wanted) = if is_promoted {
+            mirror.set(SiteRole::Home, 2, Some(2_000));
+            restored.set(SiteRole::Mirror, 2, None);
+            (mirror, restored, "before")
+        } else {
+            (restored, mirror, "after")
+        };
+        for sent_count in [1, 0] {
+            connect(&mut leader, &mut follower);
+            assert_eq!(record_count(&round(&mut leader, &mut follower)), sent_count);
+        }
+        assert!(matches!(&follower.orphans()[..], [(name, routes)] if name == "q" && routes.len() == 1));
+        follower.set(SiteRole::Home, 3, None);
+        assert_eq!(follower.take_all("q"), [wanted]);
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@
 //! 15 fork           fork
 //! 16 has            digest u64 | the object's deletion, as a piece
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
+//! 18 stamp          salt | count
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and a routed topic's name text, or 2 and a topic's id 16 B
@@ -37,7 +38,7 @@ use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{put_binding, put_routed_topic, read_binding, read_routed_topic};
 use crate::format::v1::topic::{put_topic, read_topic};
 use crate::group_ledger::Delta;
-use crate::lineages::{Lineage, Uid};
+use crate::lineages::{Lineage, Stamp, Uid};
 use crate::mirror::state::RECORDS_KIND;
 use crate::origin::Origin;
 use crate::queue::{Queue, RoutedTopic};
@@ -51,6 +52,7 @@ use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
 const NOWHERE: NamespaceId = NamespaceId(0);
+pub(crate) const STAMP_KIND: u8 = 18;
 
 /// One piece, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +106,8 @@ pub(crate) enum Fact {
         deletion: Box<Fact>,
     },
     HasQueue(QueueRow),
+    /// Begins a page. An inventory begins with the last stamps that the mirror's site has sent and has got.
+    Stamp(Stamp),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,6 +262,7 @@ impl Fact {
                 deletion.put(out);
             }
             Fact::HasQueue(row) => row.put(begin(out, 17)),
+            Fact::Stamp(stamp) => put_numbers(begin(out, STAMP_KIND), [stamp.salt, stamp.count]),
         }
     }
 
@@ -314,6 +319,7 @@ fn read_fact(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Fact, FormatError
         }
         15 => Fact::Fork(fields.varint()),
         17 => Fact::HasQueue(QueueRow::read(fields)),
+        STAMP_KIND => Fact::Stamp(Stamp { salt: fields.varint(), count: fields.varint() }),
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
     })

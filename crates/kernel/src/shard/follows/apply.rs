@@ -94,6 +94,9 @@ impl FollowOps<'_> {
                     self.journal.log(Branch { salt, fork }.entry(ctx.namespace));
                 }
             }
+            Fact::Stamp(stamp) => {
+                self.journal.log(stamp.heard(ctx.namespace));
+            }
             Fact::Has { .. } | Fact::HasQueue(_) => return Err(Error::Malformed),
         }
         Ok(())

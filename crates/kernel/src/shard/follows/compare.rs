@@ -53,6 +53,8 @@ impl Comparison {
                 return Ok(());
             }
             Fact::Has { deletion, .. } => *deletion,
+            // `stamps.rs` has judged this row.
+            Fact::Stamp(_) => return Ok(()),
             _ => return Err(Error::Malformed),
         };
         if marks.deleted_bytes > DELETED_BYTES_MAX {

@@ -12,6 +12,7 @@
 //! | `apply.rs` | mirror | facts become entries |
 //! | `orphans.rs` | both | the records that a former home has kept |
 //! | `resting.rs` | both | the effect of a new role on queues and lineages |
+//! | `stamps.rs` | both | whether a site has gone back to a backup |
 //!
 //! All state here is volatile. After a restart or a move, a link compares again, which sends no object twice.
 //! Pages are made at the end of a drain, when every ledger's outcomes are logged.
@@ -23,6 +24,7 @@ mod orphans;
 mod records;
 mod resting;
 mod rounds;
+mod stamps;
 
 use crate::command::Ctx;
 use crate::format::FormatError;
@@ -206,6 +208,7 @@ impl FollowOps<'_> {
     }
 
     fn compare(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
+        self.compare_stamps(ctx, rows)?;
         self.with_follower((ctx.namespace, ctx.holder), |follower, journal, marks| {
             rows.iter().try_for_each(|row| match decode(row) {
                 // A newer mirror keeps the objects that this version does not know.
@@ -231,7 +234,7 @@ impl FollowOps<'_> {
             self.journal.close_frame();
         }
         let mut has_read = read.is_some();
-        let (page, transfer) = loop {
+        let (mut page, transfer) = loop {
             let progress = self.with_follower(key, |follower, journal, marks| {
                 if has_read {
                     follower.take_blocks(journal, marks, read.take());
@@ -250,6 +253,9 @@ impl FollowOps<'_> {
             }
         };
         if let Some(ticket) = self.follows.followers.get_mut(&key).and_then(|following| following.ticket.take()) {
+            if is_cell {
+                self.stamp(key.0, &mut page);
+            }
             let (answer, after) = (Answer::Page(page), self.journal.state().applied);
             self.follows.held.push(Held { to: (key.1, ticket), answer, after, transfer, topics: Vec::new() });
         }
@@ -268,13 +274,14 @@ impl FollowOps<'_> {
         if self.journal.state().site_role(ctx.namespace) != SiteRole::Mirror && self.is_cell(ctx.namespace) {
             return Err(Error::NotMirror);
         }
+        let (mut pieces, mut bytes) = (Vec::new(), 0);
         if is_first {
+            pieces = self.stamp_rows(ctx);
             self.follows.feeders.insert(ctx.namespace, (ctx.holder, Walk::START));
         }
         let feeder = self.follows.feeders.get_mut(&ctx.namespace).filter(|(holder, _)| *holder == ctx.holder);
         let (_, walk) = feeder.ok_or_else(forgotten)?;
         let objects = objects::Objects { state: self.journal.state(), namespace: ctx.namespace };
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
         for _ in 0..STEPS_MAX {
             walk.step(objects, &mut |object| {
                 let piece = objects.row(&object).map(|row| objects.piece(&row));

@@ -73,7 +73,11 @@ impl FollowOps<'_> {
                 self.queues.with(self.journal).delete_mirrored(namespace, id);
             }
             self.forget_forked(namespace);
-            self.journal.log(Key::Branch(namespace).removal());
+            for key in [Key::Sent(namespace), Key::Heard(namespace), Key::Branch(namespace)] {
+                if self.journal.state().lineages().has(key) {
+                    self.journal.log(key.removal());
+                }
+            }
         }
     }
 }

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Notices that a site has gone back to a backup, so that two sites' queues have other records at the same offsets.
+//!
+//! Owns: the stamps on pages and in inventories. Must not know: what a new fork means for a queue (`compare.rs`).
+//!
+//! A site's count grows only while a link works, so new publishes cannot hide a restore, as they do with a queue's end.
+
+use super::{FollowOps, decode};
+use crate::command::Ctx;
+use crate::format::v1::piece::{Fact, STAMP_KIND};
+use crate::lineages::{Branch, Key, Stamp};
+use crate::mirror::state::{Error, Page, Piece, Place};
+use bytes::Bytes;
+use model::NamespaceId;
+
+fn piece(stamp: Stamp) -> Piece {
+    Piece { place: Place::Cell, bytes: Fact::Stamp(stamp).encode().into() }
+}
+
+impl FollowOps<'_> {
+    /// Stamps a cell's page of definitions and records. A log without room must not hold the page back.
+    pub(super) fn stamp(&mut self, namespace: NamespaceId, page: &mut Page) {
+        if page.pieces.is_empty() || self.journal.has_failed() || !self.journal.has_room_for_consumers() {
+            return;
+        }
+        let last = self.journal.state().lineages().sent(namespace);
+        let stamp = Stamp { count: last.count.saturating_add(1), ..last };
+        self.journal.log(stamp.sent(namespace));
+        page.pieces.insert(0, piece(stamp));
+    }
+
+    /// The first rows of an inventory.
+    pub(super) fn stamp_rows(&self, ctx: &Ctx) -> Vec<Piece> {
+        if !self.is_cell(ctx.namespace) {
+            return Vec::new();
+        }
+        let lineages = self.journal.state().lineages();
+        lineages.heard(ctx.namespace).into_iter().chain([lineages.sent(ctx.namespace)]).map(piece).collect()
+    }
+
+    /// Begins a new fork if either site has forgotten a page that the other site has got.
+    ///
+    /// The mirror then keeps its queues' records, and the topics that the home lacks, as orphans.
+    pub(super) fn compare_stamps(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
+        let namespace = ctx.namespace;
+        for row in rows.iter().filter(|row| row.first() == Some(&STAMP_KIND)) {
+            let Ok(Fact::Stamp(theirs)) = decode(row) else { continue };
+            let lineages = self.journal.state().lineages();
+            let branch = lineages.branch(namespace);
+            // Each of these entries keeps the next comparison from finding the same loss.
+            let (entry, change) = if branch.salt == 0 {
+                continue;
+            } else if theirs.follows(lineages.sent(namespace)) {
+                (theirs.sent(namespace), "has lost data that its mirror has, and copies its queues afresh")
+            } else if lineages.heard(namespace).is_some_and(|heard| heard.follows(theirs)) {
+                (Key::Heard(namespace).removal(), "copies its queues afresh, because its former home has lost data")
+            } else {
+                continue;
+            };
+            self.check_log_room()?;
+            ctx.audit("the vhost", change);
+            let fork = self.random(namespace, branch.fork);
+            self.journal.log_group(vec![Branch { fork, ..branch }.entry(namespace), entry]);
+        }
+        Ok(())
+    }
+}
