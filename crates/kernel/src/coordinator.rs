@@ -124,6 +124,13 @@ pub trait Coordinator: Any + Send {
         true
     }
 
+    /// The notes for a forced promotion, which skip the numbers that the old home may have issued unseen.
+    ///
+    /// The namespace pays for these notes. A crash can repeat the call.
+    fn skip_unseen(&self, _: NamespaceId) -> Vec<Note> {
+        Vec::new()
+    }
+
     /// Tells that this site has stopped being the namespace's home, or has become the home. A start repeats the former.
     ///
     /// A resting namespace gets no decision from a timer or a departure, and its volatile state ends as in a crash.

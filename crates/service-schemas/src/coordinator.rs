@@ -7,7 +7,8 @@ use crate::RegistryError;
 use crate::changes::Change;
 use crate::requests::{ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettings, GetSources, GetSubject};
 use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListUses, Purge, Register, Request};
-use crate::state::{self, Key, Space};
+use crate::shapes::NUMBER_MAX;
+use crate::state::{self, Counters, Key, Space};
 use bytes::Bytes;
 use kernel::coordinator::{Coordinator, Decision, Mirroring, Note};
 use kernel::live_state::Parting;
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 
 /// This coordinator's number within a shard. Part of the on-disk format.
 pub const SCHEMAS: u8 = 150;
+/// A forced promotion skips this many ids. Producers and orphans may carry ids that only the old home knows.
+const UNSEEN_IDS: u32 = 10_000;
 
 /// The schemas of all namespaces whose cell is one shard.
 #[derive(Debug, Default)]
@@ -76,6 +79,12 @@ impl Coordinator for Registry {
 
     fn precedes_records(&self) -> bool {
         true
+    }
+
+    fn skip_unseen(&self, namespace: NamespaceId) -> Vec<Note> {
+        let before = self.spaces.get(&namespace).map(|space| space.counters).unwrap_or_default();
+        let last_id = before.last_id.saturating_add(UNSEEN_IDS).min(NUMBER_MAX);
+        vec![Note { key: Key::Counters.encode(namespace), value: Some(state::json(&Counters { last_id, ..before })) }]
     }
 
     fn hand_over(&self) -> Parting {

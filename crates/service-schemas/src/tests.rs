@@ -137,6 +137,15 @@ fn references_resolve_dependencies_first_and_keep_their_targets() {
 }
 
 #[test]
+fn a_forced_promotion_skips_the_ids_that_the_old_home_may_have_issued() {
+    let mut cell = Cell::new();
+    for (subject, id) in [("a", 10_001), ("b", 20_002)] {
+        cell.registry.skip_unseen(cell.ctx.namespace).iter().for_each(|note| cell.registry.apply(note));
+        assert_eq!(cell.add(subject, subject, &[]), Ok((1, id)));
+    }
+}
+
+#[test]
 fn an_import_keeps_ids_and_later_ids_lie_above_them() {
     let mut cell = Cell::new();
     cell.add("a", "one", &[]).unwrap();

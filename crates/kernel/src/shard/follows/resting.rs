@@ -9,6 +9,7 @@ use super::objects::Objects;
 use crate::auth::Access;
 use crate::format::v1::entry::Entry;
 use crate::lineages::{Branch, Key};
+use crate::payer::Payer;
 use crate::writers::{self, WRITERS, Writers};
 use model::{NamespaceId, PartitionId};
 
@@ -29,6 +30,7 @@ impl FollowOps<'_> {
         for note in writers.map(|(name, _)| writers::Key::Writer(name.clone()).note(None)).collect::<Vec<_>>() {
             self.journal.log(Entry::Note { which: WRITERS, note });
         }
+        self.skip_unseen(namespace);
         let before = self.journal.state().lineages().branch(namespace);
         let fork = self.random(namespace, before.fork);
         self.forget_forked(namespace);
@@ -42,6 +44,18 @@ impl FollowOps<'_> {
         }
         let salt = if before.salt == 0 { self.random(namespace, fork) } else { before.salt };
         Branch { salt, fork }.entry(namespace)
+    }
+
+    fn skip_unseen(&mut self, namespace: NamespaceId) {
+        let machines = self.journal.state().coordinators.iter();
+        let skips: Vec<_> = machines.map(|(which, hosted)| (*which, hosted.machine.skip_unseen(namespace))).collect();
+        for (which, notes) in skips {
+            for note in notes {
+                let key = note.key.clone();
+                self.journal.log(Entry::Note { which, note });
+                self.journal.charge_note(which, &key, &Payer { namespace, user: None });
+            }
+        }
     }
 
     fn forget_forked(&mut self, namespace: NamespaceId) {
