@@ -94,7 +94,8 @@ impl Journal {
             Ok(before) => {
                 let object = format_args!("topic {}, partition {}", partition.hosted.name, partition.index);
                 ctx.audit(object, format_args!("deleted the offsets {} to {}", start.0, before.0 - 1));
-                self.count_partition_drop(trim.partition, DropReason::Purged, before.0 - start.0);
+                let count = self.state.sites().offsets_between(trim.partition, start, before);
+                self.count_partition_drop(trim.partition, DropReason::Purged, count);
                 let lsn = self.log(Entry::Trim { partition: trim.partition, before });
                 self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
             }
