@@ -18,6 +18,8 @@ use kernel::mirror::SiteRole::{Home, Mirror};
 use kernel::mirror::{SiteId, Standing};
 
 const NO_HOME: &str = "the link's source is an empty mirror; promote that site, or reverse the link";
+/// A link refuses a higher term. A term never falls, so the last number would prevent every later promotion.
+const TERM_MAX: u64 = 1 << 32;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Meeting {
@@ -50,6 +52,9 @@ pub(super) enum Step {
 impl Meeting {
     pub fn step(&self) -> Step {
         let Meeting { own_id, other_id, own, other, direction, has_met } = *self;
+        if other.term > TERM_MAX.max(own.term) {
+            return Step::Refuse(format!("the other site names the impossible term {}; check that site", other.term));
+        }
         let is_made_mirror = direction == Direction::In;
         let mirror = Standing { role: Mirror, ..other };
         if own.term == 0 && own.role != Mirror {
@@ -186,6 +191,7 @@ mod tests {
             (Standing::default(), at(Mirror, 1, C)),
             (at(Home, 1, A), at(Mirror, 3, A)),
             (at(Home, 1, A), at(Home, 5, B)),
+            (at(Mirror, 1, B), at(Home, u64::MAX, B)),
         ] {
             let (standings, steps) = settle(a, b, false);
             assert!(standings == [a, b] && matches!(steps, [Step::Refuse(_), Step::Wait]), "{a:?} {b:?} {steps:?}");
