@@ -164,13 +164,12 @@ pub enum Command {
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["message", "schema"], "Find and follow messages; manage their schemas"),
-    Row::new(Task::Messages, &["sql", "sql-job"], "Query topics, and steer SQL jobs"),
+    Row::new(Task::Messages, &["message", "mqtt"], "Find and follow messages; manage MQTT devices"),
+    Row::new(Task::Messages, &["sql", "sql-job", "schema"], "Query topics; manage SQL jobs and schemas"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "dead-letters"], "Manage queues, and send failed messages back"),
     Row::new(Task::Messages, &["exchange", "binding", "policy"], "Route messages; configure many queues at once"),
     Row::new(Task::Messages, &["trigger", "webhook"], "Filter events, and push them to HTTP endpoints"),
-    Row::new(Task::Messages, &["mqtt"], "Manage the sessions and messages of MQTT devices"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain nodes, move and add shards, see stores"),

@@ -34,6 +34,8 @@ const FINGERPRINTS: [u32; VERSION as usize] = [
 const SAMPLES: usize = 2000;
 /// No enum has this many variants.
 const TAGS: u64 = 48;
+/// A sample then starts over, because a decoder may refuse a value long after reading it.
+const ATTEMPTS_MAX: usize = 2000;
 
 /// Replays the reads of the last attempt, and invents further reads.
 struct Inventor {
@@ -56,8 +58,12 @@ impl Inventor {
 
     /// Decodes until the bytes are valid. Each attempt replaces the read that the decoder refused.
     fn sample<T: BorshDeserialize>(&mut self) -> T {
-        self.reads.clear();
+        let mut attempts = 0;
         loop {
+            if attempts % ATTEMPTS_MAX == 0 {
+                self.reads.clear();
+            }
+            attempts += 1;
             self.at = 0;
             let error = match T::deserialize_reader(self) {
                 Ok(sample) => return sample,
