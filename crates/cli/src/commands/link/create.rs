@@ -124,7 +124,11 @@ impl Create {
         });
         let saved: Value = self.it.call("PUT", "", Some(body))?;
         let verb = if saved["created"] == true { "created" } else { "changed" };
-        self.it.place.api.report(&saved, std::iter::once(format!("{verb}: {}", self.it.name)))
+        let mut lines = vec![format!("{verb}: {}", self.it.name)];
+        if !self.paused {
+            lines.push("The link connects in the background. `polylog link wait` shows whether it works.".to_owned());
+        }
+        self.it.place.api.report(&saved, lines.into_iter())
     }
 }
 

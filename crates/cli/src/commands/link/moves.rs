@@ -140,7 +140,7 @@ impl Promote {
 }
 
 impl Patience {
-    /// Polls the link. `complaint` completes the sentence "the link …" after the time limit.
+    /// Polls the link, and tells each new error or warning. `complaint` completes "the link …" at the time limit.
     fn until(
         &self,
         place: &InVhost,
@@ -149,8 +149,14 @@ impl Patience {
         mut is_done: impl FnMut(&Link) -> Result<bool, CommandError>,
     ) -> Result<Link, CommandError> {
         let (began, mut progress) = (Instant::now(), Progress::new(!place.api.json));
+        let mut told = None;
         let outcome = loop {
             let link = fetch(place, name)?;
+            if let Some(trouble) = trouble(&link).filter(|trouble| told.as_ref() != Some(*trouble)) {
+                progress.end();
+                tell!("{}: {}", if link.error.is_some() { "still trying" } else { "warning" }, plain(trouble));
+                told = Some(trouble.clone());
+            }
             match is_done(&link) {
                 Ok(false) if began.elapsed().as_millis() as i64 > self.within_ms => {
                     break Err(failure(&link, complaint));
@@ -174,8 +180,16 @@ fn is_moving(link: &Link) -> bool {
             .is_some_and(|other| other.role != Some(SiteRole::Home) && link.role != Some(SiteRole::Home))
 }
 
+fn trouble(link: &Link) -> Option<&String> {
+    link.error.as_ref().or(link.warning.as_ref())
+}
+
 fn failure(link: &Link, complaint: &str) -> CommandError {
-    let cause = link.error.clone().or(link.warning.clone()).unwrap_or_else(|| format!("the lag is {}", lag_text(link)));
+    let cause = match (trouble(link), lag_text(link)) {
+        (Some(trouble), _) => trouble.clone(),
+        (None, lag) if lag.is_empty() => "the other side has not reported yet".to_owned(),
+        (None, lag) => format!("the lag is {lag}"),
+    };
     let state = word(&link.state).replace('_', " ");
     CommandError::failed(plain(&format!("the link {:?} {complaint}. The link is {state}: {cause}", link.name)))
 }
