@@ -16,7 +16,7 @@ use crate::terminal::output::{Column, Output, age, facts, plain};
 use crate::terminal::prompt::confirm;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use ops::admin::links::shapes::{Link, LinkState, Site, SiteRole};
+use ops::admin::links::shapes::{Link, LinkKind, LinkState, Site, SiteRole};
 use ops::advisor::word;
 use ops::text::bytes;
 use serde_json::{Value, json};
@@ -130,6 +130,8 @@ impl Delete {
         self.it.say("deleted")?;
         if link.accepted {
             tell!("the link returns when the other site dials: delete the link there too, or delete its user here");
+        } else if matches!(link.kind, LinkKind::Mirror | LinkKind::Copy) {
+            tell!("delete the link at the other site too, or that site reports a broken link");
         }
         if link.role.is_some_and(|role| role != SiteRole::Home) {
             tell!("the vhost stays read-only here until `polylog link promote --force`");
