@@ -99,9 +99,11 @@ impl CommandError {
         let (exit, advice) = match &error {
             ClientError::Unreachable { server, why } => return CommandError::unreachable(server, why, flag),
             ClientError::Tls { server, why } => return CommandError::of_tls(server, why),
-            ClientError::Lost { .. } => {
-                (UNREACHABLE, ".\nHas the broker stopped? If not, check the port, --login and --tls.")
-            }
+            ClientError::Lost { .. } => (
+                UNREACHABLE,
+                ".\nHas the broker stopped? If not, check the port, --login and --tls. A read-only mirror also closes \
+                 its writers: see `polylog link status`.",
+            ),
             ClientError::Silent { .. } => (UNREACHABLE, ""),
             ClientError::NeedsTls { .. } => (FAILED, "; pass --tls or --ca-file"),
             ClientError::NoTopic { .. } => (NOT_FOUND, ""),
