@@ -158,6 +158,9 @@ fn explain(error: &io::Error) -> String {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
             "; give the link the other side's authority with --remote-ca"
         }
+        Some(rustls::Error::InvalidCertificate(
+            rustls::CertificateError::NotValidForName | rustls::CertificateError::NotValidForNameContext { .. },
+        )) => "; give the link the certificate's name with --remote-name",
         Some(rustls::Error::InvalidMessage(_)) | None => "; the other side may be listening without TLS",
         Some(_) => "",
     };
