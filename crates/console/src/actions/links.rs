@@ -67,7 +67,10 @@ pub static ACTIONS: &[Action] = &[
         ),
         fields: &[
             NAME,
-            Field::new("direction", ("Direction", "方向"), Control::Choice(&["out", "in", "both"])),
+            Field::new("direction", ("Direction", "方向"), Control::Choice(&["out", "in", "both"])).hint((
+                "out: from this site to the other site. in: the reverse.",
+                "out：从本站点到对端。in：从对端到本站点。both：双向。",
+            )),
             Field::new("topics", ("Topics, one on each line", "主题，每行一个"), Control::Lines)
                 .required()
                 .example("orders\nsensors.*=edge7.*"),
@@ -83,7 +86,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "create-import",
-        title: ("Import", "导入"),
+        title: ("Create import", "创建导入"),
         effect: ("Messages move in from a running broker.", "从正在运行的消息服务器迁入消息。"),
         fields: &[
             NAME,
@@ -112,7 +115,7 @@ pub static ACTIONS: &[Action] = &[
             "The link keeps its position, and connects again. An empty field changes nothing.",
             "链接保留当前进度并重新连接。留空的项保持不变。",
         ),
-        fields: &[ADDRESSES, USER, PASSWORD, CA],
+        fields: &[ADDRESSES, USER, PASSWORD, Field { control: Control::Choice(&["keep", "true", "false"]), ..TLS }, CA],
         body: |it| Ok(access(it)),
         ..SAVE
     },
@@ -223,6 +226,7 @@ fn access(input: &Input) -> Value {
         "addresses": input.optional("addresses").map(|text| text.split(',').map(str::trim).collect::<Vec<_>>()),
         "remote_user": input.optional("user"),
         "remote_password": input.optional("password"),
+        "tls": input.get("tls").parse::<bool>().ok(),
         "tls_ca": input.optional("ca"),
     })
 }

@@ -28,7 +28,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         "A link mirrors this namespace to a standby, copies topics between sites, or imports from another broker.",
         "站点链接可以把此命名空间镜像到备用站点、在站点之间复制主题，或从其他消息服务器导入数据。",
     );
-    let offer = html! { (create) (parts::command(view.look, "polylog link create dr --kind mirror --from home:7072")) };
+    let example = "polylog link create dr --kind mirror --from home:7072 --remote-user linker";
+    let offer = html! { (create) (parts::command(view.look, example)) };
     let table = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "link", &it.name))
         .text(("State", "状态"), |it| badge(view, it.state))
