@@ -11,6 +11,7 @@ use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::groups::GroupSummary;
 use ops::admin::history::{Busiest, BusyKind, History};
+use ops::admin::links::shapes::{Site, SiteRole};
 use ops::admin::queues::{Queue, Totals};
 use ops::admin::topics::TopicSummary;
 
@@ -39,7 +40,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             ))
         }
     };
+    let is_away = is_away_from_home(view).await;
     let lessons = match &totals {
+        _ if is_away => mirror_notice(view),
         Ok(totals) if is_young(view, totals).await => start::lessons(view).await,
         _ => html! {},
     };
@@ -55,6 +58,20 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     };
     let body = html! { (notices) (alerts::summary(view)) (lessons) (figures) (tops) };
     Ok(Screen::new("", view.t(("Overview", "概览")), body).state(state))
+}
+
+/// Only an administrator may see the namespace's role.
+async fn is_away_from_home(view: &View<'_>) -> bool {
+    view.backend.allows("site") && view.ask("site").get::<Site>().await.is_ok_and(|site| site.role != SiteRole::Home)
+}
+
+fn mirror_notice(view: &View) -> Markup {
+    let (class, picture) = Tone::Warn.parts();
+    let sentence = (
+        "This namespace is a read-only mirror here. Clients must connect to its home site.",
+        "此命名空间在本站点是只读镜像，客户端需连接其主站点。",
+    );
+    html! { p class={ "notice " (class) } { (parts::icon(picture)) a href=(view.link("links", &[])) { (view.t(sentence)) } } }
 }
 
 async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
