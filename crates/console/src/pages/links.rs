@@ -253,7 +253,7 @@ async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
     let count = text::grouped(site.orphan_records);
     let sentence = say!(
         view,
-        "Only this site has up to {count} records that it accepted as a former home.",
+        "Only this site has some records that it accepted as a former home (at most {count}).",
         "本站点作为旧主站点时接受的最多 {count} 条消息只保存在本站点。"
     );
     let table = Table::new(view, &sets)
