@@ -380,6 +380,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         delete-topic?name=t | confirm=t | topics | !name=t
         create-copy | name=up&direction=out&topics=none&addresses=127.0.0.1:9&tls=false | link?name=up | >none<
         change-link?name=up | user=edge&password=p | link?name=up | >edge<
+        change-link?name=up | tls=true | link?name=up | >Yes<
         pause-link?name=up | - | links | Paused
         resume-link?name=up | - | links | !Paused
         delete-link?name=up | confirm=up | links | No links yet
