@@ -144,9 +144,12 @@ fn explain(error: ProduceError) -> CommandError {
         }
         ProduceError::Unfit { number, why } => CommandError::failed(format!("line {number}: {why}")),
         ProduceError::Late { first_number, why } => {
-            let mut text = format!("line {first_number} timed out and may or may not have been written; last error: {why}");
+            let mut text =
+                format!("line {first_number} timed out and may or may not have been written; last error: {why}");
             if why.contains("NOT_LEADER_OR_FOLLOWER") {
-                text.push_str(".\nAn imported topic takes no records before its link's switch: see `polylog link list`.");
+                text.push_str(
+                    ".\nAn imported topic takes no records before its link's switch: see `polylog link list`.",
+                );
             }
             CommandError::failed(text)
         }
