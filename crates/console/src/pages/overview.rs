@@ -71,7 +71,9 @@ fn mirror_notice(view: &View) -> Markup {
         "This namespace is a read-only mirror here. Clients must connect to its home site.",
         "此命名空间在本站点是只读镜像，客户端需连接其主站点。",
     );
-    html! { p class={ "notice " (class) } { (parts::icon(picture)) a href=(view.link("links", &[])) { (view.t(sentence)) } } }
+    html! { p class={ "notice " (class) } {
+        (parts::icon(picture)) a href=(view.link("links", &[])) { (view.t(sentence)) }
+    } }
 }
 
 async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
