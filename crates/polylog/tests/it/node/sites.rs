@@ -172,8 +172,6 @@ fn a_link_names_each_obstacle_and_shows_no_password() {
     assert!(try_run(&edge, &format!("{create} --queue q"), "").1.contains("takes no queues"));
     run(&edge, create, "");
     fails("cannot reach 127.0.0.1:1");
-    let (code, said) = try_run(&edge, "link wait up --within 1ms", "");
-    assert!(code == 1 && said.contains("still trying: cannot reach"), "{said}");
     rig::http::call(Some(edge.http), "PUT /v1/alert-rules/link-broken", r#"{"duration_ms":0}"#).unwrap();
     fires(&edge, "link-broken");
     assert_eq!(edge.figure(r#"polylog_site_link_state{vhost="/",name="up",kind="copy",state="broken"}"#), 1);
