@@ -12,6 +12,7 @@ use crate::end::bundle;
 use crate::end::exchange::Load;
 use crate::end::line::{Halt, Line, Sites};
 use crate::wire::{Address, Call, Offer, Prepared, Response, Stall, Stretch};
+use bytes::Bytes;
 use contract::tasks::Asked;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{AlterTopic, DeclareTopic, TopicSettings};
@@ -20,6 +21,9 @@ use kernel::mirror::copies::{self, Append, Source};
 use kernel::mirror::{self, MirrorError};
 use kernel::provenance::SiteTag;
 use kernel::{Command, Reply};
+use model::batch::{self, Batch, BatchError, Header};
+use model::compression::Compression;
+use model::limits::INFLATED_BYTES_MAX;
 use model::{Offset, ShardId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -102,6 +106,10 @@ impl Receiver {
         if offer.target.len() > model::limits::TOPIC_NAME_BYTES_MAX || self.copying.remote_name(&offer.target).is_none()
         {
             return Err("the link does not name the target topic, or the target's name is too long".to_owned());
+        }
+        // The positions prove the right to write, so only a writer can make this end decompress a batch.
+        if offer.partition_count == 0 {
+            return Err("the source has no partition".to_owned());
         }
         let topic = self.target(offer).await?;
         let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
@@ -193,9 +201,8 @@ impl Receiver {
     ) -> Result<(), Halt> {
         let name = self.targets.get(&address.topic).ok_or_else(Halt::unfitting)?;
         let topic = self.line.catalog().by_name(&self.line.ctx(), name).cloned();
-        let Some(&Placement { partition, shard, .. }) =
-            topic.as_ref().and_then(|it| it.partitions.get(address.index as usize))
-        else {
+        let placement = topic.as_ref().and_then(|it| it.partitions.get(address.index as usize)).copied();
+        let (Some(topic), Some(Placement { partition, shard, .. })) = (topic, placement) else {
             // The sender offers the topic again, and learns the reason then.
             wave.stalls.entry(address).or_default();
             return Ok(());
@@ -208,7 +215,7 @@ impl Receiver {
                 Some(None) => return Err(Halt::fault("a batch has arrived damaged; use TLS for the link")),
                 Some(Some((header, _))) if header.next_offset() <= from => continue,
                 // A trim can cut through a batch. The records before the cut are deleted, and must not cross.
-                Some(Some((header, stored))) => match copies::prepare(&stored, from.max(start), self.sender) {
+                Some(Some((header, stored))) => match self.convert(&topic, (&header, &stored), from.max(start)).await {
                     Ok(batch) => (batch, if batches.peek().is_none() { next } else { header.next_offset() }),
                     Err(error) => {
                         let why = format!(
@@ -232,6 +239,27 @@ impl Receiver {
             }
         }
         Ok(())
+    }
+
+    /// Prepares a batch for `target`. A decompression counts against the connection's turn, and may end that turn.
+    async fn convert(
+        &self,
+        target: &Topic,
+        (header, stored): (&Header, &Bytes),
+        first: Offset,
+    ) -> Result<Option<Batch>, BatchError> {
+        let is_dense = i64::from(header.last_offset_delta) + 1 == i64::from(header.record_count);
+        let is_rebuilt = !is_dense || header.base_offset < first || header.delete_horizon_ms().is_some();
+        // The shard of a compacted target looks at every key.
+        let is_inflated = is_rebuilt || target.settings.compaction.is_some();
+        if is_inflated && header.compression() != Some(Compression::None) {
+            // Only a decompression tells the size: 60 bytes can stand for 1 MiB.
+            self.line.memory.spend(batch::inflate(stored, header).map_or(INFLATED_BYTES_MAX, |inner| inner.len()));
+            if self.line.memory.is_spent() {
+                self.line.pause(1).await;
+            }
+        }
+        copies::prepare(stored, first, self.sender)
     }
 }
 

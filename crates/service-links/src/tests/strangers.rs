@@ -115,6 +115,16 @@ fn the_other_site_reaches_only_what_this_sites_definition_names() {
 }
 
 #[test]
+fn an_offer_without_partitions_names_no_target() {
+    let Frame::Call(Call::Prepare(mut offers)) = offer("shared.news") else { unreachable!() };
+    offers[0].partition_count = 0;
+    let mut end = dialled(Direction::In);
+    feed(&mut end, &[Frame::Call(Call::Prepare(offers))]);
+    let refusal = Response::Prepared(vec![Prepared::Refused("the source has no partition".into())]);
+    assert!(output(&mut end).contains(&Frame::Answer(refusal)) && end.poll_command().is_none());
+}
+
+#[test]
 fn calls_beyond_the_credit_end_the_connection() {
     let mut end = dialled(Direction::In);
     // The first call waits for a shard that never answers.
