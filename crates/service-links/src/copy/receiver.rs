@@ -19,9 +19,10 @@ use kernel::command::{AlterTopic, DeclareTopic, TopicSettings};
 use kernel::error::{AlterError, DeclareError, PublishError};
 use kernel::mirror::copies::{self, Append, Source};
 use kernel::mirror::{self, MirrorError};
+use kernel::origin::Origin;
 use kernel::provenance::SiteTag;
 use kernel::{Command, Reply};
-use model::batch::{self, Batch, BatchError, Header};
+use model::batch::{self, Batch, BatchError, Builder, Header, Numbering, Records};
 use model::compression::Compression;
 use model::limits::INFLATED_BYTES_MAX;
 use model::{Offset, ShardId, TopicId};
@@ -41,6 +42,17 @@ const OPEN_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The looks at the catalog for a topic that has just been created.
 const LOOKS_MAX: usize = 100;
 const LOOK_PAUSE_MS: u64 = 20;
+/// Twice the bounds of a spill's packed batch. The target judges a larger batch whole.
+const PACKED_RECORDS_MAX: i32 = 512;
+const PACKED_BYTES_MAX: usize = 128 * 1024;
+
+/// A stored batch in the form that its target takes.
+enum Converted {
+    /// `None` if no record is left.
+    Whole(Option<Batch>),
+    /// One batch for each record, with the source's offset behind that record.
+    Unpacked(Vec<(Batch, Offset)>),
+}
 
 struct Receiver {
     line: Line,
@@ -208,15 +220,25 @@ impl Receiver {
             return Ok(());
         };
         let source = Source { topic: address.topic, index: address.index };
-        let mut batches = bundle::batches(&pieces).peekable();
+        let (mut batches, mut singles) = (bundle::batches(&pieces).peekable(), Vec::new().into_iter());
         while from < next && !wave.stalls.contains_key(&address) {
-            let (batch, to) = match batches.next() {
-                None => (None, next),
-                Some(None) => return Err(Halt::fault("a batch has arrived damaged; use TLS for the link")),
-                Some(Some((header, _))) if header.next_offset() <= from => continue,
+            let (batch, to) = if let Some((single, to)) = singles.next() {
+                (Some(single), to)
+            } else if let Some(found) = batches.next() {
+                let damaged = || Halt::fault("a batch has arrived damaged; use TLS for the link");
+                let (header, stored) = found.ok_or_else(damaged)?;
+                if header.next_offset() <= from {
+                    continue;
+                }
                 // A trim can cut through a batch. The records before the cut are deleted, and must not cross.
-                Some(Some((header, stored))) => match self.convert(&topic, (&header, &stored), from.max(start)).await {
-                    Ok(batch) => (batch, if batches.peek().is_none() { next } else { header.next_offset() }),
+                match self.convert(&topic, (&header, &stored), from.max(start)).await {
+                    Ok(Converted::Whole(batch)) => {
+                        (batch, if batches.peek().is_none() { next } else { header.next_offset() })
+                    }
+                    Ok(Converted::Unpacked(unpacked)) => {
+                        singles = unpacked.into_iter();
+                        continue;
+                    }
                     Err(error) => {
                         let why = format!(
                             "the batch at offset {} is malformed ({error}); trim the source behind it",
@@ -225,7 +247,9 @@ impl Receiver {
                         wave.stalls.insert(address, Some(why));
                         break;
                     }
-                },
+                }
+            } else {
+                (None, next)
             };
             let load = batch.as_ref().map_or_else(Load::default, |batch| Load {
                 records: batch.header().record_count.unsigned_abs().into(),
@@ -247,11 +271,14 @@ impl Receiver {
         target: &Topic,
         (header, stored): (&Header, &Bytes),
         first: Offset,
-    ) -> Result<Option<Batch>, BatchError> {
+    ) -> Result<Converted, BatchError> {
         let is_dense = i64::from(header.last_offset_delta) + 1 == i64::from(header.record_count);
         let is_rebuilt = !is_dense || header.base_offset < first || header.delete_horizon_ms().is_some();
+        let bytes_max = target.settings.batch_bytes_max as usize;
+        let may_be_packed = Origin::of_stored(header) != Origin::VERBATIM && header.record_count > 1;
         // The shard of a compacted target looks at every key.
-        let is_inflated = is_rebuilt || target.settings.compaction.is_some();
+        let is_inflated =
+            is_rebuilt || (may_be_packed && stored.len() > bytes_max) || target.settings.compaction.is_some();
         if is_inflated && header.compression() != Some(Compression::None) {
             // Only a decompression tells the size: 60 bytes can stand for 1 MiB.
             self.line.memory.spend(batch::inflate(stored, header).map_or(INFLATED_BYTES_MAX, |inner| inner.len()));
@@ -259,8 +286,31 @@ impl Receiver {
                 self.line.pause(1).await;
             }
         }
-        copies::prepare(stored, first, self.sender)
+        let whole = copies::prepare(stored, first, self.sender)?;
+        let oversized = whole.as_ref().filter(|whole| may_be_packed && whole.bytes().len() > bytes_max);
+        let singles = oversized.and_then(|whole| unpacked((header, stored), first, whole.header()));
+        Ok(singles.map_or(Converted::Whole(whole), Converted::Unpacked))
     }
+}
+
+/// The records from the offset `first` on, each alone under the producer fields of `whole`.
+///
+/// A spill packs small messages without regard to `max.message.bytes`. `None` if no spill has built the batch.
+fn unpacked((header, stored): (&Header, &Bytes), first: Offset, whole: &Header) -> Option<Vec<(Batch, Offset)>> {
+    let is_small = |inner: &Bytes| inner.len() <= PACKED_BYTES_MAX && header.record_count <= PACKED_RECORDS_MAX;
+    let inner = batch::inflate(stored, header).ok().filter(is_small)?;
+    let &Header { producer_id, producer_epoch, base_sequence, .. } = whole;
+    let mut singles = Vec::new();
+    for record in Records::of(&inner, header) {
+        let record = record.ok().filter(|record| record.offset_delta <= header.last_offset_delta)?;
+        let offset = header.base_offset.plus(u64::try_from(record.offset_delta).ok()?);
+        if offset >= first {
+            let mut builder = Builder::default();
+            builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
+            singles.push((builder.finish(Numbering { producer_id, producer_epoch, base_sequence }), offset.plus(1)));
+        }
+    }
+    Some(singles)
 }
 
 impl Wave {

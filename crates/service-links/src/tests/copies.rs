@@ -88,6 +88,20 @@ fn a_refused_record_holds_back_only_its_partition_and_says_why() {
 }
 
 #[test]
+fn small_messages_that_a_spill_has_packed_pass_a_small_limit() {
+    let mut world = World::new();
+    world.declare(A, "orders", 1, TopicSettings::default());
+    world.declare(B, "orders", 1, TopicSettings { batch_bytes_max: 200, ..TopicSettings::default() });
+    let bodies = ["a", "b", "c", "d"].map(|letter| letter.repeat(100));
+    world.publish_batch(A, "orders", 0, &bodies.each_ref().map(String::as_str)).unwrap();
+    world.trim(A, "orders", 1);
+    world.link(copy(Direction::Both, "orders", "orders"));
+    world.pass(2_000);
+    assert_eq!(world.bodies(B, "orders", 0), bodies[1..]);
+    assert_eq!((world.report(A).counts.records_in, world.report(A).warning), (0, None));
+}
+
+#[test]
 fn retention_that_overtakes_a_broken_link_is_reported_at_both_sites() {
     let mut world = World::new();
     world.declare(A, "orders", 1, TopicSettings::default());
