@@ -263,8 +263,8 @@ impl Sender {
         lane.missed_to = Some(lane.start);
         lane.end = stable;
         if lane.trouble.is_some() && next > from {
-            // The next position tells whether the target has taken this one batch.
-            lane.state = LaneState::Stalled(0);
+            // The next position tells whether the target has taken this one batch. Until then the batch counts as lag.
+            (lane.state, lane.next) = (LaneState::Stalled(0), from);
         } else if next >= stable {
             (lane.state, lane.level_us, lane.trouble) = (LaneState::Level, Some(began_us), None);
         } else {

@@ -77,6 +77,7 @@ fn a_refused_record_holds_back_only_its_partition_and_says_why() {
         let warning = world.report(site).warning.unwrap();
         assert!(warning.contains("orders/0") && warning.contains("max.message.bytes"), "{warning}");
     }
+    assert!(world.report(A).lag_records >= Some(2), "the refused record and its successor wait");
     let topic = world.sites[B].catalog.by_name(&super::world::client(), "orders").unwrap().id;
     let settings = TopicSettings::default();
     let alter =
