@@ -27,6 +27,7 @@ use store::{Entry, Key, Store};
 const STORE_BYTES_MAX: u64 = 64 << 20;
 /// Twins leave this many places for the links of administrators.
 const SPARED_COUNT: usize = 100;
+const TWINS_MAX: usize = PER_NAMESPACE_MAX - SPARED_COUNT;
 
 #[derive(Debug, Default)]
 pub(crate) struct Links {
@@ -129,12 +130,24 @@ impl Links {
             let definition = Definition { name: key.name.clone(), ..definition };
             return self.put(turn, key, Link { definition, ..entry.link.clone() });
         }
+        self.check_share(turn)?;
         if self.store.entries.contains_key(&turn.key(definition.name.clone())) {
             let suffix = format!("-{:08x}", id as u32);
             cut(&mut definition.name, NAME_BYTES_MAX - suffix.len());
             definition.name += &suffix;
         }
-        self.create(turn, new_link(turn.now, id, definition), PER_NAMESPACE_MAX - SPARED_COUNT)
+        self.create(turn, new_link(turn.now, id, definition), TWINS_MAX)
+    }
+
+    /// A user may take eight tenths of the places that the other users leave, as with memory (`kernel::room`).
+    fn check_share(&self, turn: &Turn<'_>) -> Result<(), Refusal> {
+        let links = || self.store.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
+        let own_count = links().filter(|link| link.definition.local_user.as_deref() == Some(turn.user())).count();
+        let share_count = (TWINS_MAX.saturating_sub(links().count() - own_count) * 8).div_ceil(10);
+        if own_count >= share_count.max(1) {
+            return Err(Refusal::Full(format!("the user has {own_count} links; delete one, or use another user")));
+        }
+        Ok(())
     }
 
     fn steer(&mut self, turn: &mut Turn<'_>, key: &Key, verb: Verb) -> Result<Answer, Refusal> {

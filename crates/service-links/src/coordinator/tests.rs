@@ -96,6 +96,21 @@ fn a_twin_never_replaces_another_link() {
 }
 
 #[test]
+fn one_user_cannot_take_every_place_for_twins() {
+    let mut cell = Cell::default();
+    let topics = vec![NamePair { local: "*".into(), remote: "*".into() }];
+    let definition = definition(Kind::Copy(Copying { direction: Direction::In, topics, hops_max: 1 }));
+    for id in 1..=TWINS_MAX as u64 * 8 / 10 {
+        let key = Key { namespace: NamespaceId::DEFAULT, name: id.to_string() };
+        let twin = Definition { name: key.name.clone(), remote: None, ..*definition.clone() };
+        cell.links.apply(&key.put(&new_link(Now::default(), id, twin)));
+    }
+    let accept = |id| Request::Accept { id, definition: definition.clone() };
+    assert!(matches!(cell.ask(Some("ann"), 1, accept(0)), Err(Refusal::Full(_))));
+    assert!(cell.ask(Some("ann"), 1, accept(1)).is_ok() && cell.ask(Some("bob"), 2, accept(0)).is_ok());
+}
+
+#[test]
 fn only_one_mirror_joins_two_sites() {
     let mut cell = Cell::default();
     let mut meet = |name: &str, site: &str| {
