@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A full tail pauses senders, and no record overtakes a refused record. Each case runs for every command with records.
 
-use super::client::{WRITER, batch, queue, replies, route, send, topic};
+use super::client::{WRITER, batch, declare, queue, replies, route, send, topic};
 use super::counter::COUNTER;
 use super::system::{Out, System, ctx};
 use crate::auth::Principal;
 use crate::backpressure::Refusal;
-use crate::command::{Command, Ctx, Publish};
+use crate::command::{Command, Ctx, Publish, TopicSettings};
 use crate::config::ShardConfig;
 use crate::overload;
 use crate::queue::{Atomic, Lifetime, Notice, Promise, QueueSettings, Route};
 use crate::reply::Reply;
+use crate::survey::Survey;
 use model::ShardId;
 
 const TAIL_BYTES: u64 = 64 * 1024;
@@ -141,6 +142,17 @@ fn a_publish_is_refused_after_the_longest_wait_of_its_destinations_and_is_never_
     assert_eq!(outcomes(&mut system), [true, true]);
     assert_eq!([system.take_all("fast").len(), system.take_all("slow").len()], [2, 0]);
     assert!(system.read_all("t", 0).is_empty());
+}
+
+#[test]
+fn a_route_by_the_name_of_a_topic_has_its_wait_with_any_number_of_partitions() {
+    let mut system = System::new(1, TAIL_BYTES);
+    for (name, partition_count) in [("one", 1), ("two", 2)] {
+        let stored = [(overload::WAIT.into(), "7".into())].into_iter().collect();
+        declare(&mut system, name, partition_count, TopicSettings { stored, ..TopicSettings::default() });
+        let probe = Box::new(overload::Probe::of(&promised(&[name], Promise::Answer)));
+        assert_eq!(system.call(Command::Survey(Survey::Wait(probe))), Reply::Done(Ok(7)), "{name}");
+    }
 }
 
 #[test]

@@ -41,7 +41,11 @@ impl QueueOps<'_> {
         let mut longest_ms = None;
         for route in routes {
             let chosen = self.chosen_partition(ctx.namespace, route).ok()?;
-            for id in self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen).ok()? {
+            let mut ids = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen).ok()?;
+            if ids.is_empty() {
+                ids.extend(self.log_after(ctx, route));
+            }
+            for id in ids {
                 longest_ms = longest_ms.max(Some(self.wait_of_destination(id)?));
             }
             // A forbidden publish must learn nothing about its destinations.
@@ -50,6 +54,12 @@ impl QueueOps<'_> {
             }
         }
         longest_ms
+    }
+
+    /// The default topic reaches no topic with several partitions. The sender then appends to that topic by itself.
+    fn log_after(&self, ctx: &Ctx, route: &Route) -> Option<PartitionId> {
+        let name = route.keys.first().filter(|_| route.topic.is_empty())?;
+        self.log_id(ctx.namespace, str::from_utf8(name).ok()?)
     }
 
     fn wait_of_destination(&self, id: PartitionId) -> Option<u32> {
