@@ -9,6 +9,7 @@
 //! - The batch has its size, which the consumer's prefetch and the queue's length limit can lower.
 //! - The records fill `BATCH_BYTES_MAX`, or the queue's limit in bytes.
 //! - The wait is over. The batch then has as many records as exist and as the consumer's credit allows.
+//! - The first record has spent half of its TTL.
 //!
 //! A batch also ends early where fetch memory runs out, or before a record in a distant part of the disk.
 
@@ -310,7 +311,10 @@ impl Ledger {
         if !is_full && credit >= size {
             let left_ms = match turn.records.look(lane, key) {
                 RecordLookup::Known(meta) => {
-                    (meta.arrival_ms + u64::from(batching.wait_ms)).saturating_sub(now.wall_ms)
+                    // The other half of the TTL is a margin for a late timer.
+                    let life_ms =
+                        self.expires_ms(&meta).map_or(u64::MAX, |at_ms| at_ms.saturating_sub(meta.arrival_ms));
+                    (meta.arrival_ms + u64::from(batching.wait_ms).min(life_ms / 2)).saturating_sub(now.wall_ms)
                 }
                 RecordLookup::Cold | RecordLookup::Absent => 0,
             };

@@ -244,6 +244,17 @@ fn a_batch_waits_for_its_size_or_its_time_and_leases_nothing_before() {
 }
 
 #[test]
+fn a_batch_for_an_idle_consumer_leaves_before_its_first_record_expires() {
+    for ttl_ms in [0, 20] {
+        let mut system = system_with(Settings { ttl_ms: Some(ttl_ms), ..Settings::default() });
+        consume_batches(&mut system, 2, consumer(None), (3, 50));
+        publish(&mut system, [1, 1]);
+        system.advance(ttl_ms / 2);
+        assert_eq!(sizes(&deliveries(&mut system)), [2], "{ttl_ms}");
+    }
+}
+
+#[test]
 fn a_prefetch_below_the_size_makes_smaller_batches_without_a_wait() {
     let pooled = Consume { pool: Some(Pool { id: 1, records_max: 4 }), ..consumer(None) };
     for consume in [consumer(Some(4)), pooled] {
